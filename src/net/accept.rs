@@ -1,11 +1,13 @@
 //! Accepts incoming connections, authenticates them, and reads their frames.
 //!
 //! Anyone can connect, so the number of concurrent handshakes and their duration are limited. Once
-//! a peer has proved its key, its payloads are delivered to the host as [`Inbound`] values.
+//! a peer has proved its key, its payloads are delivered to the owner of the network as [`Inbound`]
+//! values.
 //!
 //! Invariants:
-//! - A peer has at most one incoming connection per lane. A newer one replaces the older one.
-//! - A connection is read no faster than the host consumes its payloads.
+//! - A peer has at most one incoming connection per lane (class of traffic). A newer one replaces
+//!   the older one.
+//! - A connection is read no faster than the owner consumes its payloads.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -120,7 +122,8 @@ async fn meet(
     })
 }
 
-/// Starts reading a connection, and closes the previous one of the same peer and lane.
+/// Starts reading a connection, and closes the peer's previous connection for the same lane (class
+/// of traffic).
 fn register(shared: &Arc<Shared>, met: Met) -> Result<(), Refusal> {
     let Met {
         stream,
@@ -128,8 +131,8 @@ fn register(shared: &Arc<Shared>, met: Met) -> Result<(), Refusal> {
         agreed,
     } = met;
     let Agreed { lane, tells, .. } = agreed;
-    // This notifies the host, which may respond by changing the peer list, so it must happen before
-    // we take the lock.
+    // This reports the connection to the network's owner. Its callback may change the peer list,
+    // which needs the lock below, so we report before taking that lock.
     let open = Open::new(shared, &link, agreed, Direction::In);
     let mut inbound = lock(&shared.inbound);
     // The peer may have been removed during the handshake. A later removal needs this lock, so it
@@ -166,7 +169,8 @@ struct Reader {
     shared: Arc<Shared>,
     link: Arc<Link>,
     lane: Lane,
-    /// Whether the dialer understands notices (see `listener_notices`).
+    /// Whether the connecting peer understands notices, such as our clock and duplicate identity
+    /// warnings (see `listener_notices`).
     tells: bool,
     /// The token that identifies this connection's datagrams, if it has any.
     token: Option<Token>,
@@ -217,8 +221,8 @@ impl Reader {
                 Ok(())
             }
             Kind::Ping => self.pong(frames).await,
-            // Only a listener sends these frames, except for `Life`, which a dialer sends once
-            // during the handshake.
+            // The connecting side must not send these frames here. It sends `Life` only during the
+            // handshake, and only the accepting side sends the others.
             Kind::Pong | Kind::Welcome | Kind::Life | Kind::Clock | Kind::Twin | Kind::Receipt => {
                 let kind = header(kind, self.lane, 0)[4];
                 Err(FrameError::Kind { kind })
@@ -226,7 +230,8 @@ impl Reader {
         }
     }
 
-    /// Waits until the peer has enough credit for a payload of `length` bytes.
+    /// Waits until the peer has enough credit (its allowance of our memory) for a payload of
+    /// `length` bytes.
     ///
     /// We wait before allocating the buffer, so the unread frame stays with its sender. Meanwhile
     /// we send pongs so that the sender does not time out.
@@ -247,7 +252,8 @@ impl Reader {
         }
     }
 
-    /// Responds to a ping with a pong, followed by the notices that the dialer understands.
+    /// Responds to a ping with a pong, followed by the optional frames that the peer supports: our
+    /// clock, a duplicate identity warning and a count of its datagrams.
     async fn pong(&self, frames: &mut FrameReader<TlsStream<TcpStream>>) -> Result<(), FrameError> {
         let mut bytes = header(Kind::Pong, self.lane, 0).to_vec();
         if self.tells {

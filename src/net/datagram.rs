@@ -28,7 +28,7 @@ pub(super) const OVERHEAD_BYTES: usize = HEAD_BYTES + 16;
 /// The label with which both ends export the secret from their TLS session.
 const EXPORTER_LABEL: &[u8] = b"EXPORTER-consortium-datagrams-1";
 
-/// Tells the listener which connection a datagram belongs to. It means nothing to anyone else.
+/// A random-looking id that tells the receiver which TLS connection a datagram belongs to.
 pub(super) type Token = [u8; 8];
 
 /// The datagram secret that both ends of one connection share.
@@ -117,7 +117,7 @@ impl Window {
         }
     }
 
-    /// Records a fresh counter. Call this only after the datagram has been authenticated.
+    /// Records `counter` as seen. Call this only after the datagram has been authenticated.
     pub(super) fn mark(&mut self, counter: u64) {
         assert!(self.is_fresh(counter), "a counter is marked once");
         let ahead = u32::try_from(counter.saturating_sub(self.newest)).unwrap_or(u32::MAX);

@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 
 use super::datagram::Secret;
 
-/// The number of consecutive pongs that must report total loss before we fall back to TCP.
+/// We fall back to TCP when this many consecutive pongs report that none of our datagrams arrived.
 const STRIKES_MAX: u8 = 2;
 
 /// The state of the UDP path that accompanies a connection that we dialed. It stays in use after
@@ -31,7 +31,8 @@ pub(super) struct Path {
 }
 
 impl Path {
-    /// Creates a closed path.
+    /// Creates a path that is closed, which means that payloads use TCP until a UDP probe has
+    /// arrived.
     pub(super) fn new(secret: Secret, address: SocketAddr) -> Self {
         Self {
             secret,

@@ -46,7 +46,7 @@ pub(crate) enum Fate {
     Unreadable,
     /// It was a replay, or was too old for the replay window.
     Repeated,
-    /// Its sender had no inbound credit left.
+    /// It was dropped because its sender had used up its allowance of our memory.
     Crowded,
 }
 
@@ -168,8 +168,8 @@ impl Datagrams {
         };
     }
 
-    /// Sends `payload` to the peer of `link`. Returns false if it is too large or the path is
-    /// closed.
+    /// Sends `payload` to the peer of `link`. Returns false if it is too large or if UDP is not
+    /// known to reach that peer.
     pub(super) fn send(&self, link: &Link, payload: &[u8]) -> bool {
         let mut path = lock(&link.path);
         let fits = payload.len() < PAYLOAD_BYTES_MAX;
@@ -180,7 +180,8 @@ impl Datagrams {
         true
     }
 
-    /// Sends a probe if the path needs one, and records that a ping is about to be sent.
+    /// Sends a probe datagram if we are unsure whether UDP reaches the peer, and records that a
+    /// ping is about to be sent.
     pub(super) fn before_ping(&self, path: &mut Path) {
         if path.is_in_doubt() {
             self.send_on(path, &[0; PAYLOAD_BYTES_MAX]);
@@ -205,7 +206,8 @@ impl Datagrams {
         });
     }
 
-    /// Accepts only datagrams under `secret` from this peer from now on, or none if it is `None`.
+    /// Replaces the secret with which this peer's datagrams are authenticated. If `secret` is
+    /// `None`, all of its datagrams are rejected from now on.
     pub(super) fn admit(&self, link: &Arc<Link>, secret: Option<Secret>) {
         self.forget(link.id);
         let Some(secret) = secret else { return };
@@ -222,8 +224,8 @@ impl Datagrams {
         lock(&self.inlets).retain(|_, inlet| inlet.link.id != peer);
     }
 
-    /// Returns the payload of the receipt that follows a pong: the number of datagrams accepted for
-    /// `token` (u64), and then the ids of our keys.
+    /// Returns the payload of the `Receipt` frame that follows a pong. It contains the number of
+    /// datagrams accepted for `token` (u64), and then the ids of our keys.
     pub(super) fn receipt(&self, token: &Token) -> Vec<u8> {
         let taken = lock(&self.inlets).get(token).map_or(0, |inlet| inlet.taken);
         let mut receipt = taken.to_le_bytes().to_vec();

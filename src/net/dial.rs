@@ -1,4 +1,5 @@
-//! Keeps one outgoing connection open for each peer and lane, and writes the lane's queue to it.
+//! Keeps one outgoing connection open for each peer and lane (class of traffic), and writes the
+//! queued payloads to it.
 //!
 //! Failed attempts are repeated with exponential backoff and jitter. Every attempt resolves the
 //! peer's name again (`name_lookup`) and races its addresses (`happy_eyeballs`). The time spent
@@ -58,8 +59,8 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
         let was_slow = is_slow;
         let opened = tokio::select! {
             opened = shared.dial_turns.run(&mut is_slow, dialer.open()) => opened,
-            // The peer has connected to us or moved, so it should no longer queue behind the
-            // unresponsive peers.
+            // The peer has connected to us or changed its address, so it is probably reachable.
+            // Move it out of the queue for unresponsive peers.
             () = at.retry.notified(), if was_slow => {
                 is_slow = false;
                 continue;
@@ -145,7 +146,7 @@ impl Dialer<'_> {
     }
 }
 
-/// Performs the handshake and waits for the listener's welcome.
+/// Performs the handshake and waits for the peer's `Welcome` frame.
 ///
 /// In TLS 1.3, the client finishes its handshake before the server has checked the client's key.
 /// Only the welcome shows that we were accepted.
@@ -191,7 +192,7 @@ enum Closed {
     Lost,
 }
 
-/// Writes one lane's queue to one connection.
+/// Writes the payloads that are queued for one peer and lane (class of traffic) to its connection.
 struct Writer<'a> {
     stream: TlsStream<TcpStream>,
     shared: &'a Shared,
@@ -268,8 +269,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Returns the time between pings. Pings are the main cost of an idle member, and on the bulk
-    /// lane they only keep the connection open, so that lane pings half as often if `silence_max`
+    /// Returns the time between pings. Pings are the main cost of an idle member. On the connection
+    /// for bulk data they only keep it open, so they are sent half as often there if `silence_max`
     /// allows it.
     fn ping_interval(&self) -> Duration {
         let usual = self.shared.limits.ping_interval;
@@ -429,7 +430,8 @@ impl Backoff {
         self.failures = 0;
     }
 
-    /// Returns the next delay, which is between half of the current step and the full step.
+    /// Returns the next delay, which is a pseudorandom value between half and all of the current
+    /// backoff interval.
     pub(super) fn next(&mut self) -> Duration {
         let step = self
             .min

@@ -20,7 +20,7 @@ const TURN_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct DialTurns {
     usual: Semaphore,
-    /// The queue for peers whose last attempt outlasted its turn.
+    /// The queue for peers whose last connection attempt took longer than [`TURN_MAX`].
     slow: Semaphore,
 }
 

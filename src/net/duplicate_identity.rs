@@ -13,11 +13,11 @@ use crate::crypto::{Digest, Domain};
 
 /// The number of processes that are remembered for each peer.
 const LIVES_MAX: usize = 4;
-/// The number of times that a known process must return before we conclude that there are two. A
-/// few returns are harmless, because a dead process's handshakes can arrive late on each lane and
-/// displace the live process.
+/// How often an earlier process of a peer must reconnect before we conclude that two processes
+/// share its key. A few such reconnections are normal after a restart, because handshakes of the
+/// dead process can still arrive late.
 const RETURNS_MIN: u32 = 6;
-/// How long the connected process is warned after the other one was rejected.
+/// After we reject a duplicate process, we keep warning the connected one for this long.
 const WARNED_FOR: Duration = Duration::from_secs(10);
 
 /// Returns a number that identifies this process. It differs between restarts and between machines.
@@ -31,19 +31,20 @@ pub(super) fn number(seed: u64, now_us: u64) -> u64 {
 /// The processes that have connected with one identity key.
 #[derive(Debug, Default)]
 pub(super) struct Lives {
-    /// Their numbers, in order of first appearance.
+    /// The random numbers that identify the processes, in order of first appearance.
     seen: VecDeque<u64>,
     /// The process that was admitted last.
     present: Option<u64>,
-    /// How often a known process has returned since the last new one appeared.
+    /// How often a process that we had seen before has displaced another one. It is reset when a
+    /// new process appears.
     returns: u32,
     /// When a process was last rejected.
     refused: Option<Instant>,
 }
 
 impl Lives {
-    /// Returns whether to admit process `life`. `is_connected` says whether the process that was
-    /// admitted last still has a connection.
+    /// Returns whether to admit the process whose random id is `life`. `is_connected` says whether
+    /// the process that was admitted last still has a connection.
     pub(super) fn admit(&mut self, life: u64, is_connected: bool) -> bool {
         if self.present == Some(life) {
             return true;

@@ -21,7 +21,8 @@ pub const BULK_FRAME_BYTES_MAX: usize = 4 << 20;
 pub(super) const HEADER_BYTES: usize = 5;
 /// The payload size of a frame that contains one number.
 pub(super) const WORD_BYTES: usize = 8;
-/// The credit that a frame costs in addition to its payload, so that empty frames are not free.
+/// The bytes that each frame counts against its sender's memory allowance in addition to its
+/// payload, so that empty frames are limited too.
 pub(super) const FRAME_CHARGE_BYTES: usize = 256;
 
 /// The size of each connection's read buffer.
@@ -33,7 +34,7 @@ const GATHER_BYTES: usize = 16 << 10;
 /// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A payload for the host.
+    /// A payload for the code that uses the network.
     Payload,
     /// Requests a pong.
     Ping,
@@ -41,8 +42,9 @@ pub(super) enum Kind {
     Pong,
     /// Tells the dialer that the listener has accepted it.
     Welcome,
-    /// The dialer's first frame, which contains the number of its process. This kind and the
-    /// following ones are sent only if both ends offered them in the handshake.
+    /// The connecting side's first frame, which contains a random number that identifies its
+    /// process. This kind and the following ones are sent only if both ends offered them in the
+    /// handshake.
     Life,
     /// Follows a pong, and contains the listener's wall clock in microseconds.
     Clock,
@@ -145,7 +147,7 @@ pub(super) fn parse(bytes: [u8; HEADER_BYTES], lane: Lane) -> Result<(Kind, usiz
     Ok((kind, length))
 }
 
-/// Reads the frames of one lane from a stream.
+/// Reads frames from the stream of one connection.
 pub(super) struct FrameReader<S> {
     stream: S,
     lane: Lane,

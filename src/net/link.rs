@@ -1,5 +1,5 @@
-//! The state that the network keeps for each peer: its send queues, its inbound credit and its
-//! connections.
+//! The state that the network keeps for each peer: its send queues, the allowance of memory for
+//! what it sends us, and its connections.
 //!
 //! A link outlives individual connections. It reports an [`Event`] when the peer goes up or down,
 //! and these events strictly alternate.
@@ -26,7 +26,7 @@ pub(super) struct Link {
     pub(super) key: PublicKey,
     address: Mutex<String>,
     lanes: [LinkLane; 2],
-    /// The number of open connections on the votes lane: outgoing, and incoming.
+    /// The number of open connections that carry [`Lane::Votes`], as (outgoing, incoming).
     open: Mutex<(u32, u32)>,
     up: AtomicBool,
     is_connected: AtomicBool,
@@ -35,23 +35,24 @@ pub(super) struct Link {
     dialers: Mutex<Vec<AbortHandle>>,
     /// The processes that have connected with the peer's key.
     pub(super) lives: Mutex<Lives>,
-    /// The latest notices from the peer.
+    /// What the peer last reported to us, such as its clock and its key ids.
     pub(super) told: Mutex<Told>,
-    /// Whether the peer offered our overlay in its last handshake.
+    /// Whether the peer announced the same gossip overlay as ours in its last handshake.
     pub(super) shares_overlay: AtomicBool,
     /// The UDP path to the peer, if it supports datagrams.
     pub(super) path: Mutex<Option<Path>>,
 }
 
-/// The state of one lane of a peer.
+/// The state of one lane (class of traffic) of a peer.
 pub(super) struct LinkLane {
     queue: Mutex<Queue>,
     /// Wakes the writer when a payload is queued.
     pub(super) filled: Notify,
     /// Wakes the dialer when it should retry immediately.
     pub(super) retry: Notify,
-    /// The number of bytes that may still be delivered to the host. It is shared between successive
-    /// connections, so that a sender cannot use more memory by reconnecting.
+    /// The peer's remaining allowance, in bytes, for payloads that we have received but not yet
+    /// processed. It carries over to the next connection, so that a sender cannot use more memory
+    /// by reconnecting.
     pub(super) credits: Arc<Semaphore>,
     pub(super) counters: Counters,
 }
@@ -116,7 +117,7 @@ impl Link {
         lock(&self.address).clone()
     }
 
-    /// Sets the peer's address. If it changed, lanes that are not connected retry immediately.
+    /// Sets the peer's address. If it changed, any pending reconnection is attempted immediately.
     pub(super) fn move_to(&self, address: &str) {
         let mut now = lock(&self.address);
         if *now != address {
@@ -144,7 +145,7 @@ impl Link {
         self.up.load(Ordering::Acquire)
     }
 
-    /// Returns whether the votes lane has an open connection in either direction.
+    /// Returns whether a connection for [`Lane::Votes`] is open in either direction.
     pub(super) fn is_connected(&self) -> bool {
         self.is_connected.load(Ordering::Acquire)
     }
@@ -211,7 +212,8 @@ impl Open {
 
     fn tell(&self, step: impl Fn(u32) -> u32) {
         if self.lane == Lane::Votes {
-            // Hold the lock while notifying the host, so that it receives the events in order.
+            // Hold the lock during the callback, so that the up and down events are reported in
+            // order.
             let mut open = lock(&self.link.open);
             match self.direction {
                 Direction::Out => open.0 = step(open.0),

@@ -14,7 +14,8 @@ use super::Lane;
 use super::frame::{HEADER_BYTES, Kind, WORD_BYTES, parse};
 use super::keyring::KeyId;
 
-/// The maximum number of pings that await a clock notice. Beyond it, we stop parsing notices.
+/// The maximum number of pings for which the peer has not yet sent its clock. Beyond it, we stop
+/// parsing the peer's responses, which bounds memory use.
 const PINGS_MAX: usize = 64;
 /// Responses that take longer than this are too imprecise for estimating the clock offset.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
@@ -36,8 +37,8 @@ pub(super) struct Told {
     twin: Option<Instant>,
     /// The error from the last lookup of the peer's name, if that failed.
     pub(super) unknown: Option<String>,
-    /// The number of our datagrams that the peer has accepted. It is cleared when it is passed to
-    /// the UDP path.
+    /// The number of our datagrams that the peer has accepted. The writer takes this value to
+    /// decide whether UDP works.
     pub(super) taken: Option<u64>,
     /// The ids of the peer's keys, if it supports datagrams.
     pub(super) keys: Option<Vec<KeyId>>,
@@ -58,7 +59,8 @@ impl Told {
 /// Parses the frames that come back on one outgoing connection.
 pub(super) struct Back {
     lane: Lane,
-    /// Whether we expect notices and are still parsing them.
+    /// Whether the peer sends notices (its clock, warnings and datagram counts) and we are still
+    /// parsing them.
     tells: bool,
     bytes: Vec<u8>,
     /// The send times of the unanswered pings.
@@ -76,7 +78,7 @@ impl Back {
         }
     }
 
-    /// Returns the lane of the connection.
+    /// Returns the lane (class of traffic) that the connection carries.
     pub(super) fn lane(&self) -> Lane {
         self.lane
     }
@@ -128,8 +130,8 @@ impl Back {
     }
 }
 
-/// Returns the peer's clock offset, assuming that it read `shown_us` half a round trip before
-/// `now_us`.
+/// Returns how far the peer's clock is ahead of ours. `shown_us` is the time that the peer
+/// reported, which we assume it read half a round trip before our time `now_us`.
 fn ahead_us(shown_us: u64, now_us: u64, round_trip: Duration) -> i64 {
     let signed = |us: u64| i64::try_from(us).unwrap_or(i64::MAX);
     let on_its_way = u64::try_from(round_trip.as_micros() / 2).unwrap_or(u64::MAX);

@@ -76,7 +76,7 @@ pub enum Lane {
 }
 
 impl Lane {
-    /// Both lanes.
+    /// Both lanes (classes of traffic).
     pub const ALL: [Lane; 2] = [Lane::Votes, Lane::Bulk];
 
     /// Returns the maximum payload size on this lane.
@@ -119,7 +119,7 @@ pub struct Peer {
 pub struct Inbound {
     /// The sender, as authenticated by the handshake.
     pub from: PeerId,
-    /// The lane on which the payload arrived.
+    /// The lane (class of traffic) on which the payload arrived.
     pub lane: Lane,
     /// The payload, which has at most [`Lane::frame_bytes_max`] bytes.
     pub payload: Bytes,
@@ -129,9 +129,9 @@ pub struct Inbound {
 /// A change in a peer's connection state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The votes lane is now open in both directions.
+    /// The connections for [`Lane::Votes`] are now open in both directions.
     Up(PeerId),
-    /// The votes lane has closed in at least one direction.
+    /// A connection for [`Lane::Votes`] has closed in at least one direction.
     Down(PeerId),
 }
 
@@ -142,7 +142,7 @@ pub enum Sent {
     Queued,
     /// The payload was queued, and older payloads were dropped to make room.
     Displaced,
-    /// The payload was dropped because the lane's queue is full.
+    /// The payload was dropped because the send queue is full.
     Full,
     /// The payload was dropped because it exceeds the lane's maximum frame size.
     TooLarge,
@@ -278,9 +278,10 @@ impl Net {
         self.set_peers_and_restricted(peers, Vec::new());
     }
 
-    /// Like [`Net::set_peers`], but also keeps links to the `restricted` peers. Only
-    /// [`Net::send_to_restricted`] sends to them, and lists and counters of peers leave them out.
-    /// Their frames and events are still delivered, so the host must filter those.
+    /// Like [`Net::set_peers`], but also stays connected to the `restricted` peers, which are
+    /// removed members. Only [`Net::send_to_restricted`] sends to them, and they are left out of
+    /// peer lists and counters. Their frames and events are still delivered, so the caller must
+    /// filter those.
     pub(crate) fn set_peers_and_restricted(&self, peers: Vec<Peer>, restricted: Vec<Peer>) {
         let _one_at_a_time = lock(&self.shared.changes);
         let old = self.shared.book();
@@ -293,7 +294,8 @@ impl Net {
                 continue;
             }
             let kept = old.links.get(&peer.id).filter(|link| link.key == peer.key);
-            // A peer that is admitted again gets a new link, so that the host sees it come up.
+            // A removed peer that is admitted again gets a new link, so that an `Up` event is
+            // reported for it.
             let kept = kept.filter(|link| is_restricted || !link.is_restricted());
             let link = match kept {
                 Some(link) => {
@@ -331,7 +333,8 @@ impl Net {
         for link in gone {
             self.shared.cut_off(&link);
         }
-        // Attempts queue for turns, so start those of the votes lane first.
+        // Only a few connection attempts run at once, so start the connections for votes before
+        // those for bulk data.
         for lane in Lane::ALL {
             for link in &fresh {
                 let task = dial::keep_open(self.shared.clone(), link.clone(), lane);
@@ -340,7 +343,7 @@ impl Net {
         }
     }
 
-    /// Queues `payload` for `to` even if that peer is restricted.
+    /// Queues `payload` for `to` even if that peer is restricted (a removed member).
     pub(crate) fn send_to_restricted(&self, to: PeerId, lane: Lane, payload: Bytes) {
         let book = self.shared.book();
         let link = book.links.get(&to);
@@ -349,13 +352,14 @@ impl Net {
         }
     }
 
-    /// Returns whether `peer` is up, whether it is restricted or not.
+    /// Returns whether `peer` is connected in both directions. This includes restricted peers
+    /// (removed members).
     pub(crate) fn is_up(&self, peer: &PeerId) -> bool {
         let book = self.shared.book();
         book.links.get(peer).is_some_and(|link| link.is_up())
     }
 
-    /// Returns the peers whose votes lane is open in both directions.
+    /// Returns the peers whose connections for [`Lane::Votes`] are open in both directions.
     pub fn connected(&self) -> Vec<PeerId> {
         let book = self.shared.book();
         let up = book.all().filter(|link| link.is_up());
@@ -449,12 +453,12 @@ struct Book {
 }
 
 impl Book {
-    /// Returns the links of all peers that are not restricted.
+    /// Returns the links of all peers except the restricted ones (removed members).
     fn all(&self) -> impl Iterator<Item = &Arc<Link>> {
         self.links.values().filter(|link| !link.is_restricted())
     }
 
-    /// Returns the link of `peer`, unless it is restricted.
+    /// Returns the link of `peer`, unless it is restricted (a removed member).
     fn get(&self, peer: &PeerId) -> Option<&Arc<Link>> {
         self.links.get(peer).filter(|link| !link.is_restricted())
     }
@@ -492,10 +496,10 @@ struct Shared {
     book: RwLock<Arc<Book>>,
     /// Serialises changes to the peer list.
     changes: Mutex<()>,
-    /// The reader task of each peer and lane.
+    /// The task that reads each incoming connection, by peer and lane (class of traffic).
     inbound: Mutex<BTreeMap<(PeerId, Lane), AbortHandle>>,
     dial_turns: dial_turns::DialTurns,
-    /// The common origin of all ping intervals.
+    /// The instant from which all connections time their pings, so that the pings coincide.
     started: tokio::time::Instant,
     limits: Limits,
     seed: u64,

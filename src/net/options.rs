@@ -18,19 +18,19 @@ pub struct Limits {
     pub handshakes_max: usize,
     /// The timeout of an incoming or outgoing handshake.
     pub handshake_timeout: Duration,
-    /// The maximum number of payloads that are queued for one peer on one lane.
+    /// The maximum number of payloads that are queued for one peer on one lane (class of traffic).
     pub queue_messages_max: usize,
-    /// The maximum number of bytes that are queued for one peer on one lane.
+    /// The maximum number of bytes that are queued for one peer on one lane (class of traffic).
     pub queue_bytes_max: usize,
-    /// The maximum number of bytes of [`Inbound`] values that the host may hold for one peer and
-    /// lane. When it is reached, that connection is not read until the host drops some.
+    /// Limits the total bytes of the [`Inbound`] values from one connection that the caller has not
+    /// dropped yet. At the limit, that connection is not read until the caller drops some of them.
     pub inbound_bytes_max: usize,
     /// The initial delay between attempts to connect to a peer.
     pub backoff_min: Duration,
     /// The maximum delay between attempts to connect to a peer.
     pub backoff_max: Duration,
-    /// The time between pings. The bulk lane uses twice this interval if `silence_max` is at least
-    /// four times as long.
+    /// The time between pings. Connections for bulk data use twice this interval if `silence_max`
+    /// is at least four times `ping_interval`.
     pub ping_interval: Duration,
     /// How long a peer may neither send nor read before its connection is closed.
     pub silence_max: Duration,

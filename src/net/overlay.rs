@@ -16,9 +16,10 @@ use super::{Lane, Net, PeerId, lock};
 /// The network options for a member's overlay. The default offers no overlay and no datagrams.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OverlayOptions {
-    /// The overlay's name, or `None` if the overlay assumes that every peer runs it too.
+    /// The name that is announced in handshakes. If it is `None`, every peer is assumed to run the
+    /// same overlay.
     pub(crate) name: Option<&'static str>,
-    /// The keyring, if the overlay uses datagrams. It has no effect without a name.
+    /// The keyring, if the overlay uses datagrams. It is ignored if `name` is `None`.
     pub(crate) keyring: Option<Keyring>,
     /// The percentage of datagrams that are dropped deliberately to simulate loss.
     pub(crate) loss_percent: u8,
@@ -58,7 +59,8 @@ impl Net {
         self.shared.overlay.is_none() || link.shares_overlay.load(Ordering::Acquire)
     }
 
-    /// Sends an overlay payload. It uses UDP if it `may_be_lost`, fits, and the path is open.
+    /// Sends a message of the gossip overlay. It uses UDP if `may_be_lost` is true, the payload
+    /// fits into a datagram, and UDP is known to reach the peer. Otherwise it uses TCP.
     pub(crate) fn send_overlay(&self, to: PeerId, lane: Lane, payload: Bytes, may_be_lost: bool) {
         let book = self.shared.book();
         let Some(link) = book.get(&to).filter(|link| self.shares(link)) else {

@@ -1,4 +1,5 @@
-//! The send queue of one peer and lane, which is bounded in both messages and bytes.
+//! The send queue of one peer and lane (class of traffic), which is bounded in both messages and
+//! bytes.
 
 use std::collections::VecDeque;
 
@@ -32,8 +33,9 @@ impl Queue {
     pub(super) fn push(&mut self, lane: Lane, payload: Bytes) -> (Sent, u64) {
         let mut dropped = 0;
         while !self.has_room(&payload) {
-            // Votes are resent, and the newest is the most useful. Bulk data is fetched again, and
-            // the oldest is needed first.
+            // For votes, drop the oldest, because the newest is the most useful and lost votes are
+            // resent. For bulk data, drop the new payload, because the oldest is needed first and
+            // the peer asks again for the rest.
             match lane {
                 Lane::Votes if self.pop().is_some() => dropped += 1,
                 Lane::Votes | Lane::Bulk => return (Sent::Full, dropped + 1),

@@ -63,7 +63,7 @@ impl Refusals {
     }
 }
 
-/// The live counters of one peer and lane.
+/// The live counters of one peer and lane (class of traffic).
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) sent: AtomicU64,
@@ -97,7 +97,7 @@ impl Counters {
     }
 }
 
-/// The counters of one peer on one lane.
+/// The counters of one peer on one lane (class of traffic).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LaneStats {
     /// The number of payloads that are currently queued.
@@ -123,11 +123,11 @@ pub struct LaneStats {
 /// The state and counters of one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerStats {
-    /// Whether the votes lane is open in both directions.
+    /// Whether the connections that carry votes are open in both directions.
     pub up: bool,
-    /// The counters of the votes lane.
+    /// The counters for votes and other small, urgent messages.
     pub votes: LaneStats,
-    /// The counters of the bulk lane.
+    /// The counters for bulk data.
     pub bulk: LaneStats,
 }
 

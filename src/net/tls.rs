@@ -45,12 +45,13 @@ const SPKI_PREFIX: [u8; 12] = [
     0x30, 0x2a, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x03, 0x21, 0x00,
 ];
 
-/// The lane and features that a handshake negotiated.
+/// The lane (class of traffic) and the optional features that a handshake negotiated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Agreed {
-    /// The lane that the connection carries.
+    /// The lane (class of traffic) that the connection carries.
     pub(super) lane: Lane,
-    /// Whether the ends exchange process numbers and notices.
+    /// Whether both ends support the frames that identify a process, report its clock and warn of a
+    /// duplicate identity.
     pub(super) tells: bool,
     /// Whether both ends offered the same overlay.
     pub(super) shares_overlay: bool,
@@ -157,7 +158,7 @@ impl Identity {
         Arc::new(config)
     }
 
-    /// Returns the configuration for accepting peers with `allowed` keys on either lane.
+    /// Returns the configuration for accepting connections from peers whose keys are `allowed`.
     pub(super) fn server(
         &self,
         allowed: impl Fn(&PublicKey) -> bool + Send + Sync + 'static,

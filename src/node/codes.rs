@@ -1,7 +1,7 @@
 //! Serialises a result as JSON, adding a `code_name` next to its numeric code.
 //!
 //! The name is omitted if the code is unknown or ambiguous. This is implemented here because `api`
-//! may not depend on the applications or on the register, which define the codes.
+//! may not depend on the applications or on the membership register, which define the codes.
 
 use serde::{Serialize, Serializer};
 

@@ -58,11 +58,11 @@ pub struct Config {
     /// Whether the member signs JSON operations with its own client key for anyone who can reach
     /// its HTTP API. This is meant for `dev`.
     pub signs_operations: bool,
-    /// Whether this process starts without a seat and follows the chain. This must be true exactly
-    /// if its identity is not a founder's.
+    /// Whether this process starts outside the committee and follows the chain. It must be false
+    /// for a founder (a member listed in the genesis file), and true for everyone else.
     pub observer: bool,
-    /// A root of trust that is more recent than the genesis file, which selects the chain to
-    /// bootstrap from. In the file it is written as `VIEW:DIGEST`, or is empty.
+    /// A trusted view and the digest of the block that started it. The member follows only a chain
+    /// that contains this block. In the file it is written as `VIEW:DIGEST`, or is empty.
     #[serde(with = "pin_text")]
     pub pin: Option<Pin>,
     /// The overlay, the observers and the address overrides. In the file, these are top-level keys.
@@ -176,8 +176,9 @@ impl Default for Timing {
     fn default() -> Self {
         Self {
             progress_timeout_first_ms: 2_000,
-            // This outlasts a disk or scheduler stall of 200 ms, and still leaves time to replace a
-            // leader and decide its first block within 400 ms.
+            // 300 ms is long enough to tolerate a disk or scheduler stall of 200 ms. It is also
+            // short enough that a crashed leader is replaced, and the next block decided, within
+            // 400 ms.
             progress_timeout_least_ms: 300,
             progress_timeout_most_ms: 60_000,
             resend_ms: 250,
@@ -303,7 +304,8 @@ pub struct Observer {
     pub address: String,
 }
 
-/// The maximum number of observers per member. Each uses connections and a share of the pool.
+/// The maximum number of observers per member. Each uses connections and a share of the transaction
+/// pool.
 pub const OBSERVERS_MAX: usize = 64;
 
 impl Default for Config {

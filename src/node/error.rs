@@ -18,7 +18,8 @@ use crate::crypto::Digest;
 use crate::net::NetError;
 use crate::storage::{LogError, PackError, SealedError, StoreError, StoreId, TableError};
 
-/// The error of a build without threshold cryptography on a ledger that needs it.
+/// The error message for a build without threshold cryptography that is run on a ledger that needs
+/// it.
 pub(crate) const UNFIT: &str = "this ledger samples its committees at random, which needs the \
     `threshold` feature. Use a build that has that feature";
 
@@ -89,7 +90,8 @@ pub enum NodeError {
     },
 }
 
-/// A conflict between chains that the root of trust does not resolve. No data was changed.
+/// Two chains conflict, and the genesis file and the `pin` setting do not resolve the conflict. No
+/// data was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RootError {
     /// A quorum of one view certified two different blocks that start the next view. Either more
@@ -107,8 +109,8 @@ pub enum RootError {
         /// The digest of the conflicting block.
         theirs: Digest,
     },
-    /// This member's log follows a different chain than the pin. Either the pin is wrong, or the
-    /// member has followed a forged chain.
+    /// This member's log does not contain the trusted block in the `pin` setting. Either that
+    /// setting is wrong, or the member has followed a forged chain.
     #[error("this member's log starts view {view} with a block that does not match the pin")]
     OwnLog {
         /// The pinned view.

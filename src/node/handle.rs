@@ -72,7 +72,8 @@ pub(crate) struct Parts {
     pub(crate) latest: Arc<Latest>,
     pub(crate) pending_replies: Arc<PendingReplies>,
     pub(crate) dropped: Arc<DroppedFrames>,
-    /// A weak reference, so that a remaining handle does not keep the network alive.
+    /// A weak reference, so that a handle that outlives the member does not keep the network
+    /// running.
     pub(crate) net: Weak<Net>,
     pub(crate) shared_status: Arc<SharedStatus>,
     pub(crate) application: Box<dyn Application>,
@@ -108,7 +109,8 @@ impl Handle {
         self.parts.who.me
     }
 
-    /// Submits a client's group, and waits until each of its transactions has reached `promise`.
+    /// Submits a client's signed group of transactions, and waits until each of its transactions
+    /// has reached `promise`.
     ///
     /// Dropping the future does not cancel the submission.
     ///

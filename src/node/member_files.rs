@@ -96,7 +96,7 @@ impl MemberFiles {
         }
         let expected = match held.iter().flatten().next() {
             Some(key) => key.store,
-            // A member that has lost its seat has no consensus key, but keeps its log.
+            // A member that has left the committee has no consensus key, but keeps its log.
             None => Store::read_id(&data).or_else(|_| keys::consensus(dir).map(|key| key.store))?,
         };
         let store = Store::open(&data, expected)?;
@@ -123,7 +123,8 @@ impl MemberFiles {
         })
     }
 
-    /// Returns the replica's options, with the given random seed and first overlay counter.
+    /// Returns the replica's options, with the given random seed and the initial value of the
+    /// counter for overlay messages.
     pub(crate) fn replica(
         &self,
         config: &Config,

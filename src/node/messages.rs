@@ -101,7 +101,7 @@ pub(crate) const JOBS_MAX: usize = 2;
 /// so it is large enough that the network's limit per peer is reached first.
 pub(crate) const FRAMES_MAX: usize = 16_384;
 
-/// A client's group that is waiting to be verified.
+/// A client's signed group of transactions that is waiting to be verified.
 pub(crate) struct Submission {
     /// The signed transactions.
     pub(crate) group: SignedGroup,
@@ -132,7 +132,7 @@ pub(crate) const APPLICATION_WORK_MAX: usize = 8192;
 /// A message from the replica's thread to the notifier.
 #[derive(Debug)]
 pub(crate) enum News {
-    /// The named record is durable at this position in the log.
+    /// The log record with this identifier is durable at this position.
     Saved(Name, Position),
     /// An event from the replica.
     Event(Event),
@@ -146,8 +146,9 @@ pub(crate) const NEWS_MAX: usize = 4096;
 /// Work for the `keys` thread.
 #[derive(Debug)]
 pub(crate) enum KeyWork {
-    /// We have a seat in the announced committee. The register is the replica's own, because the
-    /// copy in the shared status may not yet show that we have caught up.
+    /// We are on the next committee and must provide a key for it. The membership register is
+    /// passed along from the replica, because the copy in the shared status may not yet show that
+    /// we have caught up.
     Answer(Call, Arc<Register>),
     /// A view has started.
     Enter(Box<View>),
@@ -156,8 +157,8 @@ pub(crate) enum KeyWork {
     Generate,
 }
 
-/// The capacity of the `keys` queue. It stays short, because each call or view is answered before
-/// the next one is sent.
+/// The capacity of the `keys` queue. It stays short, because the replica waits for the response to
+/// each key request or view change before it sends the next one.
 pub(crate) const KEY_WORK_MAX: usize = 64;
 
 /// An update for the local database.
@@ -166,10 +167,10 @@ pub(crate) enum TableNote {
     Saved(Name, Position),
     /// A block has been applied, and its record is durable.
     Applied(Arc<Applied>, Arc<Vec<Kept>>),
-    /// The application's state changes up to a sealed height.
+    /// The application's state changes up to a height whose header the committee signs.
     Changes(Height, Vec<Change>),
     /// Delete the rows of blocks up to `floor`. The log files below `before` can also be deleted,
-    /// once their live records have been saved again.
+    /// once the records in them that are still needed have been copied to a newer file.
     Prune {
         /// The last block to prune.
         floor: Height,
@@ -178,11 +179,11 @@ pub(crate) enum TableNote {
         /// The number of the first log file to retain.
         before: u64,
     },
-    /// The live records in the log files below this number have been saved again, including the
-    /// listed batches.
+    /// The records that are still needed from the log files below this number have been copied to a
+    /// newer file. They include the listed batches.
     Resaved(u64, Vec<Digest>),
-    /// The records that a start needs from the log files below this number have been saved again,
-    /// unless they are in the local database.
+    /// A restart no longer needs to read the log files below this number. What it needs from them
+    /// is in the local database or has been copied to a newer file.
     Settled(u64),
 }
 
@@ -194,10 +195,11 @@ pub(crate) const TABLE_NOTES_MAX: usize = 1024;
 pub(crate) enum CheckpointWork {
     /// Write a snapshot, which consists of the ledger's part and the application's part.
     Take(Box<Base>, application::Snapshot),
-    /// A checkpoint block has been certified, or the following block, through which new members
-    /// find it.
+    /// A checkpoint block has been certified, or the block after it has. New members find a
+    /// checkpoint through that next block's header.
     Certified,
-    /// The live records of old log files have been saved again and are durable.
+    /// The records that are still needed from old log files have been durably copied to a newer
+    /// file.
     Resaved,
 }
 
@@ -219,8 +221,8 @@ pub(crate) enum SyncRequest {
 /// The capacity of each sync queue.
 pub(crate) const SYNC_REQUESTS_MAX: usize = 512;
 
-/// One member's share of a sync queue: the segment requests that a new member may have open at one
-/// server, and a few more for maintaining its lease.
+/// The most requests that one member may have in a sync queue. It allows for all segment requests
+/// that a joining member may have open, and a few more that keep its snapshot from being pruned.
 pub(crate) const SYNC_REQUESTS_OF_ONE_MAX: usize = ASKS_MAX + 4;
 
 /// A request for blocks, and the members to which the replica addressed it.

@@ -12,7 +12,7 @@ use super::error::NodeError;
 
 /// The descriptors for a member's own log files, local database and snapshots.
 const OWN: u64 = 96;
-/// The descriptors for each peer: two lanes in each direction, and connection attempts.
+/// The descriptors for each peer: two connections in each direction, and connection attempts.
 const PER_MEMBER: u64 = 8;
 /// The descriptors for clients, which match the number of connections that are served at once.
 const CLIENTS: u64 = 256;

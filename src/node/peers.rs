@@ -34,7 +34,7 @@ const IDLE_MAX: Span = Span::from_ms(15_000);
 /// How long a former member may fetch old blocks, so that asking cannot keep its link open.
 const SERVED_MAX: Span = Span::from_ms(600_000);
 
-/// A member that the register has dropped.
+/// A member that has been removed from the membership register.
 #[derive(Clone, Debug)]
 struct Dropped {
     peer: Peer,
@@ -52,11 +52,13 @@ enum Stage {
 /// The times that decide when the link of a former member is closed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Visit {
-    /// How long it has been connected in total. Time spent offline does not count.
+    /// How long the former member has been connected in total. Time spent offline does not count.
     served: Span,
-    /// The time of the previous call of [`Peers::advance`], if it was connected then.
+    /// The time of the previous call of [`Peers::advance`], if the former member was connected
+    /// then.
     connected: Option<Time>,
-    /// When it last connected or asked for something that it may have. `None` while it is offline.
+    /// When the former member last connected or requested blocks that it may read. `None` while it
+    /// is offline.
     active: Option<Time>,
     next_notice: Option<Time>,
 }
@@ -64,7 +66,7 @@ struct Visit {
 /// What the caller of [`Peers::advance`] has to do.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// Members that have just stopped being full peers.
+    /// Removed members whose connections have just been restricted to fetching old blocks.
     pub(crate) restricted: Vec<MemberId>,
     /// Whether a link has just been closed.
     pub(crate) has_closed: bool,
@@ -79,7 +81,7 @@ pub(crate) struct Peers {
     neighbours: Neighbours,
     /// Members and observers.
     current: Vec<Peer>,
-    /// Oldest first.
+    /// The removed members, oldest first.
     dropped: Vec<Dropped>,
 }
 
@@ -106,7 +108,8 @@ impl Peers {
         certified: Height,
     ) {
         let register = ledger.register();
-        // The block that ended the view of the entry at hand, or `None` for the current view.
+        // The height of the block that ended the current entry's view, or `None` if that view has
+        // not ended.
         let mut view_end = None;
         for (_, entry) in register.audit().entries().rev() {
             if let Deed::View(_) = entry.deed {
@@ -145,7 +148,8 @@ impl Peers {
         self.dropped.reverse();
     }
 
-    /// Looks `member` up in the list of the view that the block at `opening` opened.
+    /// Looks up `member` in the member list of the view that started with the block at height
+    /// `opening`.
     fn listed(
         &self,
         member: &MemberId,
@@ -165,7 +169,7 @@ impl Peers {
         Some(self.peer(listed.identity, &listed.name, &listed.address))
     }
 
-    /// Follows a change of the register.
+    /// Updates the peers after the membership register has changed.
     pub(crate) fn meet(&mut self, register: &Register) {
         let current = self.of(register);
         let is_current = |peer: &Peer| current.iter().any(|other| other.id == peer.id);
@@ -182,7 +186,8 @@ impl Peers {
         self.current = current;
     }
 
-    /// Moves dropped members on to their next stage. Blocks are certified up to `certified`.
+    /// Advances each removed member from full peer to restricted peer, and from there to
+    /// disconnected, when its time has come. Blocks are certified up to `certified`.
     pub(crate) fn advance(
         &mut self,
         now: Time,
@@ -224,7 +229,8 @@ impl Peers {
         progress
     }
 
-    /// Keeps the link of a former member open, because it is fetching blocks that it may have.
+    /// Keeps the link of a former member open, because it is fetching blocks that it is allowed to
+    /// read.
     pub(crate) fn keep_open(&mut self, now: Time, member: &MemberId) {
         if let Some(Stage::Former(visit)) = self.stage_mut(member) {
             visit.active = Some(now);

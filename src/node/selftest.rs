@@ -43,7 +43,7 @@ const KNOCKS_TIME_MAX: Duration = Duration::from_millis(600);
 const KNOCK_MAX: Duration = Duration::from_millis(250);
 /// The progress timeout must be at least this multiple of the decision time.
 const TIMES_LEAST: u64 = 4;
-/// From this multiple of the decision time on, there is no warning.
+/// There is no warning if the progress timeout is at least this multiple of the decision time.
 const TIMES_CALM: u64 = 8;
 
 /// A summary of measured durations.
@@ -64,7 +64,7 @@ pub struct Measured {
     pub sync: Samples,
     /// The data directory, or its parent if it does not exist yet.
     pub place: PathBuf,
-    /// The round-trip times to the slowest of the responding members that a quorum needs.
+    /// The round-trip times to the slowest member among the fastest ones that would form a quorum.
     pub round_trip: Samples,
     /// The number of members that responded. If it is 0, the round trips were measured on loopback.
     pub peers_answered: usize,
@@ -72,7 +72,7 @@ pub struct Measured {
     pub batch_us: u64,
 }
 
-/// The assessment of the lowest progress timeout.
+/// The assessment of the `progress_timeout_least_ms` setting against the measurements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {

@@ -184,8 +184,8 @@ fn fits_build(recovered: &Recovered) -> Result<(), NodeError> {
     Ok(())
 }
 
-/// Fails if the log follows a different chain than the pin. If the log has not reached the pinned
-/// view yet, [`SharedStatus::enter`] checks it later.
+/// Fails if the log conflicts with the trusted block in the `pin` setting. If the log has not
+/// reached that block's view yet, [`SharedStatus::enter`] checks it later.
 fn fits_pin(pin: Option<Pin>, recovered: &Recovered) -> Result<(), NodeError> {
     let Some(pin) = pin else {
         return Ok(());
@@ -219,8 +219,9 @@ fn catch_up(
         if options.config.pin.is_none() || !is_new {
             return Ok(None);
         }
-        // A new member with a pin must bootstrap through the view chain. If it fetched blocks in
-        // order, it would trust them unchecked until it reached the pinned view.
+        // A new member with a trusted block in its `pin` setting must first verify the chain of
+        // views up to that block. If it fetched blocks in order instead, it would trust them
+        // unchecked until it reached that view.
         state_sync::want(data, Height(0))?;
     }
     let listen = match &options.p2p {
@@ -253,7 +254,8 @@ fn catch_up(
     })
 }
 
-/// Returns a random seed, and a first overlay counter that exceeds those of earlier runs.
+/// Returns a random seed, and an initial counter for overlay messages. The counter is derived from
+/// the clock, so that it exceeds the values used before a restart.
 fn chance(clock: Clock) -> Result<([u8; 32], u64), NodeError> {
     let seed = keys::entropy().map_err(NodeError::no_entropy)?;
     Ok((seed, (clock.now().0 / 1_000) << 20))

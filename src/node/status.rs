@@ -71,7 +71,7 @@ struct State {
     failure: Option<String>,
     /// Whether the member should start again after shutdown.
     restarts: bool,
-    /// The operator's pin.
+    /// The trusted block in the `pin` setting.
     pin: Option<Pin>,
     /// The member's directory, quoted for a shell.
     folder: Option<String>,
@@ -81,7 +81,7 @@ struct State {
 }
 
 impl State {
-    /// Recounts the seats against which there is evidence from the current view.
+    /// Recounts the committee members against which there is evidence from the current view.
     fn count_convicted(&mut self) {
         let view = &self.view;
         let of_view = |fault: &&Arc<Fault>| {
@@ -147,7 +147,8 @@ impl SharedStatus {
         }
     }
 
-    /// Publishes the replica's overview, and the amount of output that is `held` for the log.
+    /// Publishes a summary of the replica's state, and the number of outputs that are `held` until
+    /// the log is synced.
     pub(crate) fn set(&self, overview: Overview, held: usize) {
         let mut state = self.state();
         (state.overview, state.held) = (overview, held);
@@ -189,7 +190,7 @@ impl SharedStatus {
         state.health.judge(&state.overview, &state.view)
     }
 
-    /// Sets the pin against which new views are checked.
+    /// Sets the trusted block (the `pin` setting) against which new views are checked.
     pub(crate) fn pin(&self, pin: Option<Pin>) {
         self.state().pin = pin;
     }
@@ -211,7 +212,8 @@ impl SharedStatus {
         }
     }
 
-    /// Records the start of a view. Stops the member if the view conflicts with the pin.
+    /// Records the start of a view. Stops the member if the view conflicts with the trusted block
+    /// in the `pin` setting.
     pub(crate) fn enter(&self, view: View) {
         let mut state = self.state();
         let pin = state.pin.filter(|pin| pin.view == view.id());
@@ -228,7 +230,7 @@ impl SharedStatus {
         Arc::clone(&self.state().view)
     }
 
-    /// Records an applied block, and the new register if the block changed it.
+    /// Records an applied block, and the new membership register if the block changed it.
     pub(crate) fn applied(
         &self,
         header: &Header,
@@ -436,7 +438,7 @@ impl SharedStatus {
         let mut state = self.state();
         let uncertified = uncertified.into_iter();
         state.uncertified = uncertified.map(|header| (header.height, header)).collect();
-        // A fault appears twice in the log if it was saved again before pruning.
+        // A fault appears twice in the log if it was copied to a newer file before pruning.
         for fault in faults {
             if !state.faults.iter().any(|held| **held == fault) {
                 state.faults.push(Arc::new(fault));
@@ -445,7 +447,7 @@ impl SharedStatus {
         state.count_convicted();
     }
 
-    /// Returns the height of the newest applied block, and the register after it.
+    /// Returns the height of the newest applied block, and the membership register after it.
     pub(crate) fn register(&self) -> (Height, Arc<Register>) {
         let state = self.state();
         (state.tip.header.height, Arc::clone(&state.register))

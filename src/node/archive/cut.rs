@@ -1,4 +1,5 @@
-//! Divides the blocks in a member's log into extents, and finds a certificate for each.
+//! Divides the blocks in a member's log into extents (ranges of blocks that are archived as one
+//! object), and finds a certificate for each.
 //!
 //! The cutter receives the log's records in order. It remembers only the positions of batches, and
 //! reads their bytes again when an extent is encoded.
@@ -23,7 +24,8 @@ use crate::consortium::{Block, Record};
 use crate::crypto::{Digest, Domain};
 use crate::storage::{LogReader, Position};
 
-/// The limits at which an extent ends. It also ends with its view.
+/// The size limits of an extent (an archived range of blocks). An extent also ends at the last
+/// block of a view.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cut {
     /// The number of blocks.
@@ -39,7 +41,8 @@ impl Cut {
         bytes: EXTENT_BYTES,
     };
 
-    /// Returns whether an extent ends with `body`, given its size including that block.
+    /// Returns whether the block with `body` is the last one of its extent (range of blocks).
+    /// `blocks` and `bytes` are the extent's size including that block.
     pub(crate) fn ends(&self, body: &Body, blocks: usize, bytes: u64) -> bool {
         let is_last_of_view = matches!(body, Body::Reconfiguration(_));
         is_last_of_view || blocks >= self.blocks || bytes >= self.bytes
@@ -62,7 +65,7 @@ impl Source {
     }
 }
 
-/// A block of an extent that has not been written yet.
+/// A block that is waiting to be written to the archive.
 struct Planned {
     header: Header,
     digest: Digest,
@@ -70,7 +73,7 @@ struct Planned {
     batches: Vec<(Digest, Source)>,
 }
 
-/// The consecutive blocks of one view that will form an extent.
+/// Consecutive blocks of one view that will be archived together as one object (an extent).
 pub(super) struct Stretch {
     previous: Digest,
     blocks: Vec<Planned>,
@@ -78,7 +81,7 @@ pub(super) struct Stretch {
     bytes: u64,
 }
 
-/// Turns the records of a log into extents.
+/// Groups the blocks in a log into extents, the ranges of blocks that an archive stores.
 pub(super) struct Cutter {
     chain: Digest,
     cut: Cut,
@@ -86,9 +89,9 @@ pub(super) struct Cutter {
     archived: (Height, Digest),
     /// The last block that was processed or skipped as already archived. It is initially genesis.
     last: (Height, Digest),
-    /// The stretch to which new blocks are added.
+    /// The range of blocks that is still being filled.
     growing: Stretch,
-    /// The complete stretches that no certificate covers yet.
+    /// The complete ranges of blocks that no certificate covers yet.
     waiting: VecDeque<Stretch>,
     batches: HashMap<Digest, Source>,
     /// The newest certificate of a processed block.
@@ -132,13 +135,13 @@ impl Stretch {
             .header
     }
 
-    /// Returns the size of the encoded extent.
+    /// Returns the size that these blocks have in the archive.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Encodes the blocks up to height `last` as an extent. Fails if a batch cannot be read from
-    /// the log.
+    /// Encodes the blocks up to height `last` as one archive object (an extent). Fails if a batch
+    /// cannot be read from the log.
     pub(super) fn encode(
         &self,
         chain: Digest,
@@ -176,8 +179,8 @@ impl Stretch {
 }
 
 impl Cutter {
-    /// Creates a cutter for the chain that starts with `genesis`. The archive already contains the
-    /// blocks up to `archived`, which is genesis if it is empty.
+    /// Creates a cutter for the chain that starts with `genesis`. `archived` is the last block that
+    /// the archive already contains, or the genesis block if the archive is empty.
     pub(super) fn new(genesis: &Header, cut: Cut, archived: (Height, Digest)) -> Self {
         let digest = genesis.digest();
         Self {
@@ -226,8 +229,8 @@ impl Cutter {
             .collect()
     }
 
-    /// Processes the next log record, and returns the extents that are now complete and certified,
-    /// in order. The cutter must not be used after an error.
+    /// Processes the next log record, and returns the extents (ranges of blocks) that are now
+    /// complete and certified, in order. The cutter must not be used after an error.
     pub(super) fn take(
         &mut self,
         record: Record,
@@ -329,7 +332,7 @@ impl Cutter {
         Ok(())
     }
 
-    /// Returns the blocks that have been processed but not returned in an extent yet, in order.
+    /// Returns the blocks that have been processed but not yet handed over for archiving, in order.
     fn planned(&self) -> impl Iterator<Item = &Planned> {
         let stretches = self.waiting.iter().chain([&self.growing]);
         stretches.flat_map(|stretch| &stretch.blocks)
@@ -389,7 +392,8 @@ impl Cutter {
         Ok(ready)
     }
 
-    /// Returns the incomplete extent and its newest certificate, if any of its blocks is certified.
+    /// Returns the range of blocks that follows the last archived one, with its newest certificate.
+    /// Returns `None` if none of these blocks is certified.
     pub(super) fn tail(&self) -> Option<(&Stretch, Certificate)> {
         let certificate = self.certificate.clone()?;
         let height = certificate.ballot.height;
@@ -401,8 +405,8 @@ impl Cutter {
 }
 
 impl Stretch {
-    /// Makes the stretch ignore blocks. They are already archived, and their batches may have been
-    /// pruned.
+    /// Marks this range as skipped, so that no blocks are added to it. This is used while the log's
+    /// blocks are already in the archive, because their batches may have been pruned.
     fn fall_asleep(&mut self) {
         self.bytes = 0;
     }

@@ -18,8 +18,8 @@ use crate::crypto::{Digest, Domain};
 
 /// The first bytes of an extent.
 const HEAD: &[u8; 20] = b"consortium extent 1\n";
-/// The size of the opening: the magic bytes, chain id, view, first and last height, and previous
-/// digest.
+/// The size of an extent's preamble, which contains the magic bytes, the chain id, the view, the
+/// first and last height, and the previous digest.
 pub(super) const OPENING_BYTES: u64 = 20 + 32 + 8 + 8 + 8 + 32;
 /// The size of the checksum after the last block.
 pub(super) const CLOSING_BYTES: u64 = 32;
@@ -47,7 +47,7 @@ pub(crate) struct Opening {
     pub(crate) previous: Digest,
 }
 
-/// A decoded extent, which is internally consistent.
+/// A decoded extent (range of blocks) whose hash links and digests have been checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Extent {
     /// The description of its contents.
@@ -56,7 +56,8 @@ pub(crate) struct Extent {
     pub(crate) blocks: Vec<(Block, Digest)>,
     /// The batches that the blocks refer to.
     pub(crate) batches: BTreeMap<Digest, Bytes>,
-    /// For each block, the size that the extent would have if it ended there.
+    /// For each block, the size in bytes that the encoded object would have if it ended with that
+    /// block.
     pub(crate) sizes: Vec<u64>,
 }
 
@@ -70,8 +71,8 @@ pub(crate) struct ExtentError {
     pub(crate) what: String,
 }
 
-/// Returns the maximum size of an extent or a tail: a nearly full extent plus the largest possible
-/// block and a proof.
+/// Returns the maximum size of an archive object that contains blocks. It allows for an extent just
+/// below its size limit, one more block of the largest size, and a proof.
 pub(crate) fn extent_bytes_max(bounds: &Bounds) -> u64 {
     let batch = bounds.batch_bytes_max as u64 + 4;
     let body = (BODY_BYTES_MAX + HEADER_BYTES_MAX) as u64;
@@ -115,8 +116,8 @@ impl Writer {
     }
 }
 
-/// Returns the encoded size of a block from the lengths of its header, its body and its new
-/// batches.
+/// Returns the encoded size of a block. `batches` gives the lengths of those of its batches that no
+/// earlier block in the extent contains.
 pub(super) fn block_bytes(header: usize, body: usize, batches: impl Iterator<Item = u64>) -> u64 {
     let batches: u64 = batches.map(|length| 4 + length).sum();
     12 + header as u64 + body as u64 + batches

@@ -4,7 +4,8 @@
 //! it is forgotten.
 //!
 //! Invariants:
-//! - An object is deleted only because it is below a floor, never because this member lacks it.
+//! - An object is deleted only because its version is below the key's *floor* (the oldest version
+//!   that is not erased), never because this member lacks it.
 //! - Floors only rise. If a lagging member uploads a forgotten value, the next round deletes it
 //!   again.
 //! - A failure for one key does not block the other keys.
@@ -65,7 +66,8 @@ impl Mirror {
         failure.map_or(Ok(bytes), Err)
     }
 
-    /// Mirrors the values of one key. `theirs` must be sorted.
+    /// Mirrors the values of one key. `ours` lists this member's files, and `theirs` lists the
+    /// archive's objects, which must be sorted.
     fn mirror(
         &self,
         (objects, chain): (&Objects, &Digest),
@@ -104,7 +106,7 @@ impl Mirror {
     }
 }
 
-/// Returns the name of the object for a value or a floor.
+/// Returns the object name for a value, or for a floor (a marker that earlier versions are erased).
 pub(crate) fn object(chain: &Digest, place: &Place, name: Name) -> String {
     format!("{chain}/{FOLDER}/{place}/{name}")
 }
@@ -117,7 +119,7 @@ pub(crate) fn parse(chain: &Digest, object: &str) -> Option<(Place, Name)> {
     Some((Place::parse(place)?, name))
 }
 
-/// Lists the archive's values and floors for `chain`, sorted within each key.
+/// Lists the values and erasure markers that the archive has for `chain`, sorted within each key.
 pub(crate) fn listed(
     objects: &Objects,
     chain: &Digest,

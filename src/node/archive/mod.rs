@@ -91,9 +91,9 @@ pub enum ArchiveError {
     /// The log lacks the last certificate of a view that has ended.
     #[error("the log has no certificate of view {view} that covers height {height}")]
     Uncovered {
-        /// The last height of the extent that is not covered.
+        /// The last height of the range of blocks that has no certificate.
         height: Height,
-        /// The extent's view.
+        /// The view that ordered those blocks.
         view: ViewId,
     },
     /// A batch is missing from the log, or does not match its digest.

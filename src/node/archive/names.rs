@@ -16,16 +16,16 @@ use crate::storage::Listed;
 pub(crate) enum Kind {
     /// A run of blocks.
     Extent,
-    /// The certificate that covers an extent.
+    /// The certificate that covers a run of blocks.
     Proof,
 }
 
-/// What the listing shows about one extent.
+/// What the archive's object names and sizes show about one extent (range of blocks).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Known {
-    /// The extent's last height.
+    /// The height of the last block in the range.
     pub(crate) last: Height,
-    /// The extent's size, or `None` if only its proof exists.
+    /// The size of the object that contains the blocks, or `None` if only its proof exists.
     pub(crate) extent: Option<u64>,
     /// Whether its proof exists.
     pub(crate) has_proof: bool,
@@ -34,11 +34,11 @@ pub(crate) struct Known {
 /// The objects of one chain in an archive, judging only by their names and sizes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Listing {
-    /// The extents, by first and last height.
+    /// The extents (ranges of blocks), by first and last height.
     pub(crate) extents: BTreeMap<(Height, Height), Known>,
-    /// The size of the tail, if there is one.
+    /// The size of the tail object, which holds the newest blocks, if there is one.
     pub(crate) tail: Option<u64>,
-    /// The forgettable values and their floors.
+    /// The forgettable values, and the markers that record which versions are erased.
     pub(crate) forgettable: Vec<(Place, Name)>,
     /// The unrecognised names of objects that are not empty.
     pub(crate) foreign: Vec<String>,
@@ -49,7 +49,7 @@ pub(crate) fn folder(chain: &Digest) -> String {
     chain.to_string()
 }
 
-/// Returns the name of an extent or a proof.
+/// Returns the object name for the blocks from `first` to `last`, or for their proof.
 pub(crate) fn name(chain: &Digest, kind: Kind, first: Height, last: Height) -> String {
     let end = match kind {
         Kind::Extent => "extent",
@@ -58,7 +58,7 @@ pub(crate) fn name(chain: &Digest, kind: Kind, first: Height, last: Height) -> S
     format!("{chain}/{:020}-{:020}.{end}", first.0, last.0)
 }
 
-/// Returns the name of the tail.
+/// Returns the name of the tail object, which holds the blocks after the last full range.
 pub(crate) fn tail(chain: &Digest) -> String {
     format!("{chain}/tail")
 }
@@ -96,13 +96,14 @@ impl Listing {
         listing
     }
 
-    /// Returns the total size of the extents and the tail.
+    /// Returns the total size of the objects that contain blocks.
     pub(crate) fn bytes(&self) -> u64 {
         let extents = self.extents.values().filter_map(|known| known.extent);
         extents.sum::<u64>() + self.tail.unwrap_or_default()
     }
 
-    /// Returns the heights of the last extent up to which the archive has no gap.
+    /// Returns the first and last height of the newest extent (range of blocks) that follows from
+    /// block 1 without a gap.
     pub(crate) fn end(&self) -> Option<(Height, Height)> {
         let (mut next, mut end) = (Height(1), None);
         for ((first, last), known) in &self.extents {

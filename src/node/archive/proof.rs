@@ -1,4 +1,5 @@
-//! Encodes and decodes the proofs of extents, and the tail.
+//! Encodes and decodes the proofs of extents (archived ranges of blocks), and the tail, which holds
+//! the newest blocks.
 //!
 //! An extent's last block need not have its own certificate. A proof therefore consists of a later
 //! certificate of the same view, and the headers that lead to it. Members may choose different
@@ -17,7 +18,7 @@ use crate::crypto::Digest;
 
 /// The first bytes of a proof.
 const HEAD: &[u8; 19] = b"consortium proof 1\n";
-/// The first bytes of a tail.
+/// The first bytes of the tail object, which holds the newest blocks.
 const TAIL_HEAD: &[u8; 18] = b"consortium tail 1\n";
 /// The maximum size of an encoded certificate.
 const CERTIFICATE_BYTES_MAX: usize = 32 << 10;
@@ -27,7 +28,8 @@ const HEADER_BYTES_MAX: usize = 512;
 pub(crate) const PROOF_BYTES_MAX: u64 =
     (CERTIFICATE_BYTES_MAX + EXTENT_BLOCKS_MAX * (HEADER_BYTES_MAX + 4) + 64) as u64;
 
-/// A certificate that covers an extent, and the headers that link the two.
+/// Proves an extent (range of blocks) with a certificate, and with the headers that lead from the
+/// extent's last block to the certified one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Proof {
     /// PERSIST votes for the last of `headers`, or for the extent's last block if there are none.
@@ -111,7 +113,8 @@ impl Proof {
     }
 }
 
-/// Encodes a tail from a partial extent and its proof.
+/// Encodes the tail object from the newest blocks, which do not fill an extent yet, and their
+/// proof.
 pub(crate) fn encode_tail(extent: &Bytes, proof: &Proof) -> Bytes {
     let mut out = TAIL_HEAD.to_vec();
     out.extend_from_slice(&(extent.len() as u64).to_le_bytes());
@@ -120,10 +123,11 @@ pub(crate) fn encode_tail(extent: &Bytes, proof: &Proof) -> Bytes {
     out.into()
 }
 
-/// The length of the prefix of a tail that contains its heights.
+/// How many bytes of the tail object must be read to learn its first and last height.
 pub(crate) const TAIL_OPENING_BYTES: u64 = TAIL_HEAD.len() as u64 + 8 + OPENING_BYTES;
 
-/// Parses the unverified opening from the first bytes of a tail.
+/// Parses the chain id and the heights from the first bytes of the tail object, without verifying
+/// them.
 pub(crate) fn tail_opening(bytes: &Bytes) -> Option<Opening> {
     let mut reader = Reader {
         rest: bytes,
@@ -134,7 +138,7 @@ pub(crate) fn tail_opening(bytes: &Bytes) -> Option<Opening> {
     reader.opening().ok()
 }
 
-/// Decodes a tail.
+/// Decodes the tail object into the newest blocks and their proof.
 pub(crate) fn decode_tail(bytes: &Bytes) -> Result<(Extent, Proof), ExtentError> {
     let wrong = |what: String| ExtentError { height: None, what };
     let cut = || wrong("it is truncated".into());

@@ -32,7 +32,8 @@ use crate::storage::{Follower, LogReader, Objects, ObjectsError, Record, Store, 
 /// The number of log bytes between two progress reports.
 const PROGRESS_BYTES: u64 = 4 << 20;
 
-/// How often we try to create an object that the store reports as existing but then cannot find.
+/// The most attempts to create an object. A retry is needed if the store reports that the object
+/// exists, but then cannot return it.
 const TRIES: u32 = 5;
 
 /// Archives one member's chain.
@@ -45,47 +46,48 @@ pub struct Archiver {
     follower: Follower,
     log: LogReader,
     cutter: Cutter,
-    /// The height up to which the archive has every extent.
+    /// The height up to which the archive has all blocks, not counting the tail object.
     height: Height,
     reading: TailReading,
     mirror: Mirror,
 }
 
-/// Reads the archive's current tail.
+/// Reads the archive's tail object, which holds the blocks after the last full range.
 struct TailReading {
-    /// The maximum size of a tail.
+    /// The maximum size of the tail object.
     bytes_max: u64,
-    /// The opening of the last tail that we read completely and found consistent.
+    /// The first bytes of the last tail object that we read completely and found consistent. If
+    /// they are unchanged, it is not read again.
     checked: Bytes,
 }
 
 /// The result of one round of archiving.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Round {
-    /// The number of extents that were written.
+    /// The number of extents (ranges of blocks) that were written.
     pub written: u64,
-    /// The number of this log's extents that already existed.
+    /// The number of extents (ranges of blocks) in this log that the archive already had.
     pub present: u64,
-    /// The number of bytes written, including proofs and the tail.
+    /// The number of bytes written, including proofs and the object with the newest blocks.
     pub bytes: u64,
-    /// The height up to which the archive has every extent.
+    /// The height up to which the archive has all blocks in complete extents (ranges of blocks).
     pub extents_height: Height,
-    /// The height up to which the archive has the chain, including the tail.
+    /// The height up to which the archive has all blocks, including the newest ones in `tail`.
     pub height: Height,
     /// The height of the newest block in the member's log.
     pub member_height: Height,
-    /// The blocks after the last full extent.
+    /// The newest blocks, which do not fill an extent (range of blocks) yet.
     pub tail: Option<Tail>,
 }
 
-/// The certified blocks after the last full extent.
+/// The newest certified blocks, which do not fill an extent (range of blocks) yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Tail {
     /// The first height.
     pub first: Height,
     /// The last height.
     pub last: Height,
-    /// Whether this round wrote the tail.
+    /// Whether this round of archiving wrote these blocks.
     pub written: bool,
 }
 
@@ -102,7 +104,8 @@ impl Archiver {
         Self::with((dir, &config), &genesis, objects, Cut::FORMAT)
     }
 
-    /// Like [`Archiver::open`], but with different limits for extents.
+    /// Like [`Archiver::open`], but with different limits on how many blocks and bytes go into one
+    /// object.
     pub(in crate::node) fn with(
         (dir, config): (&Path, &Config),
         genesis: &Genesis,
@@ -240,8 +243,8 @@ impl Archiver {
         Ok(())
     }
 
-    /// Writes an extent, and returns whether it was new. The inner error describes how an existing
-    /// one differs.
+    /// Writes the object for a range of blocks, and returns whether it was new. If a different
+    /// object already has this name, the inner error describes the difference.
     fn content(
         &self,
         name: &str,
@@ -259,7 +262,7 @@ impl Archiver {
         }
     }
 
-    /// Writes a proof. If one exists already, checks that it also covers the extent.
+    /// Writes a proof. If one exists already, checks that it also covers the blocks in `stretch`.
     fn cover(
         &self,
         name: &str,
@@ -302,8 +305,7 @@ impl Archiver {
         }
     }
 
-    /// Writes the certified blocks after the last full extent, unless the archive's tail already
-    /// has them.
+    /// Writes the newest certified blocks to the tail object, unless it already has them.
     fn tail(&mut self, round: &mut Round) -> Result<(), ArchiveError> {
         let (objects, chain, next) = (&self.objects, &self.chain, self.height.next());
         let ours = self.cutter.tail();
@@ -349,8 +351,8 @@ impl Archiver {
 impl TailReading {
     /// Returns the first and last height of the archive's tail, or `None` if there is no valid one.
     ///
-    /// A tail that claims to end below `ours` is not checked further, because we will replace it.
-    /// Signatures are left to `verify`.
+    /// A tail that claims to end below `ours`, the last height that we would write, is not checked
+    /// further, because we will replace it. Signatures are left to `verify`.
     fn held(
         &mut self,
         (objects, chain): (&Objects, &Digest),
@@ -412,7 +414,7 @@ fn take(
 }
 
 /// Searches the whole log for a batch, and passes it to the cutter. This is needed only in the rare
-/// case that a block refers to a batch from an extent that is already archived.
+/// case that a block reuses a batch of an already archived block, which the cutter has forgotten.
 fn take_again(
     cutter: &mut Cutter,
     (folder, store): &(PathBuf, StoreId),
@@ -434,7 +436,7 @@ fn take_again(
     Ok(())
 }
 
-/// Returns the digest of the last header in the archived extent with these heights.
+/// Returns the digest of the last header in the archived range of blocks with these heights.
 fn newest(
     (objects, chain): (&Objects, &Digest),
     (first, last): (Height, Height),

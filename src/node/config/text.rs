@@ -39,7 +39,7 @@ pub(in crate::node) fn merged(
     for (key, value) in &mut table {
         let name = format!("{VARIABLE_PREFIX}{}", key.to_uppercase());
         let is_list = value.is_table() || value.is_array();
-        // Compose files pass an unset variable as an empty one.
+        // Treat an empty variable as unset, because Docker Compose passes unset variables that way.
         let given = variable(&name).filter(|given| !given.is_empty() && !is_list);
         if let Some(given) = given {
             let wanted = match value.is_bool() {

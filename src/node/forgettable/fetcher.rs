@@ -15,15 +15,16 @@ use crate::net::PeerId;
 /// The maximum number of values that are being fetched. Further ones are found again by a later
 /// sweep of all keys.
 pub(super) const SOUGHT_MAX: usize = 8192;
-/// The maximum number of outstanding requests. Their values total at most 2 MiB, which leaves room
-/// for batches on the bulk lane.
+/// The maximum number of outstanding requests. The responses total at most 2 MiB, which leaves room
+/// for batches in the send queue for bulk data.
 pub(super) const OPEN_MAX: usize = 16;
-/// The delay before the first round, because the writing client is probably about to upload the
-/// value.
+/// The delay before peers are first asked for a value, because the client that wrote the key is
+/// probably about to upload it.
 pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(500);
 /// The timeout after which a peer is assumed not to have the value.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// The number of rounds after which a value is left to the next sweep.
+/// How many times all peers are asked for a value. After that, it is not requested again until the
+/// next scan of all keys.
 pub(super) const ROUNDS_MAX: u32 = 7;
 
 /// A version whose value is missing.
@@ -77,8 +78,8 @@ impl Fetcher {
         self.sought.len()
     }
 
-    /// Handles a response, and returns whether `from` was asked for `digest`. If so, the next
-    /// request becomes due, unless the caller then calls `found`.
+    /// Handles a response, and returns whether `from` was asked for `digest`. If so, the next peer
+    /// will be asked without delay, unless the caller now calls `found`.
     pub(super) fn answered(&mut self, now: Instant, from: &PeerId, digest: &Digest) -> bool {
         let is_asked = self.open.get(digest).is_some_and(|(peer, _)| peer == from);
         if is_asked {

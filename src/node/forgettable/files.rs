@@ -32,7 +32,7 @@ pub(crate) const FILE_BYTES_MAX: usize = 2 + KEY_BYTES_MAX + 32 + VALUE_BYTES_MA
 /// The most files of one key that are erased before other keys get their turn. Each needs a sync.
 pub(super) const ERASED_AT_ONCE: usize = if cfg!(test) { 8 } else { 256 };
 
-/// A value with its key and salt, from which its stand-in is computed.
+/// A value with its key and salt. The ledger stores only a digest of the three.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Salted {
     pub(crate) key: Bytes,
@@ -41,7 +41,7 @@ pub(crate) struct Salted {
 }
 
 impl Salted {
-    /// Returns the salted digest that the stand-in contains.
+    /// Returns the salted digest that the ledger stores instead of the value.
     pub(crate) fn digest(&self) -> Digest {
         let stand_in = stand_in(&self.key, &self.salt, &self.value);
         digest_in(&stand_in).expect("a stand-in holds a digest")
@@ -126,7 +126,8 @@ impl Name {
         (name.to_string() == text).then_some(name)
     }
 
-    /// Returns the highest floor among `names`, or 1 if there is none.
+    /// Returns the version below which all values are erased, according to the markers in `names`.
+    /// It is 1 if there is no marker.
     pub(crate) fn floor<'a>(names: impl IntoIterator<Item = &'a Self>) -> u64 {
         let floors = names.into_iter().map(|name| match name {
             Self::Floor(floor) => *floor,

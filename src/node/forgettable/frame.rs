@@ -1,4 +1,4 @@
-//! The messages with which members fetch forgettable values from each other, on the bulk lane.
+//! The messages with which members fetch forgettable values from each other.
 //!
 //! They start with [`MARK`], which no replica message does, so they can be routed past the replica.
 //! Decoding enforces the size limits of keys and values.

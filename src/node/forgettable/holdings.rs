@@ -23,23 +23,23 @@ use crate::crypto::Digest;
 
 /// The number of lock stripes, which is how many keys can wait for the disk concurrently.
 const LOCKS: usize = 32;
-/// The most missing values that are reported for one key. It is one more than the fetcher has room
-/// for, so that the fetcher notices that some are left out.
+/// The most missing values that are reported for one key. It exceeds the fetcher's capacity by one,
+/// so that the fetcher overflows and knows that it must look for the rest later.
 const LACKING_MAX: usize = SOUGHT_MAX + 1;
 
 /// A function that returns the newest state.
 pub(crate) type State = Box<dyn Fn() -> Arc<dyn Reader> + Send + Sync>;
 
-/// The status of the value that a stand-in refers to.
+/// The status of a forgettable value, of which the ledger stores only a salted digest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Found<T> {
     /// The value is stored on this member.
     Held(T),
-    /// The state has the stand-in, but the value has not arrived yet.
+    /// The state has the value's digest, but the value has not arrived yet.
     Lacking,
-    /// The state has the stand-in, but its owner has had the value erased.
+    /// The state has the value's digest, but the owner has had the value erased.
     Forgotten,
-    /// No retained version of the key has this stand-in.
+    /// No retained version of the key has this digest.
     Absent,
 }
 
@@ -48,12 +48,12 @@ pub(crate) struct Holdings {
     files: Files,
     state: State,
     locks: [Mutex<()>; LOCKS],
-    /// The worker's queue.
+    /// The queue of the `forgettable` thread.
     pub(crate) inbox: Inbox,
 }
 
 impl Holdings {
-    /// Creates the holdings for the values in `files`.
+    /// Creates the store for the values in `files`.
     pub(crate) fn new(files: Files, state: State) -> Self {
         Self {
             files,
@@ -126,8 +126,8 @@ impl Holdings {
     /// Erases the values of `key` that are forgotten or no longer retained, and returns the newest
     /// versions whose bytes are missing. It reads each retained version at most once.
     ///
-    /// A version above the newest one in the state is kept, because it executes again after a
-    /// power failure.
+    /// A file whose version is newer than the state is kept. After a power failure the state can
+    /// lag behind the files, and the transaction that wrote that version will be executed again.
     pub(crate) fn settle(&self, key: &[u8]) -> io::Result<Vec<(u64, Digest)>> {
         let place = Place::of(key);
         let _lock = self.lock(&place);
@@ -147,7 +147,7 @@ impl Holdings {
         let numbers: BTreeSet<u64> = values.iter().map(|(_, number)| *number).collect();
         let held: BTreeMap<Digest, u64> = values.into_iter().collect();
 
-        // The newest version of each stand-in that has no file of its own.
+        // For each digest, find the newest version that has no file of its own.
         let (mut unfiled, mut lacking_count) = (BTreeMap::new(), 0);
         for (number, digest) in stand_ins.digests(floor..=stand_ins.newest()) {
             if numbers.contains(&number) || unfiled.contains_key(&digest) {
@@ -168,7 +168,8 @@ impl Holdings {
         let mut lacking = Vec::new();
         for (digest, number) in unfiled {
             match held.get(&digest) {
-                // One stand-in was put twice, so its bytes stay as long as the later version does.
+                // Two versions have the same digest and share one file. Rename it after the later
+                // version, so that it is kept for as long as that version is.
                 Some(lower) if *lower < number => {
                     let path = |number| self.files.path(&place, Name::Value(number, digest));
                     fs::rename(path(*lower), path(number))?;
@@ -182,7 +183,7 @@ impl Holdings {
         Ok(lacking)
     }
 
-    /// Erases some of the files below `floor`, and queues `key` again if more remain.
+    /// Erases some of the files of versions below `floor`, and queues `key` again if more remain.
     fn raise(&self, key: &[u8], floor: u64, names: &[Name]) -> io::Result<()> {
         if !self.files.raise(&Place::of(key), floor, names)? {
             self.inbox.touch([Bytes::copy_from_slice(key)]);
@@ -211,7 +212,8 @@ impl Holdings {
             let lock = self.lock(place);
             let state = self.state();
             let now = StandIns::of(&*state, key).ok_or(Found::Absent)?;
-            // A `forget` covers all versions so far, so it would have raised the floor above this.
+            // A `forget` erases all earlier versions. If this version is still retained, none has
+            // executed since the search.
             if number >= now.floor() {
                 let later = now.find(searched.newest() + 1..=now.newest(), digest);
                 return Ok((later.unwrap_or(number), lock));

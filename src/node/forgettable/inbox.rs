@@ -81,7 +81,8 @@ impl Inbox {
         true
     }
 
-    /// Queues `keys` to be settled.
+    /// Queues `keys`, so that the worker erases their obsolete values and fetches their missing
+    /// ones.
     pub(super) fn touch(&self, keys: impl IntoIterator<Item = Bytes>) {
         let mut mail = self.mail();
         for key in keys {

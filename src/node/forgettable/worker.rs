@@ -31,16 +31,19 @@ use crate::node::status::SharedStatus;
 
 /// The longest wait for work before the thread checks its timers and whether to stop.
 const TICK: Duration = Duration::from_millis(100);
-/// The interval between sweeps while values are missing or the disk is failing.
+/// The interval between scans of all forgettable keys, while values are missing or the disk is
+/// failing.
 const SWEEP_EVERY: Duration = Duration::from_secs(300);
 /// The number of bytes per second that one peer is served. Further requests are ignored.
 const SERVED_BYTES_MAX: usize = 16 << 20;
-/// The least that a response is charged on top of its size, so that small ones are not free.
+/// Each response counts against the peer's allowance with its size plus at least this many bytes,
+/// so that small responses are limited too.
 const ANSWER_CHARGE_BYTES: usize = 8 << 10;
 /// The bytes charged for each microsecond spent on a request. A quarter of a second of work
 /// therefore uses up a peer's allowance for one second.
 const CHARGE_BYTES_PER_US: usize = SERVED_BYTES_MAX / 250_000;
-/// The time after which no further key is settled until newly forgotten values have been erased.
+/// The longest time spent checking the versions of keys before the thread goes back to erasing
+/// newly forgotten values.
 const SETTLE_SLICE: Duration = Duration::from_millis(50);
 
 /// The dependencies of the `forgettable` thread.
@@ -57,19 +60,21 @@ pub(crate) struct Worker {
 struct Sweep {
     prefixes: Prefixes,
     from: Bytes,
-    /// Whether the sweep may have values to erase, and therefore does not wait for the fetcher.
+    /// Whether this scan may find values that must be erased. If so, it continues even while the
+    /// fetcher is full.
     is_urgent: bool,
 }
 
 struct Running {
     worker: Worker,
     fetcher: Fetcher,
-    /// Changed keys whose forgotten values are erased, but which are not settled yet.
+    /// Changed keys whose forgotten values are erased, but whose versions have not yet been checked
+    /// for obsolete or missing values.
     unsettled: KeyQueue,
     sweep: Option<Sweep>,
     /// When the last sweep ended, or `None` if the next one may start immediately.
     swept: Option<Instant>,
-    /// Whether changed keys may have been missed, which requires an urgent sweep.
+    /// Whether changed keys may have been missed. All keys must then be scanned immediately.
     has_lost_keys: bool,
     /// Whether a disk operation has failed since the last sweep started.
     has_failed: bool,
@@ -134,8 +139,8 @@ impl Running {
         self.ask();
     }
 
-    /// Starts a sweep if one is due, and settles its next few keys. Returns whether it made
-    /// progress.
+    /// Starts a scan of all keys if one is needed, and checks the next few keys for obsolete or
+    /// missing values. Returns whether it made progress.
     fn sweep_on(&mut self) -> bool {
         let is_late = self.swept.is_none_or(|at| at.elapsed() >= SWEEP_EVERY);
         let is_urgent = self.has_lost_keys || self.has_failed && is_late;
@@ -159,7 +164,8 @@ impl Running {
         };
         let keys = sweep.prefixes.keys(&*holdings.state(), &sweep.from);
         if keys.is_empty() {
-            // If an urgent sweep left values out, a sweep that waits for room follows at once.
+            // An urgent scan does not wait for the fetcher, so it may have skipped missing values.
+            // In that case, start another scan at once, which does wait.
             let goes_on = sweep.is_urgent && self.fetcher.has_left_out && !self.has_failed;
             (self.sweep, self.swept) = (None, (!goes_on).then(Instant::now));
         }

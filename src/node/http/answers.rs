@@ -21,8 +21,9 @@ use crate::node::intake::pending_replies::{Settled, Settlement};
 use crate::node::store::long_results::{is_long, is_truncated};
 use crate::node::store::proofs::{self, LookError};
 
-/// Like [`answers`], but with the proof that binds the results of the group with the digest `group`
-/// to the certificate. Long results are loaded only when the response needs them.
+/// Like [`answers`], but adds a proof that the certificate covers the results. `group` is the
+/// digest of the submitted group of transactions. Long results are loaded only when the response
+/// needs them.
 pub(crate) fn proved(
     handle: &Handle,
     group: &Digest,
@@ -33,7 +34,7 @@ pub(crate) fn proved(
     let proof = group_proof::bind(parts, group, &mut settlement);
     let words = match wait {
         Wait::Durable => words(parts, &settlement, proof.as_ref()),
-        // At these levels, `answers` already signs every result.
+        // If the client did not wait for durability, `answers` already signs every result.
         Wait::Ordered | Wait::Executed => Vec::new(),
     };
     let results = defer_long_results(handle, &mut settlement);
@@ -103,7 +104,7 @@ pub(crate) fn is_old(settlement: &Settlement) -> bool {
     all.any(|(_, settled)| matches!(settled, Settled::Answered(Verdict::Repeated(_), _)))
 }
 
-/// Returns one response for each transaction of a settled group.
+/// Returns one response for each transaction in a submitted group.
 pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answers {
     let Settlement {
         transactions,

@@ -2,7 +2,7 @@
 //!
 //! Unlike other settings, its absence has a meaning. New directories get `api_hosts = []`, so a
 //! `member.toml` without the key was written by an earlier release. Such a member may be behind a
-//! proxy that nobody has listed, so it only warns about foreign requests.
+//! proxy that nobody has listed, so it only warns about requests for unlisted host names.
 
 use std::net::Ipv6Addr;
 use std::path::Path;
@@ -13,7 +13,7 @@ use crate::api::AllowedHosts;
 use crate::node::config::{ConfigError, merged, settled, text_in};
 
 const KEY: &str = "api_hosts";
-/// Overrides the key with names that are separated by commas.
+/// The environment variable that overrides the setting. It contains host names separated by commas.
 const VARIABLE: &str = "CONSORTIUM_API_HOSTS";
 
 /// The `api_hosts` setting. The default is that of a new directory.

@@ -19,22 +19,25 @@ use crate::node::handle::{Handle, Parts};
 use crate::node::store::index::Kept;
 use crate::node::store::proofs::{self, LookError};
 
-/// How long to wait for the certificate of an executed event. It is below the timeout of a read.
+/// How long to wait for the certificate of an executed event. It is shorter than the HTTP server's
+/// timeout for reads.
 const CERTIFICATE_WAIT: Duration = Duration::from_secs(5);
 /// The first and the longest pause between two checks for that certificate.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
-/// The most blocks between the first and the last event of a proof. Each costs a header.
+/// The most blocks between the first and the last event of a proof. Each of them adds a header to
+/// the proof.
 const SPAN_BLOCKS_MAX: u64 = 128;
 /// The most headers in a proof, including those that lead on to the next certificate.
 const HEADERS_MAX: u64 = 4096;
-/// The most gaps between the sequences of a proof. Each gap lengthens the path, which is computed
-/// while the receipt log is locked.
+/// The most gaps between the sequence numbers that one proof covers. Each gap lengthens the Merkle
+/// path, which is computed while the receipt log is locked.
 const GAPS_MAX: usize = 32;
-/// No further block is read after this many bytes of groups.
+/// No further block is read for a proof once this many bytes of transactions have been read.
 const READ_BYTES_MAX: usize = 2 << 20;
 
-/// Proves a prefix of `sequences`, which ascend, as soon as the first of them is certified.
+/// Proves as many events from the start of `sequences` as the limits allow. The sequence numbers
+/// must be ascending. It first waits until the first event is certified.
 pub(super) async fn prove(handle: &Handle, mut sequences: Vec<u64>) -> Result<EventProof, Refusal> {
     let status = &handle.parts.shared_status;
     let first = *sequences.first().ok_or_else(|| Refusal::Malformed {
@@ -101,7 +104,8 @@ fn build(parts: &Parts, sequences: &[u64]) -> Result<EventProof, LookError> {
     ))
 }
 
-/// The receipts of a prefix of the requested sequences, and the groups that they name.
+/// The receipts of the events that will be proved, and the signed groups of transactions that these
+/// receipts refer to.
 #[derive(Default)]
 struct Collected {
     receipts: Vec<Receipt>,

@@ -21,7 +21,7 @@ use crate::node::store::proofs::{self, LookError};
 
 /// The most transactions of a block that a stream keeps. A larger block is read more than once.
 const TRANSACTIONS_MAX: usize = 8192;
-/// The size of operations and results at which a stream stops preparing events.
+/// A stream prepares events until their operations and results add up to this many bytes.
 const READY_BYTES: usize = 256 << 10;
 /// The estimated size of an event besides its operation and result, mostly the operation's JSON.
 const EVENT_BYTES: usize = 1 << 10;
@@ -42,7 +42,7 @@ struct Cursor {
     ready: VecDeque<Chosen>,
 }
 
-/// One stream.
+/// The state of one event stream.
 struct Tail {
     handle: Handle,
     cursor: Cursor,
@@ -73,7 +73,8 @@ pub(crate) fn events(parts: Arc<Parts>, from: u64, filter: EventFilter) -> Chose
 }
 
 impl Tail {
-    /// Returns the next step, or `None` when the member shuts down.
+    /// Returns the next event or the next report of skipped events, or `None` when the member shuts
+    /// down.
     async fn next(mut self) -> Option<Result<(Chosen, Self), Refusal>> {
         loop {
             if let Some(step) = self.cursor.ready.pop_front() {
@@ -104,7 +105,8 @@ impl Tail {
 }
 
 impl Cursor {
-    /// Prepares at least one step, all from the same block.
+    /// Converts at least one transaction, all from the same block, into an event or a report that
+    /// the filter skipped it.
     fn advance(&mut self, parts: &Parts) -> Result<(), LookError> {
         if self.pending.is_empty() {
             self.read_block(parts)?;
@@ -164,7 +166,8 @@ impl Cursor {
         let unread = results.iter().filter(|kept| kept.executed.sequence >= from);
         let unread = unread.filter_map(|kept| Some((kept, kept.place?)));
         for (kept, place) in unread.take(TRANSACTIONS_MAX) {
-            // A gap must not look like events that the filter skipped.
+            // Fail if a sequence number is missing, because the client would otherwise assume that
+            // the filter skipped that event.
             let is_next = kept.executed.sequence == self.unread;
             let operation = operations.remove(&place).filter(|_| is_next);
             self.pending.push_back(Pending {

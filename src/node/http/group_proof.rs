@@ -22,8 +22,9 @@ use crate::node::store::proofs::LookError;
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::binding";
 
-/// The largest distance in blocks between the results that one proof covers. The rest of the
-/// proof's allowance of headers is left for the path to the certificate.
+/// The largest distance in blocks between the results that one proof covers. A proof may contain
+/// only a limited number of headers, and the other half of them is reserved for reaching the
+/// certified block.
 const NEAR: u64 = GROUP_HEADERS_MAX as u64 / 2;
 
 /// A leaf of the receipt log, as the client will rebuild it.

@@ -115,7 +115,8 @@ pub(super) fn events(parts: &Parts, from: u64) -> UserEvents {
     UserEvents { events, next }
 }
 
-/// Handles `POST /v1/overlay/events`: checks the order and passes its event to the replica.
+/// Handles `POST /v1/overlay/events`: checks the signed request and passes its event to the
+/// replica.
 pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal> {
     let invalid = |reason: String| Refusal::Invalid { reason };
     let (who, look) = (&parts.who, parts.overlay.look());
@@ -128,8 +129,8 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
     ) {
         return Err(Refusal::BadSignature);
     }
-    // A plain overlay may include members of an older release, which would treat an event as a
-    // fault.
+    // An overlay that only broadcasts may include members of an older release, which would treat a
+    // user event as a protocol violation.
     if look.offers.is_plain() {
         return Err(invalid(format!(
             "the overlay {} does not support user events: set overlay = \"swim\" in member.toml",

@@ -94,8 +94,8 @@ pub(crate) fn remarks(net: &Net) -> Vec<Remark> {
     twin.into_iter().chain(clock).collect()
 }
 
-/// Returns our clock's offset in milliseconds if both the median and more than a third of the peers
-/// put it at [`OFF_MS`] or more.
+/// Returns our clock's offset in milliseconds if it is at least [`OFF_MS`]. Both the median of the
+/// peers' clocks and more than a third of the peers must show such an offset.
 fn is_off(others_us: &[i64], others: usize) -> Option<i64> {
     let ahead_ms = compare(others_us.to_vec())?.ahead_ms;
     let agrees = |us: &&i64| us.saturating_neg() / 1_000 * ahead_ms.signum() >= OFF_MS;

@@ -101,7 +101,7 @@ pub(crate) fn ready(handle: &Handle) -> Vec<api::ReadyCheck> {
     let view = parts.shared_status.view();
     let sizes = view.sizes();
     let net = parts.net.upgrade();
-    // Only members with a seat count towards the quorum.
+    // Only committee members count towards the quorum.
     let mut connected: Vec<MemberId> = net.map_or_else(Vec::new, |net| {
         net.connected().into_iter().map(MemberId).collect()
     });

@@ -1,6 +1,6 @@
 //! Serves paginated queries of the `records` application from certified states.
 //!
-//! All pages of one query should come from the same state. If a page has a successor, its state is
+//! All pages of one query should come from the same state. If more pages follow, the state is
 //! therefore held in memory for a while, even after newer states are certified.
 //!
 //! Invariants:
@@ -25,8 +25,8 @@ use crate::node::handle::{Handle, Parts};
 use crate::node::status::Certified;
 use crate::node::store::proofs;
 
-/// The largest number of held states. It is limited because each one retains the data that has
-/// changed since. At the limit, no further state is held, so that new readers cannot evict the
+/// The most old states that are kept for paginated queries. Each one uses memory for all data that
+/// has changed since. At the limit, no further state is kept, so that new readers cannot evict the
 /// states of existing ones.
 const HELD_MAX: usize = 8;
 /// How long a state is held after a page was last read from it.
@@ -38,7 +38,8 @@ const HELD_MOST: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub(crate) struct HeldStates(Mutex<BTreeMap<Height, Held>>);
 
-/// A held state, with the times at which its first and its latest page were read.
+/// A state that is kept for a paginated query, with the times at which its first and its latest
+/// page were read.
 struct Held {
     state: State,
     first: Instant,

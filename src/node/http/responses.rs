@@ -24,9 +24,11 @@ use crate::node::store::view_chain::{self, Opened};
 /// The size of operations and results at which a page of a block ends. It exceeds the size of the
 /// blocks that a correct leader proposes, so usually only long results shorten a page.
 const PAGE_TRANSACTIONS_BYTES: usize = 4 << 20;
-/// The most bytes of evidence on one page. A single larger item is still returned.
+/// The most bytes of evidence on one page. The first piece of evidence is returned even if it is
+/// larger.
 const PAGE_EVIDENCE_BYTES: usize = 256 << 10;
-/// The most bytes of encoded view steps on one page. A single larger step is still returned.
+/// The most bytes of reconfiguration blocks and their certificates on one page. The first one is
+/// returned even if it is larger.
 const PAGE_STEPS_BYTES: usize = 512 << 10;
 
 /// Converts a transaction's result to its API form.
@@ -120,7 +122,7 @@ pub(crate) fn detailed_block(
     }))
 }
 
-/// Returns the members of a view's committee in seat order.
+/// Returns the members of a view's committee, ordered by their index in it.
 fn committee(parts: &Parts, opened: Opened) -> Result<Vec<MemberId>, LookError> {
     let founders = parts.who.genesis.founders.iter();
     match opened.view {

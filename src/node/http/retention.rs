@@ -17,7 +17,7 @@ use crate::node::store::index::IndexError;
 use crate::node::store::proofs::LookError;
 use crate::node::store::snapshot_store::{Held, Proof};
 
-/// Returns all local snapshots, the extent of the retained data, and when the next snapshot is due.
+/// Returns all local snapshots, how much data is retained, and when the next snapshot is due.
 pub(crate) fn checkpoints(parts: &Parts) -> Result<api::Checkpoints, Refusal> {
     let held = parts.index.snapshot_store().held();
     Ok(api::Checkpoints {
@@ -135,7 +135,8 @@ pub(crate) fn missing_block(parts: &Parts, height: Height, error: LookError) -> 
     missing(parts, &format!("block {height}"), height, error)
 }
 
-/// Does the same as [`missing_block`], for an item in the block that `what` describes.
+/// Does the same as [`missing_block`] for a part of a block, such as a transaction. `what`
+/// describes that part.
 pub(crate) fn missing(parts: &Parts, what: &str, height: Height, error: LookError) -> Refusal {
     let lowest = lowest_block(parts).filter(|lowest| height < *lowest);
     match (error, lowest) {

@@ -17,7 +17,7 @@ use crate::node::keys::{self, KeyError};
 
 /// The most blocks for which an operation signed here stays valid.
 const EXPIRY_BLOCKS: u64 = 5_000;
-/// The number of steps into which the validity period is divided when the expiry is rounded.
+/// An expiry is rounded down to a multiple of the validity period divided by this number.
 const EXPIRY_STEPS: u64 = 5;
 
 /// Signs `operation` with the member's client key.
@@ -67,8 +67,8 @@ fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
 /// `ahead` blocks.
 ///
 /// The height is rounded down, so that members that are a few blocks apart usually sign identical
-/// bytes for the same id. A submission that is sent to several of them then becomes one group
-/// rather than one for each member.
+/// bytes for the same id. A submission that is sent to several of them is then recognised as one
+/// submission.
 fn expiry(height: Height, ahead: u64) -> Height {
     let step = (ahead / EXPIRY_STEPS).max(1);
     let last = height.plus(ahead).0;

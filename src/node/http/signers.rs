@@ -1,4 +1,4 @@
-//! Builds the response to `GET /v1/signers` from the register as of the newest block.
+//! Builds the response to `GET /v1/signers` from the membership register as of the newest block.
 //!
 //! The names are the same ones that the application sees when it executes a transaction.
 

@@ -24,7 +24,8 @@ use crate::node::intake::pending_replies::Promise;
 use crate::node::status::Certified;
 use crate::node::store::proofs;
 
-/// How long to wait for a requested block. It is below the HTTP server's timeout for reads.
+/// How long to wait for our no-op transaction to be certified. It is shorter than the HTTP server's
+/// timeout for reads.
 const BLOCK_LIMIT: Duration = Duration::from_secs(5);
 /// The number of blocks for which the no-op transaction stays valid.
 const EXPIRY_BLOCKS: u64 = 64;
@@ -51,7 +52,8 @@ pub(crate) async fn certified_value(handle: &Handle, key: Bytes) -> Result<api::
     certified(handle, move |parts| proved_value(parts, &key)).await
 }
 
-/// Proves a prefix of `keys` against the newest certified state. See [`PATHS_BYTES`].
+/// Proves keys from the start of `keys` against the newest certified state, until the proofs exceed
+/// [`PATHS_BYTES`].
 pub(crate) async fn state_proofs(
     handle: &Handle,
     keys: Vec<Bytes>,
@@ -78,12 +80,13 @@ pub(super) async fn certified<T: Send + 'static>(
     }
     let after = shared_status.newest_certified();
     let height = |at: &Option<Certified>| at.as_ref().map(|held| held.header.height);
-    // The root was released during the read because a newer one was certified, so use that.
+    // A newer state was certified during the read, which released the older one. Try again with the
+    // newer state.
     if height(&before) != height(&after) {
         return prove().await;
     }
-    // A certified header lacks a root only if the application has none, and then a new block would
-    // not help.
+    // If a certified header has no state root, the application does not compute one, so another
+    // block would not help.
     if after.is_some_and(|held| held.header.state.is_none()) {
         return found;
     }

@@ -1,8 +1,9 @@
 //! Classifies the current view as live, stalled or dead.
 //!
-//! A view is *dead* only if that is certain: too many seats have lost their keys to form a quorum,
-//! or evidence convicts more than f seats. Unreachable members may return, so a view without a
-//! reachable quorum is only *stalled*, and only after [`STALLED_AFTER`].
+//! A view is *dead* only if that is certain: too many committee members have lost their keys to
+//! form a quorum, or evidence proves that more than f of them are faulty. Unreachable members may
+//! return, so a view without a reachable quorum is only *stalled*, and only after
+//! [`STALLED_AFTER`].
 //!
 //! A member that reaches nobody cannot tell whether the fault is its own. The `status` command
 //! decides that by asking all members.
@@ -25,9 +26,9 @@ pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(10);
 /// Tracks the condition of the current view.
 #[derive(Debug, Default)]
 pub(crate) struct ViewHealth {
-    /// The time since which fewer than a quorum of seats have been reachable.
+    /// The time since which fewer than a quorum of committee members have been reachable.
     starved: Option<Instant>,
-    /// The number of seats that evidence from this view convicts.
+    /// The number of committee members that evidence from this view proves to be faulty.
     convicted: usize,
     /// The condition that was last logged.
     told: Condition,
@@ -56,7 +57,7 @@ impl ViewHealth {
         }
     }
 
-    /// Records the number of seats that evidence from this view convicts.
+    /// Records the number of committee members that evidence from this view proves to be faulty.
     pub(crate) fn convicted(&mut self, count: usize) {
         self.convicted = count;
     }
@@ -138,7 +139,8 @@ pub(crate) fn status(parts: &Parts) -> ViewStatus {
     }
 }
 
-/// Returns a note for the operator if this member has a seat but not the key for it.
+/// Returns a note for the operator if this member is on the committee but does not have the key
+/// with which it must vote.
 pub(crate) fn vacancy(overview: &Overview, register: &Register, me: &MemberId) -> Option<String> {
     // These states have their own notes: `wiped` for a log that was rolled back, and `failed` for a
     // state that has diverged.

@@ -34,7 +34,7 @@ pub enum Promise {
 /// The reason why a submission has no result.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
-    /// The group is malformed.
+    /// The submitted group of transactions is malformed.
     #[error(transparent)]
     Group(#[from] GroupError),
     /// An operation is not valid for the ledger or its application.
@@ -48,16 +48,16 @@ pub enum Refused {
     /// The client's signature is invalid.
     #[error("the client's signature is invalid")]
     BadSignature,
-    /// The replica did not admit the group to its pool.
+    /// The replica did not admit the transactions to its pool.
     #[error(transparent)]
     Denied(#[from] Denied),
-    /// The member is shutting down. The group may or may not have been accepted.
+    /// The member is shutting down. The transactions may or may not have been accepted.
     #[error("this member is shutting down")]
     Ending,
 }
 
 impl Refused {
-    /// The member has no room, and has not accepted the group.
+    /// The member is overloaded, and has not accepted the transactions.
     pub const BUSY: Refused = Refused::Denied(Denied::Busy {
         retry_after_ms: 500,
     });
@@ -68,7 +68,7 @@ impl Refused {
 pub enum Settled {
     /// The transaction was ordered at this height, but has not been executed yet.
     Ordered(Height),
-    /// The transaction's verdict, and the digest of the header of the block that gave it.
+    /// The transaction's verdict, and the header digest of the block that contains the transaction.
     Answered(Verdict, Digest),
 }
 
@@ -79,7 +79,7 @@ pub struct Settlement {
     pub transactions: Vec<(u64, Settled)>,
     /// A certificate that covers all of the transactions, if the client waited for durability.
     pub certificate: Option<Certificate>,
-    /// The key that signed the group.
+    /// The key that signed the transactions.
     pub client: PublicKey,
 }
 
@@ -118,8 +118,8 @@ struct PendingReply {
 }
 
 impl PendingReply {
-    /// Returns whether every transaction has reached the promised stage, apart from its
-    /// certificate.
+    /// Returns whether every transaction has reached the stage that the client is waiting for. A
+    /// certificate may still be missing.
     fn is_settled(&self) -> bool {
         self.transactions.iter().all(|asked| match &asked.settled {
             None => false,
@@ -204,7 +204,7 @@ impl PendingReplies {
         true
     }
 
-    /// Rejects the submissions of a group that the replica did not admit.
+    /// Rejects the submissions of a group of transactions that the replica did not admit.
     pub(crate) fn denied(&self, digest: &Digest, why: Denied) {
         let mut state = self.state();
         for id in state.by_digest.get(digest).cloned().unwrap_or_default() {
@@ -214,12 +214,13 @@ impl PendingReplies {
         }
     }
 
-    /// Reports the remembered results of a group that has already executed.
+    /// Reports the remembered results of a group of transactions that has already executed.
     pub(crate) fn recalled(&self, group: &Digest, answers: &[Answer]) {
         let mut state = self.state();
         for id in state.by_digest.get(group).cloned().unwrap_or_default() {
             let pending_reply = state.pending_replies.get_mut(&id);
-            // Two clients can sign groups with the same digest.
+            // Two clients can submit identical transactions, which have the same digest, so compare
+            // the client too.
             let is_asked = |pending_reply: &&mut PendingReply| {
                 answers.iter().all(|a| a.client == pending_reply.client)
             };
@@ -227,7 +228,8 @@ impl PendingReplies {
                 continue;
             };
             for (asked, answer) in pending_reply.transactions.iter_mut().zip(answers) {
-                // The block's digest is looked up later, as for a repetition within a block.
+                // The block's digest is left as zero. It is looked up when the HTTP response is
+                // built, as for any repeated transaction.
                 asked.settled = Some(Settled::Answered(answer.verdict.clone(), Digest::ZERO));
             }
             state.settled(id);
@@ -325,7 +327,8 @@ impl State {
         let covering = newest
             .filter(|newest| newest.ballot.height >= height)
             .cloned();
-        // If no transaction executed, no certificate is needed. A new ledger would not have one.
+        // If none of the transactions executed, respond without a certificate. Waiting for one
+        // could block forever on a new ledger.
         let has_any = height > Height(0);
         if pending_reply.promise == Promise::Durable && has_any && covering.is_none() {
             let waiting = self.uncertified.entry(height).or_default();

@@ -32,7 +32,8 @@ impl SignatureCache {
         checks.iter().map(Check::name).collect()
     }
 
-    /// Removes the checks that are known to be valid from `opened`.
+    /// Removes from `opened` the signatures that are in the cache, so that they are not verified
+    /// again.
     pub(crate) fn sift(&self, opened: &mut Opened) {
         if opened.checks().is_empty() {
             return;

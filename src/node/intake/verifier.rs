@@ -1,11 +1,12 @@
-//! Validates peers' frames and clients' groups, and verifies their signatures.
+//! Validates peers' frames and clients' groups of transactions, and verifies their signatures.
 //!
 //! The work is spread over several threads, which verify signatures in batches. A short frame on
-//! the votes lane is checked directly on the network's thread, because a handoff would cost more.
+//! the connection for votes is checked directly on the network's thread, because a handoff would
+//! cost more.
 //!
 //! Invariants:
 //! - Only verified inputs reach the replica.
-//! - One peer's frames on one lane stay in order.
+//! - One peer's frames on one connection stay in order.
 //! - Every queue is bounded. If one is full, a peer has to wait and a client is told that we are
 //!   busy.
 
@@ -39,8 +40,8 @@ const LOG_TARGET: &str = "consortium::node::ears";
 
 /// The maximum number of frames that are verified and passed to the replica together.
 const FRAMES_AT_ONCE: usize = 64;
-/// Frames on the votes lane up to this size, such as votes and small proposals, are verified on the
-/// network's thread.
+/// Urgent frames up to this size, such as votes and small proposals, are verified on the network's
+/// thread.
 const SHORT_BYTES_MAX: usize = 2048;
 /// The maximum number of clients' signatures that are verified together.
 const SIGNATURES_AT_ONCE: usize = 256;
@@ -63,7 +64,7 @@ impl DroppedFrames {
     }
 }
 
-/// Everything that is needed to validate frames and groups.
+/// Everything that is needed to validate frames and clients' transactions.
 pub(crate) struct Checks {
     /// Checks formats, limits and signatures for the current view.
     frame_checker: RwLock<Arc<FrameChecker>>,
@@ -77,7 +78,7 @@ pub(crate) struct Checks {
     signature_cache: SignatureCache,
     /// Whether the ledger has format 2, and therefore supports `Act` operations.
     knows_acts: bool,
-    /// The state in which the reads of submitted groups are estimated.
+    /// The newest state, which is used to estimate how many bytes submitted transactions will read.
     state: Option<Arc<Latest>>,
 }
 
@@ -105,7 +106,8 @@ impl Checks {
         Self { knows_acts, ..self }
     }
 
-    /// Estimates what submitted groups read in the newest state, so that admission counts it.
+    /// Supplies the newest state. It is used to estimate how many bytes submitted transactions will
+    /// read, which counts towards the limits for admitting them.
     pub(crate) fn with_state(self, state: Arc<Latest>) -> Self {
         let state = Some(state);
         Self { state, ..self }
@@ -260,7 +262,8 @@ impl Checks {
         by_application(&*self.application, operation).map_err(|error| error.reason)
     }
 
-    /// Applies the checks for a separate batch to the batches that are inline in a proposal.
+    /// Checks the batches that are embedded in a proposal in the same way as batches that arrive on
+    /// their own.
     fn admits_inline(
         &self,
         frame_checker: &FrameChecker,
@@ -285,7 +288,8 @@ impl Checks {
         Ok(true)
     }
 
-    /// Decodes and validates a group, and returns it with its unverified signature.
+    /// Decodes and validates a client's group of transactions, and returns it with its unverified
+    /// signature.
     fn open_group(&self, signed: &SignedGroup) -> Result<(Group, Check), Refused> {
         let frame_checker = self.frame_checker();
         let (group, check) = signed.open(frame_checker.view.chain(), &frame_checker.bounds)?;
@@ -321,8 +325,8 @@ pub(crate) struct IntakeThreads {
 }
 
 impl IntakeThreads {
-    /// Starts `threads` threads each for the votes lane, the bulk lane and submissions. They stop
-    /// when their senders are dropped or the replica has stopped.
+    /// Starts `threads` threads each for urgent frames, for bulk frames and for clients'
+    /// submissions. They stop when their senders are dropped or the replica has stopped.
     pub(crate) fn start(
         checks: &Arc<Checks>,
         pending_replies: &Arc<PendingReplies>,
@@ -369,7 +373,8 @@ impl IntakeThreads {
             Lane::Votes => &self.votes,
             Lane::Bulk => &self.bulk,
         };
-        // One peer's frames on one lane always go to the same thread, which keeps them in order.
+        // One peer's frames on one connection always go to the same thread, which keeps them in
+        // order.
         let queue = &threads[usize::from(frame.from.as_bytes()[0]) % threads.len()];
         let is_short = frame.lane == Lane::Votes && frame.payload.len() <= SHORT_BYTES_MAX;
         if is_short && queue.open.load(Ordering::Acquire) == 0 {
@@ -428,8 +433,8 @@ fn listen(
     }
 }
 
-/// Drops an invalid frame. Returns a command if it proves a fault, or shows that its sender is in
-/// another view.
+/// Drops an invalid frame. Returns a command for the replica if the frame proves a fault, or shows
+/// that its sender is in another view.
 fn refuse(
     checks: &Checks,
     frame_checker: &FrameChecker,
@@ -476,7 +481,8 @@ fn admit(
                 submission.reply.send(Err(Refused::BadSignature)).ok();
                 continue;
             }
-            // The signature will come back inside the proposal that orders this group.
+            // Cache the signature, because we will see it again in the proposal that orders these
+            // transactions.
             checks.signature_cache.note([check.name()].into_iter());
             let (signed, promise) = (submission.group, submission.promise);
             if pending_replies.wait(&group, promise, submission.reply) {

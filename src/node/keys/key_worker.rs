@@ -31,7 +31,7 @@ pub(crate) struct KeyWorker {
     checks: Arc<Checks>,
     /// Submits our contributions to a threshold key.
     own_transaction: OwnTransaction,
-    /// The step of key generation to which we last contributed.
+    /// The run of threshold key generation, and its stage, to which we last contributed.
     said: Option<(Call, Stage)>,
     /// Whether a `KeyWork::Generate` message is already in the queue.
     pub(crate) is_woken: Arc<AtomicBool>,
@@ -89,8 +89,8 @@ impl KeyWorker {
         }
     }
 
-    /// Submits our contribution to the threshold key that is being generated, if one is due. Its
-    /// secrets are derived from our fresh consensus key.
+    /// Submits our contribution to the threshold key that is being generated, if the current stage
+    /// needs one. Its secrets are derived from our fresh consensus key.
     fn generate(&mut self, height: Height, register: &Register) {
         let Some(generation) = register.generation() else {
             return;

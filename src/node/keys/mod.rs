@@ -107,8 +107,8 @@ pub struct Consensus {
     pub store: StoreId,
     /// Whether the key may have voted. If so, it must not be used without that log.
     pub is_bound: bool,
-    /// The request for keys that this key answers, or `None` for the key with which the member was
-    /// admitted.
+    /// The attempt to form a view for which this key was generated, or `None` for the key with
+    /// which the member was admitted.
     pub call: Option<Call>,
 }
 
@@ -162,9 +162,10 @@ pub fn rotate(dir: &Path, store: Option<StoreId>) -> Result<Consensus, KeyError>
     consensus(dir)
 }
 
-/// Generates the key that answers `call`, for the log of `store`.
+/// Generates this member's key for the next view. `call` identifies the attempt to form that view,
+/// and `store` is the data directory whose log will record the key's votes.
 ///
-/// A key that answered an earlier call is erased, because that committee will never take office.
+/// A key from an earlier attempt is erased, because that committee will never take office.
 ///
 /// # Errors
 ///
@@ -410,8 +411,8 @@ fn write_identity(dir: &Path, secret: &SecretKey) -> Result<(), KeyError> {
     write_secret(&dir.join(IDENTITY_FILE), text)
 }
 
-/// Writes a consensus key. A key that answers a call is created by a running member, so it is bound
-/// immediately.
+/// Writes a consensus key. If `call` is set, a running member has created the key for the next
+/// view, so it is immediately marked as bound to that member's log.
 fn write_consensus(
     path: &Path,
     secret: &SecretKey,

@@ -1,9 +1,9 @@
 //! Manages the lifecycle of a member's consensus keys across views.
 //!
-//! An assemble block issues a *call* for the next committee's keys, and each member answers with a
-//! fresh key. When the next view starts, that key replaces the old one, which is erased. An
-//! attacker who later compromises the member therefore cannot sign for past views (as in
-//! SmartChain, Bessani et al., 2020).
+//! The block that selects the next committee also requests keys from its members. This request is
+//! named a *call*, and each member answers it with a fresh key. When the next view starts, that key
+//! replaces the old one, which is erased. An attacker who later compromises the member therefore
+//! cannot sign for past views (as in SmartChain, Bessani et al., 2020).
 //!
 //! Invariants:
 //! - A call is always answered with the same key, even after a restart.
@@ -31,7 +31,8 @@ pub(crate) struct SeatKeys {
     present: Option<Consensus>,
     /// The key for the next view.
     next: Option<Consensus>,
-    /// The keys that this process generated, which no earlier run can have signed with.
+    /// The keys that this process generated. They cannot have signed anything before the last
+    /// restart.
     made: BTreeSet<PublicKey>,
 }
 
@@ -49,8 +50,8 @@ impl SeatKeys {
         })
     }
 
-    /// Returns the secret key of our seat in `view`, or `None` if we have no seat or have lost the
-    /// key.
+    /// Returns the secret key with which we vote in `view`, or `None` if we are not on its
+    /// committee or have lost the key.
     pub(crate) fn secret(&self, view: &View) -> Option<SecretKey> {
         let key = self.wanted(view)?;
         let held = self.present.iter().chain(&self.next);
@@ -58,26 +59,29 @@ impl SeatKeys {
         secrets.find(|secret| secret.public() == key).cloned()
     }
 
-    /// Returns the public keys that are bound to this store's log.
+    /// Returns the public keys of those of our keys whose votes are recorded in this data
+    /// directory's log.
     pub(crate) fn publics(&self) -> BTreeSet<PublicKey> {
         let held = self.present.iter().chain(&self.next);
         let ours = held.filter(|key| key.is_bound && key.store == self.store);
         ours.map(|key| key.secret.public()).collect()
     }
 
-    /// Returns the key of our pending admission, which has not had a seat yet.
+    /// Returns the key with which we applied to join, if it has not been used on a committee yet.
     pub(crate) fn admission(&self) -> Option<PublicKey> {
         let unused = self.present.as_ref().filter(|key| !key.is_bound);
         unused.map(|key| key.secret.public())
     }
 
-    /// Returns the secret key with which we answered `call`, if we did.
+    /// Returns the secret key that we generated for `call`, the ledger's request for the next
+    /// view's keys, if we generated one.
     pub(crate) fn called(&self, call: &Call) -> Option<SecretKey> {
         let next = self.next.as_ref().filter(|next| next.call == Some(*call));
         next.map(|next| next.secret.clone())
     }
 
-    /// Answers `call` with a fresh key, or with the same key if we have answered it before.
+    /// Responds to `call`, the ledger's request for the next view's keys. The key is fresh, unless
+    /// we have responded to the same request before.
     pub(crate) fn answer(
         &mut self,
         chain: &Digest,
@@ -97,11 +101,11 @@ impl SeatKeys {
         })))
     }
 
-    /// Returns whether we may answer a call, given `register`.
+    /// Returns whether we may generate a key for the next view, given the membership `register`.
     ///
-    /// If we have a key that is waiting for admission, we wait until the register shows it as
-    /// ready. An earlier committee lists us under an older key, and a fresh key for that committee
-    /// would differ from the one that the ledger certifies later.
+    /// If we have a key that is waiting for admission, we wait until the register lists that key
+    /// and shows us as ready. Until then, any committee that includes us belongs to our earlier
+    /// membership. A fresh key for it would differ from the key that the ledger certifies later.
     pub(crate) fn may_answer(&self, register: &Register) -> bool {
         let waits = self.present.as_ref().filter(|key| !key.is_bound);
         waits.is_none_or(|waits| {
@@ -147,8 +151,8 @@ impl SeatKeys {
     /// Completes any key handover that a crash interrupted, when the member starts in `view`. A key
     /// for a future view is kept, because others may already have its public key.
     ///
-    /// Fails with [`KeyError::Missing`] if our seat's key is gone and `rejoin` has not created a
-    /// replacement. The member must not vote after an error.
+    /// Fails with [`KeyError::Missing`] if our voting key for this view is gone and `rejoin` has
+    /// not created a replacement. The member must not vote after an error.
     pub(crate) fn resume(&mut self, view: &View) -> Result<(), KeyError> {
         let is_fresh = self.present.as_ref().is_some_and(|key| !key.is_bound);
         if self.wanted(view).is_some() && self.secret(view).is_none() && !is_fresh {
@@ -169,7 +173,7 @@ impl SeatKeys {
         self.bind(view)
     }
 
-    /// Binds our seat's key to this log, so that it may vote.
+    /// Marks our voting key for `view` as bound to this log, which it must be before it votes.
     fn bind(&mut self, view: &View) -> Result<(), KeyError> {
         let (is_present, _) = self.seated(view);
         if let Some(present) = self
@@ -183,8 +187,8 @@ impl SeatKeys {
         Ok(())
     }
 
-    /// Erases the current key after it has lost its seat. A key that is waiting for its first seat
-    /// is kept.
+    /// Erases the current key, which the new view no longer uses. A key that has never been on a
+    /// committee is kept, because it is still waiting for admission.
     fn erase_used(&mut self) -> Result<(), KeyError> {
         if self.present.as_ref().is_some_and(|key| key.is_bound) {
             self.present = None;
@@ -206,12 +210,12 @@ impl SeatKeys {
         Command::Enter(view.id(), secret.map(Box::new), is_fresh)
     }
 
-    /// Returns the public key of our seat in `view`.
+    /// Returns the public key that `view` lists for us, if we are on its committee.
     fn wanted(&self, view: &View) -> Option<PublicKey> {
         view.seat_of(&self.me).and_then(|seat| view.key(seat))
     }
 
-    /// Returns whether our seat in `view` has the current key, and whether it has the next key.
+    /// Returns whether `view` lists our current key, and whether it lists our next key.
     fn seated(&self, view: &View) -> (bool, bool) {
         let wanted = self.wanted(view);
         let has = |key: &Option<Consensus>| {

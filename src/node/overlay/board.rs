@@ -16,9 +16,11 @@ use crate::membership::{
 
 /// The maximum number of retained user events. The oldest are dropped first.
 const EVENTS_MAX: usize = 512;
-/// An order is accepted only if its timestamp is within this distance of our clock.
+/// An operator's signed command is accepted only if its timestamp is within this distance of our
+/// clock.
 pub(crate) const ORDER_LASTS: Span = Span::from_ms(60_000);
-/// The maximum number of remembered orders. Further ones are rejected as busy.
+/// The maximum number of operator commands that are remembered to detect replays. Further ones are
+/// rejected as busy.
 const ORDERS_MAX: usize = 1_024;
 
 /// A copy of the overlay's state at one moment.
@@ -71,12 +73,12 @@ impl Look {
 /// A received user event, with its number since startup and its sender.
 pub(crate) type Heard = (u64, MemberId, UserEvent);
 
-/// The outcome of an order whose signature is valid.
+/// The outcome of an operator's command whose signature is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// The order was new, and has been executed.
+    /// The command was new, and has been executed.
     Fresh,
-    /// The order was executed before.
+    /// The command was executed before.
     Repeated,
     /// Its timestamp is too far from our clock or precedes our start, so we cannot rule out a
     /// replay.
@@ -85,18 +87,19 @@ pub(crate) enum Order {
     Busy,
 }
 
-/// The overlay's published state, the user events and the recent orders.
+/// The overlay's published state, the user events and the operator's recent commands.
 #[derive(Debug)]
 pub(crate) struct Board {
     look: Mutex<Arc<Look>>,
     started: Time,
     events: Mutex<VecDeque<Heard>>,
-    /// The earliest acceptable timestamp, and the orders that were executed since then.
+    /// The earliest acceptable timestamp, and the operator's commands that were executed since
+    /// then.
     orders: Mutex<(Time, BTreeSet<(Time, Signature)>)>,
 }
 
 impl Board {
-    /// Creates the board of a member that starts at the wall clock time `now`.
+    /// Creates the shared overlay state of a member that starts at the wall clock time `now`.
     pub(crate) fn new(look: Look, now: Time) -> Self {
         Self {
             look: Mutex::new(Arc::new(look)),
@@ -136,8 +139,8 @@ impl Board {
         (since.cloned().collect(), next)
     }
 
-    /// Checks an order's timestamp against the wall clock time `now`. If the order is new, calls
-    /// `carry_out`, and remembers the order if that returns true.
+    /// Checks the timestamp of an operator's command against the wall clock time `now`. If the
+    /// command is new, calls `carry_out`, and remembers the command if that returns true.
     pub(crate) fn order(
         &self,
         now: Time,
@@ -145,8 +148,8 @@ impl Board {
         carry_out: impl FnOnce() -> bool,
     ) -> Order {
         let (earliest, orders) = &mut *lock(&self.orders);
-        // This limit never moves back, even if the clock does, so a forgotten order cannot be
-        // replayed.
+        // This limit never moves back, even if the clock does, so a command that we no longer
+        // remember cannot be replayed.
         *earliest = Time(now.0.saturating_sub(ORDER_LASTS.0)).max(*earliest);
         orders.retain(|(time, _)| time >= earliest);
         if time < *earliest || time > now + ORDER_LASTS {

@@ -23,7 +23,7 @@ use crate::net::OverlayOptions;
 pub(crate) struct Prepared {
     /// The options for the network.
     pub(crate) network: OverlayOptions,
-    /// The notices that the overlay receives before it starts.
+    /// The initial data for the overlay: its saved state, its tags and the observers.
     pub(crate) notices: Vec<Notice>,
     /// The state of the `overlay` thread, if one is needed.
     pub(crate) keeper: Option<Keeper>,

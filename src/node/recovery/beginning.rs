@@ -15,16 +15,17 @@ pub(super) enum Beginning {
     Snapshot,
 }
 
-/// Chooses the starting point from the heights of the database (`None` if it is empty), of the
-/// newest certified `snapshot`, and of the last block in the `log` (`None` if it has not been read
-/// yet).
+/// Chooses the starting point from three heights. `tables` is that of the database, or `None` if it
+/// is empty. `snapshot` is that of the newest certified snapshot. `log` is that of the last block
+/// in the log, or `None` if the log has not been read yet.
 pub(super) fn beginning(
     tables: Option<Height>,
     snapshot: Option<Height>,
     log: Option<Height>,
 ) -> Beginning {
     match (tables, snapshot, log) {
-        // The snapshot was fetched, and we never had the blocks between the log and it.
+        // The snapshot was fetched from other members, and we never had the blocks between the end
+        // of our log and the snapshot.
         (_, Some(snapshot), Some(log)) if snapshot > log => Beginning::Snapshot,
         (Some(_), _, _) => Beginning::Tables,
         (None, Some(_), _) => Beginning::Snapshot,

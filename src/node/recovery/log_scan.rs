@@ -1,7 +1,7 @@
 //! Scans the log at startup for everything that the local database does not contain.
 //!
 //! The scan starts at the file that the database records as *settled*. Records from earlier files
-//! that still matter (promises, payloads, decisions, faults, and the certificates that establish
+//! that still matter (our votes, proposals, decisions, faults, and the certificates that establish
 //! the current view) were saved again in or after that file before it became settled, so nothing is
 //! missed.
 //!
@@ -78,8 +78,9 @@ impl LogScan {
 
     /// Returns the records that are still relevant above the snapshot at `base`.
     ///
-    /// Batches that only blocks up to `base` refer to are no longer open. The files of those blocks
-    /// stay marked as needed until they are pruned, because a member may keep all of its blocks.
+    /// A batch that is used only by blocks up to `base` no longer counts as waiting for a block.
+    /// The log files that contain those blocks stay marked as needed until they are pruned, because
+    /// a member may keep all of its blocks.
     pub(crate) fn above(
         &mut self,
         base: Height,
@@ -182,10 +183,12 @@ impl LogScan {
     }
 }
 
-/// Checks that the log files that startup must read exist, given that `first` is the lowest one on
-/// disk. Pruning never deletes them, and the promises in a missing file would be lost.
+/// Checks that no log file that startup must read is missing. `first` is the lowest file on disk.
+/// Pruning never deletes such a file, and without it the member would forget votes that it has
+/// cast.
 pub(crate) fn reaches_back(files: &Files, first: u64) -> Result<(), LogError> {
-    // A database that was just restored from a snapshot has no settled file yet.
+    // A database that was just restored from a snapshot does not yet record which log file startup
+    // must read first.
     let is_unnamed = files.settled == 0 && files.base.0 > Height(0);
     let file = files.settled.max(1);
     match first > file && !is_unnamed {

@@ -1,7 +1,7 @@
 //! Recovers a member's state from its data directory at startup.
 //!
 //! The local database or a snapshot provides a recent state, and the blocks above it are replayed
-//! from the log. The log is the source of truth: the promises in it are restored even if the
+//! from the log. The log is the source of truth: the votes and locks in it are restored even if the
 //! database and the snapshots have been lost.
 
 pub(super) mod application_entries;
@@ -117,8 +117,8 @@ pub(crate) fn recover(
 ) -> Result<Recovered, NodeError> {
     let is_noted = || damaged_tables(&opening.store.tables_dir());
     match recover_as_opened(opening, secret) {
-        // Replay hit damaged rows that opening does not read. A second attempt rebuilds the
-        // database.
+        // The replay found damaged rows that were not read when the database was opened. The damage
+        // is now recorded, so a second attempt rebuilds the database.
         Err(NodeError::Replay(_)) if is_noted() => recover_as_opened(opening, secret),
         found => found,
     }
@@ -160,8 +160,8 @@ fn recover_as_opened(
         let steps = (&*snapshot_store, opening.progress);
         scan.feed(steps, scan.top, start.ledger.height())?;
     }
-    // Everything that mattered in earlier files has been saved again. Record that, so that a later
-    // start notices if one of the remaining files is missing.
+    // Everything that is needed from earlier log files has been copied to later ones. Record the
+    // first remaining file, so that a later start notices if one is missing.
     start.files.settled = start.files.settled.max(found.first_file);
     let base = start.ledger.height();
     let index = Index::new(
@@ -224,8 +224,8 @@ fn read_log(
     Ok((log, found))
 }
 
-/// Restores the newest readable certified snapshot above `local`. If none is readable, it fails and
-/// arranges for the next start to fetch one.
+/// Restores the newest readable certified snapshot above our own height `local`. If none is
+/// readable, it fails and arranges for the next start to fetch one.
 fn from_snapshot(
     opening: &Opening<'_>,
     tables: &dyn Tables,
@@ -268,8 +268,8 @@ fn anew(data: &Path, local: Height, why: RestoreSnapshotError) -> NodeError {
     }
 }
 
-/// Prepends the records of open batches to `names`, because restoring a snapshot has deleted their
-/// rows.
+/// Prepends to `names` the records of batches that are not in any block yet, because restoring a
+/// snapshot has deleted their rows.
 fn opened_again(start: &Start, names: Vec<(Name, Position)>) -> Vec<(Name, Position)> {
     let open = start.files.open.iter();
     let open = open.filter(|(_, position)| **position > start.saved);
@@ -282,7 +282,7 @@ fn opened_again(start: &Start, names: Vec<(Name, Position)>) -> Vec<(Name, Posit
 }
 
 /// Creates the table writer for `start`, and adds the scanned records to it and to the index. Also
-/// returns the open batches.
+/// returns the batches that are not in any block yet.
 fn keep(
     opening: &Opening<'_>,
     index: &Arc<Index>,

@@ -29,7 +29,8 @@ const VERSION: u8 = 1;
 /// The state that a successor ledger inherits from its predecessor.
 #[derive(Clone, Debug, Default)]
 pub struct PredecessorState {
-    /// The names of unexpired transactions, each with its expiry as a height of the successor.
+    /// The client key and sequence number of each unexpired transaction, with its expiry converted
+    /// to a height of the successor ledger.
     names: Arc<BTreeMap<Name, Height>>,
     /// The application's entries.
     entries: Vec<(Bytes, Bytes)>,
@@ -141,7 +142,7 @@ impl PredecessorState {
         hasher.finish()
     }
 
-    /// Returns the names of the inherited transactions, with their expiries.
+    /// Returns the client key and sequence number of each inherited transaction, with its expiry.
     pub(crate) fn names(&self) -> Arc<BTreeMap<Name, Height>> {
         Arc::clone(&self.names)
     }

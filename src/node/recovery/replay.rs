@@ -27,8 +27,8 @@ use crate::storage::Position;
 /// The interval between progress lines in the log output.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
 
-/// The number of runs that replay may add before it starts merging them. Up to that number, merging
-/// is left until the member is running.
+/// The number of sorted runs (as in an LSM tree) that replay may add to the database before it
+/// starts merging them. Below that number, merging is left until the member is running.
 const RUNS_ADDED_MAX: usize = 64;
 /// The maximum number of merge steps after each commit.
 const TIDIED_AT_ONCE: usize = 32;
@@ -75,7 +75,8 @@ impl Replay<'_> {
         Ok(())
     }
 
-    /// Merges runs while there are more than `runs_max`, for a bounded number of steps.
+    /// Merges the database's sorted runs while there are more than `runs_max`, for a bounded number
+    /// of steps.
     fn tidy(&mut self, runs_max: usize) -> Result<(), NodeError> {
         for _ in 0..TIDIED_AT_ONCE {
             if self.table_writer.runs() <= runs_max || self.table_writer.is_tidy() {

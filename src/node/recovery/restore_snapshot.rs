@@ -157,8 +157,9 @@ fn fill(
     let span = u64::from(opening.genesis.parameters.expiry_blocks_max);
     let mut results: BTreeMap<Height, Vec<Kept>> = BTreeMap::new();
     for ((client, client_sequence), executed) in &content.memory {
-        // Startup reads only the last `span` blocks of results. Store the entry high enough that it
-        // is found until it expires, even if a repetition has extended its expiry.
+        // Startup reads only the results of the last `span` blocks. A repeated submission may have
+        // extended this transaction's expiry beyond that window, so store it under a height at
+        // which startup finds it until it expires.
         let at = executed.height.max(executed.expiry.minus(span));
         results.entry(at).or_default().push(Kept {
             client: *client,

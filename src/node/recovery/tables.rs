@@ -155,7 +155,7 @@ fn load(opening: &Opening<'_>, tables: &dyn Tables) -> Result<Result<Start, Stri
     }))
 }
 
-/// Loads the register, or returns `None` if it has not changed since genesis.
+/// Loads the membership register, or returns `None` if it has not changed since genesis.
 fn register(
     tables: &dyn Tables,
     chain: &Digest,

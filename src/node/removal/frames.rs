@@ -28,7 +28,8 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 pub(crate) enum Frame {
     /// Tells the receiver that it was removed.
     Notice(Removal),
-    /// The removed member has every block that it may have, so its link can be closed.
+    /// The removed member has received every block that it may read, so its connection can be
+    /// closed.
     Acknowledgement,
 }
 
@@ -42,8 +43,9 @@ impl Frame {
     }
 }
 
-/// What has arrived since the mailbox was last emptied. Each peer has at most one notice, one
-/// acknowledgement and [`SYNC_REQUESTS_OF_ONE_MAX`] requests in it. Further requests are dropped.
+/// The frames that have arrived since the mailbox was last emptied. Each peer has at most one
+/// removal notice, one acknowledgement and [`SYNC_REQUESTS_OF_ONE_MAX`] requests in it. Further
+/// requests are dropped.
 #[derive(Debug, Default)]
 pub(crate) struct Mail {
     /// Peers that say that this member was removed.

@@ -61,8 +61,9 @@ impl Removal {
         let entries = register.audit().entries().map(|(_, entry)| entry);
         let entries: Vec<&Entry> = entries.collect();
         let is_about = |entry: &Entry| entry.member == Some(*member);
-        // Every admission certifies a key. Taking the first drop after it skips invitations that
-        // were withdrawn later, which must not extend what the member may read.
+        // Find the member's latest admission, which is the last entry that certifies its key, and
+        // take the first removal after it. Any later removal only withdrew an invitation, and must
+        // not extend the range of blocks that the member may read.
         let admits = |entry: &&Entry| is_about(entry) && matches!(entry.deed, Deed::Key(_));
         let since = &entries[entries.iter().rposition(admits).unwrap_or(0)..];
         let drops = |entry: &&Entry| is_about(entry) && entry.deed == Deed::Dropped;
@@ -81,7 +82,7 @@ pub(crate) fn is_member(register: &Register, member: &MemberId) -> bool {
     entry.is_some_and(|entry| entry.status != Status::Invited)
 }
 
-/// Finds the cause in the `entries` that precede the drop of `member`.
+/// Finds the cause of the removal of `member` in the audit `entries` that precede the removal.
 fn cause(entries: &[&Entry], member: &MemberId) -> Option<Cause> {
     let position = entries.iter().rposition(|entry| {
         let ends = matches!(
@@ -106,7 +107,8 @@ fn cause(entries: &[&Entry], member: &MemberId) -> Option<Cause> {
         return earlier.iter().rev().find_map(vote);
     }
     if entry.by != Some(*member) {
-        // The replacement has caught up. The audit trail lists the ballot under its id.
+        // The member is leaving because its replacement has caught up. The audit trail lists the
+        // ballot under the replacement's id.
         let about_replacement = earlier.iter().filter(|other| other.member == entry.by);
         return about_replacement.rev().find_map(vote);
     }

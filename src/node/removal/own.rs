@@ -2,12 +2,13 @@
 //!
 //! Usually the member applies the block that drops it and reads the cause from its own register. If
 //! it was offline for so long that the others have pruned that block, it believes the notices of
-//! f + 1 seats instead, because at least one of them is correct. The others close their links soon
-//! afterwards, so such a notice is kept in a file for later starts.
+//! f + 1 committee members instead, because at least one of them is correct. The others close their
+//! links soon afterwards, so such a notice is kept in a file for later starts.
 //!
-//! A member that replays the chain counts notices in an old view, whose seats may since have turned
-//! hostile. Notices therefore hold only until the member applies a further block. Correct members
-//! repeat theirs, so a true notice takes effect again at the height where the member is stuck.
+//! A member that replays the chain counts notices in an old view, whose committee members may since
+//! have turned hostile. Notices therefore hold only until the member applies a further block.
+//! Correct members repeat theirs, so a true notice takes effect again at the height where the
+//! member is stuck.
 //!
 //! A removed member keeps running and keeps dialing the others, because they may admit it again.
 
@@ -22,10 +23,11 @@ use crate::committee::{Height, MemberId, View};
 use crate::membership::register::Register;
 use crate::storage::{read_sealed, write_sealed};
 
-/// The file in the member's directory that contains a removal known only from notices.
+/// The file in the member's directory that records a removal of which we know only from other
+/// members' notices.
 const FILE: &str = "removed";
 
-/// A removal that is known only from notices.
+/// A removal of which we know only from other members' notices, because we do not have the block.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Report {
     removal: Removal,
@@ -42,9 +44,9 @@ pub(crate) struct OwnRemoval {
     height: Height,
     /// The removal according to our own register.
     applied: Option<Removal>,
-    /// The removal according to f + 1 seats.
+    /// The removal according to f + 1 committee members.
     reported: Option<Report>,
-    /// The latest notice of each seat since the last block.
+    /// The latest removal notice from each committee member since we last applied a block.
     notices: BTreeMap<MemberId, Removal>,
     /// Peers whose notices have not been acknowledged.
     unacknowledged: BTreeSet<MemberId>,
@@ -92,14 +94,15 @@ impl OwnRemoval {
     /// Counts a peer's notice. `view` is this member's current view.
     pub(crate) fn on_notice(&mut self, from: MemberId, removal: Removal, view: &View) {
         self.unacknowledged.insert(from);
-        // If we have that block, the register knows better: we may have been admitted again.
+        // If we have applied the block that the notice refers to, trust our own register instead,
+        // because we may have been admitted again since.
         if self.applied.is_some() || removal.height <= self.height {
             return;
         }
         self.notices.insert(from, removal);
         self.notices.retain(|peer, _| view.seat_of(peer).is_some());
         let agreeing = self.notices.values().filter(|other| **other == removal);
-        // Even if f is 0, one seat is believed only if there is no other to confirm it.
+        // Even if f is 0, require two notices, unless the committee has only one other member.
         let others = view.seats().iter().filter(|it| it.member != self.me);
         let needed = others.count().clamp(1, view.sizes().f.max(1) + 1);
         let report = Report {
@@ -116,7 +119,8 @@ impl OwnRemoval {
 
     /// Returns the removal, unless the others keep this member as an observer.
     pub(crate) fn current(&self) -> Option<Removal> {
-        // A former member is served fewer than `seal_every` blocks after its last one.
+        // A removed member receives fewer than `seal_every` blocks after its removal. If we have
+        // more, the others must be serving us as an observer.
         let is_cut_off = |it: &Removal| self.height < it.height.plus(self.seal_every.into());
         let reported = self.reported.map(|report| report.removal);
         self.applied.or(reported).filter(is_cut_off)

@@ -1,8 +1,8 @@
 //! Answers a former member from the part of the chain that it may read.
 //!
-//! That part ends with the certificate that made its removal final. A member with a seat is dropped
-//! by a reconfiguration block, which has a certificate of its own. A member without a seat can be
-//! dropped by an ordinary block, whose certificate follows within `seal_every` blocks.
+//! That part ends with the certificate that made its removal final. A committee member is dropped
+//! by a reconfiguration block, which has a certificate of its own. Any other member can be dropped
+//! by an ordinary block, whose certificate follows within `seal_every` blocks.
 
 use bytes::Bytes;
 
@@ -12,7 +12,7 @@ use crate::consortium::{Block, Message, Wanted};
 use crate::crypto::Digest;
 use crate::node::store::index::Index;
 
-/// The archive as a former member sees it.
+/// The stored chain, cut off after the last block that a removed member may read.
 pub(crate) struct Truncated<'a> {
     index: &'a Index,
     /// The last block that is served.
@@ -22,7 +22,8 @@ pub(crate) struct Truncated<'a> {
 impl<'a> Truncated<'a> {
     /// Truncates `index` for a member whose membership ended with the block at `removed_at`.
     pub(crate) fn new(index: &'a Index, removed_at: Height, seal_every: u32) -> Self {
-        // After catching up we may hold only a much later certificate, which would reveal too much.
+        // If we caught up over this height, our next certificate may be much later. Serving up to
+        // that one would reveal blocks that the member may not read.
         let last = index
             .certificate_at_or_after(removed_at)
             .map(|certificate| certificate.ballot.height)
@@ -49,7 +50,8 @@ impl<'a> Truncated<'a> {
     }
 
     /// Returns the certificate that ends the view of the block at `height`. A member that is
-    /// several views behind cannot verify a later one, and stops fetching without it.
+    /// several views behind cannot verify certificates of later views, so it needs this one to
+    /// continue fetching.
     fn end_of_view(&self, height: Height) -> Vec<Message> {
         let (Some(block), Some(last)) = (self.block(height), self.block(self.last)) else {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! Tells the ledger that this member has caught up, so that it can get a seat.
+//! Tells the ledger that this member has caught up, so that it can be selected for the committee.
 //!
 //! A member that joins or rejoins has the status `joining` until it submits the digest of a recent
 //! block. Attempts are driven by time and not by new blocks, because an idle ledger produces no
@@ -15,7 +15,8 @@ use crate::node::intake::verifier::SubmissionQueue;
 /// The log target, which operators' filters rely on.
 const LOG_TARGET: &str = "consortium::node::newcomer";
 
-/// The number of blocks after which an attempt expires. A mark stays valid for about as long.
+/// The number of blocks after which an attempt expires. The ledger accepts the block digest that an
+/// attempt reports for about as long.
 const EXPIRY_BLOCKS: u64 = 512;
 /// The minimum time between two attempts, so that rejected ones do not fill the ledger.
 const RETRY_AFTER: Span = Span::from_ms(1_000);
@@ -43,9 +44,12 @@ impl CaughtUpNotice {
         }
     }
 
-    /// Makes an attempt if one is due. `register` and `marks` are as of the block at `height`.
+    /// Reports that we have caught up, if the ledger is waiting for that and no attempt is pending.
+    /// `marks` are the recent blocks whose digests the ledger accepts as proof. They and `register`
+    /// are as of the block at `height`.
     pub(crate) fn tend(&mut self, now: Time, height: Height, register: &Register, marks: &Marks) {
-        // While replaying the chain we pass our earlier admissions, which had other keys.
+        // While we replay the chain, the register may show an earlier admission of ours with
+        // another key, which we must ignore.
         let is_awaited = register.get(&self.me).is_some_and(|own| {
             let has_our_key = self.admission.is_none() || own.consensus() == self.admission;
             own.status == Status::Joining && has_our_key

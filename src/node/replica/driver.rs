@@ -42,8 +42,8 @@ const SLEEP_MAX: Duration = Duration::from_millis(500);
 /// How long records are held back if no output waits for them, so that they can share a sync with
 /// later ones.
 const LINGER: Span = Span::from_ms(10);
-/// The maximum number of unindexed records, such as votes, that are saved before the notifier is
-/// told.
+/// The most saved records that the index does not need, such as votes, that may accumulate before
+/// the notifier thread is woken.
 const NEWS_HELD_MAX: usize = 256;
 
 /// The destinations of the driver's outputs. It is a trait so that tests can observe their order.
@@ -66,14 +66,14 @@ pub(crate) trait Ports {
     fn serve(&mut self, member: MemberId, sync_request: SyncRequest);
     /// Passes work to the `keys` thread.
     fn keys(&mut self, work: KeyWork);
-    /// Follows a change of the register.
+    /// Updates the peers after the membership register has changed.
     fn meet(&mut self, before: &Register, register: &Register);
-    /// Does what is due for joining and removed members, and returns those that have just stopped
-    /// being full peers.
+    /// Runs the periodic tasks for joining and removed members. Returns the removed members whose
+    /// connections have just been restricted.
     fn tend_membership(&mut self, now: Time, replica: &Consortium) -> Vec<MemberId>;
     /// Returns whether the removal of `member` has taken effect.
     fn is_former(&self, member: &MemberId) -> bool;
-    /// Passes news to the notifier.
+    /// Passes events and the positions of saved records to the `notifier` thread.
     fn tell(&mut self, news: Vec<News>);
 }
 
@@ -87,12 +87,13 @@ pub(crate) struct Sources {
     pub(crate) wakeup: Arc<Wakeup>,
 }
 
-/// The replica, with the timers and the save barrier that drive it.
+/// The replica with its timers, and the barrier that holds back its outputs until earlier saves are
+/// durable.
 pub(crate) struct Driver<P> {
     replica: Consortium,
     outbox: Outbox<Consortium>,
     barrier: SaveBarrier,
-    /// The deadline for submitting the records that no output is waiting for.
+    /// The deadline for writing the buffered records to the log, if no output is waiting for them.
     lingers_until: Option<Time>,
     timers: Timers<Timer>,
     clock: Clock,
@@ -155,7 +156,8 @@ impl<P: Ports> Driver<P> {
                 Drained::Nothing if self.tend_membership() => self.finish_turn(),
                 Drained::Nothing => {
                     let timer = self.timers.next().filter(|_| !self.barrier.is_full());
-                    // If the log has no room, its next response wakes us, so no deadline is needed.
+                    // If the log cannot accept more records, its next completed write wakes us, so
+                    // no deadline is needed.
                     let lingers = self.lingers_until.filter(|_| self.barrier.has_room());
                     let deadline = [timer, lingers].into_iter().flatten().min();
                     let sleep = deadline.map_or(SLEEP_MAX, |at| self.clock.until(at));
@@ -276,7 +278,8 @@ impl<P: Ports> Driver<P> {
     }
 
     fn handle(&mut self, input: Input<Consortium>) {
-        // The link of a former member still comes up, and its earlier frames may still be queued.
+        // Ignore removed members. They can still connect, and frames that they sent earlier may
+        // still be queued.
         if let Input::Message { from, .. }
         | Input::Command(Command::Connected(from) | Command::Elsewhere(from, _)) = &input
             && self.ports.is_former(from)
@@ -375,7 +378,8 @@ impl<P: Ports> Driver<P> {
         self.ports.meet(&before, &self.register);
     }
 
-    /// Does what is due for joining and removed members. Returns whether the replica had an input.
+    /// Runs the periodic tasks for joining and removed members. Returns whether this gave the
+    /// replica any input.
     fn tend_membership(&mut self) -> bool {
         let restricted = self.ports.tend_membership(self.clock.now(), &self.replica);
         for member in &restricted {
@@ -384,8 +388,8 @@ impl<P: Ports> Driver<P> {
         !restricted.is_empty()
     }
 
-    /// Ends a turn: submits records to the log, sends news to the notifier and publishes the
-    /// status.
+    /// Ends one iteration of the driver's loop: submits records to the log, sends events to the
+    /// notifier and publishes the status.
     fn finish_turn(&mut self) {
         self.meet();
         self.tend_membership();
@@ -403,8 +407,8 @@ impl<P: Ports> Driver<P> {
 }
 
 impl<P> Driver<P> {
-    /// Returns whether to wake the notifier. The positions of saved votes alone can wait until the
-    /// next block.
+    /// Returns whether to wake the notifier. If the only updates are the log positions of saved
+    /// votes, they can wait until the next block.
     fn is_news(&self) -> bool {
         let is_plain = |news: &News| matches!(news, News::Saved(Name::Nameless, _));
         self.news.len() >= NEWS_HELD_MAX || !self.news.iter().all(is_plain)
@@ -419,7 +423,7 @@ fn others(register: &Register, observers: &[MemberId], replica: &Consortium) -> 
     others.into_iter().collect()
 }
 
-/// Whether a turn handled some inputs, found none, or was told to stop.
+/// Whether one iteration of the driver's loop handled some inputs, found none, or was told to stop.
 enum Drained {
     Some,
     Nothing,

@@ -1,7 +1,8 @@
 //! The `executor` thread, which owns the application.
 //!
-//! It executes every block exactly once and in order. The results go to the replica, the changes at
-//! sealed heights go to the `write-behind` thread, and the newest state is published for readers.
+//! It executes every block exactly once and in order. The results go to the replica, the state
+//! changes (collected at each height whose header the committee signs) go to the `write-behind`
+//! thread, and the newest state is published for readers.
 
 use std::sync::mpsc::{Receiver, SyncSender};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -16,9 +17,9 @@ use crate::node::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplic
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::executor";
 
-/// If two consecutive certificates are further apart than this, the state of the older one is
-/// released immediately. The member is then catching up, and the versions in between would fill its
-/// memory.
+/// If two consecutive certificates are more than this many blocks apart, the state at the older one
+/// is released immediately. Such a gap means that the member is catching up, and keeping all
+/// versions in between would fill its memory.
 const VERSIONS_MAX: u64 = 16;
 
 /// The application's state after the last executed block, which any thread can read.

@@ -20,7 +20,8 @@ use crate::node::removal::own::OwnRemoval;
 use crate::node::status::SharedStatus;
 use crate::node::sync::request_queue::RequestSender;
 
-/// The duties that follow from the register.
+/// The tasks that depend on the membership register: updating connections, handling removals and
+/// reporting that we have caught up.
 pub(crate) struct Membership {
     pub(crate) net: Arc<Net>,
     pub(crate) shared_status: Arc<SharedStatus>,
@@ -31,7 +32,7 @@ pub(crate) struct Membership {
 }
 
 impl Membership {
-    /// Follows a change of the register.
+    /// Updates the peers and our own removal status after the membership register has changed.
     pub(crate) fn meet(&mut self, before: &Register, register: &Register) {
         for observer in self.peers.observers() {
             if is_member(before, &observer) && !is_member(register, &observer) {
@@ -54,7 +55,8 @@ impl Membership {
             .set_peers_and_restricted(self.peers.full(), self.peers.restricted());
     }
 
-    /// Does what is due at `now`. Returns the members that have just stopped being full peers.
+    /// Runs the periodic tasks for joining and removed members. Returns the removed members whose
+    /// connections have just been restricted.
     pub(crate) fn tend(
         &mut self,
         now: Time,
@@ -80,7 +82,8 @@ impl Membership {
             requests.offer(member, SyncRequest::LastCertificate);
         }
         for (member, wanted) in mail.requests {
-            // A member that is up to date keeps polling for the next block.
+            // A removed member that has all of its blocks keeps polling for the next one. Such
+            // polls must not keep its connection open.
             let last = self.mailbox.removed_at(&member).unwrap_or_default();
             let is_poll = |it: &Wanted| matches!(it, Wanted::Blocks(from) if *from > last);
             if !wanted.iter().all(is_poll) {

@@ -40,18 +40,20 @@ pub(crate) struct Notifier {
     pub(crate) due: BTreeSet<Height>,
     /// The data directory.
     pub(crate) data: PathBuf,
-    /// After a bootstrap, the anchor block that our chain must reach.
+    /// After a bootstrap, the recent block that a quorum signed for us. Our chain must turn out to
+    /// contain it.
     pub(crate) anchor: Option<Link>,
     /// Whether the settings retain blocks below the checkpoints.
     pub(crate) keeps_blocks: bool,
 }
 
 impl Notifier {
-    /// Processes news until the replica has stopped.
+    /// Processes the replica's events until it has stopped.
     pub(crate) fn run(mut self, news: &Receiver<Vec<News>>) {
         let mut told = self.shared_status.tip().header.height;
-        // This certificate covers the transactions from before the restart. On an idle ledger, no
-        // other would arrive for a client that resubmits one.
+        // Supply the newest certificate, which covers the transactions from before the restart. On
+        // an idle ledger, a client that resubmits one of them would otherwise wait forever for a
+        // certificate.
         if let Some(newest) = self.shared_status.newest_certified() {
             self.pending_replies.certified(&newest.certificate);
         }
@@ -87,7 +89,8 @@ impl Notifier {
         }
     }
 
-    /// Stops the member if the block at the anchor's height is not the anchor.
+    /// Stops the member if our block differs from the one that a quorum signed for that height
+    /// during our bootstrap.
     fn compare(&mut self, applied: &Applied) {
         let height = applied.block.header.height;
         let Some(anchor) = self.anchor.take_if(|anchor| anchor.height <= height) else {
@@ -103,8 +106,8 @@ impl Notifier {
         state_sync::forget_anchor(&self.data);
     }
 
-    /// If the tip has advanced beyond `told`, checks whether the register needs a threshold key
-    /// from us.
+    /// If the tip has advanced beyond the height `told`, checks whether we must contribute to
+    /// generating a threshold key.
     fn look(&mut self, told: &mut Height) {
         let (height, register) = self.shared_status.register();
         if height > *told {
@@ -169,8 +172,8 @@ impl Notifier {
                 );
                 self.go_back();
             }
-            // A member that retains blocks wants all of them, and one that has just fetched a
-            // checkpoint should continue from it.
+            // Do not skip ahead to a checkpoint if this member retains old blocks, or if it has
+            // only just fetched a checkpoint.
             Event::Shorter if self.keeps_blocks || self.anchor.is_some() => {}
             Event::Shorter => {
                 tracing::info!(
@@ -189,10 +192,11 @@ impl Notifier {
     }
 }
 
-/// Returns the anchor that the chain still has to reach, if any.
+/// Returns the block that a quorum signed during our bootstrap (the anchor), if our chain has not
+/// reached it yet.
 ///
-/// If an earlier run reached its height, the block is compared now, before any vote is sent. Fails
-/// with [`NodeError::Snapshot`] if it differs.
+/// If our chain reached that height before the restart, our block is compared with the anchor now,
+/// before any vote is sent. Fails with [`NodeError::Snapshot`] if it differs.
 pub(crate) fn awaited(data: &Path, index: &Index) -> Result<Option<Link>, NodeError> {
     let Some(anchor) = state_sync::anchor(data)? else {
         return Ok(None);

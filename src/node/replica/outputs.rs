@@ -64,8 +64,8 @@ impl Ports for OutputPorts {
     fn save(&mut self, number: u64, records: Vec<(u8, Bytes)>) {
         let to_replica = self.to_replica.clone();
         self.log.submit(records, move |positions| {
-            // The replica may already have stopped. The outputs behind this save are then never
-            // sent.
+            // The replica may already have stopped. The outputs that wait for this save are then
+            // never sent.
             to_replica.send(ToReplica::Durable(number, positions)).ok();
         });
     }

@@ -17,7 +17,7 @@ use crate::node::intake::verifier::SubmissionQueue;
 use crate::node::keys;
 use crate::node::messages::Submission;
 
-/// Tracks one attempt at a time.
+/// Submits this member's own transactions, with at most one attempt pending at a time.
 pub(crate) struct OwnTransaction {
     chain: Digest,
     identity: SecretKey,

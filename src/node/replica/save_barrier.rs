@@ -20,10 +20,12 @@ use crate::crypto::Digest;
 use crate::machine::To;
 use crate::storage::Position;
 
-/// The maximum number of groups that the log is writing at once. Further records keep gathering.
+/// The maximum number of groups of records that the log is writing at once. Further records are
+/// buffered.
 pub(crate) const GROUPS_MAX: usize = 8;
 
-/// The number of gathered records at which a group is taken even if no output waits for it.
+/// The number of buffered records at which they are passed to the log, even if no output waits for
+/// them.
 const GATHERED_MAX: usize = 256;
 
 /// The number of held outputs at which the driver stops accepting external inputs. Peers and
@@ -37,9 +39,9 @@ pub(crate) enum Leaving {
     Send(To<MemberId>, Message),
     /// An event for the other threads.
     Emit(Event),
-    /// The remembered results of the group with this digest.
+    /// The remembered results of the group of transactions with this digest.
     Recalled(Digest, Vec<Answer>),
-    /// The named record is durable at this position.
+    /// The log record with this identifier is durable at this position.
     Saved(Name, Position),
 }
 
@@ -59,9 +61,9 @@ pub(crate) struct SaveBarrier {
     gathered: Vec<(u8, Bytes)>,
     /// Whether an output is waiting for the gathered records.
     is_awaited: bool,
-    /// The number of the group that is being gathered.
+    /// The number that the next group of log records will have.
     group: u64,
-    /// The number of the newest durable group.
+    /// The number of the newest group of log records that is durable.
     durable: u64,
     positions: VecDeque<Position>,
 }
@@ -127,12 +129,13 @@ impl SaveBarrier {
         }
     }
 
-    /// Returns whether the log can accept another group.
+    /// Returns whether the log can accept another group of records.
     pub(crate) fn has_room(&self) -> bool {
         self.group - 1 - self.durable < GROUPS_MAX as u64
     }
 
-    /// Returns the gathered records regardless of the limit on groups, as is needed at shutdown.
+    /// Returns the buffered records even if the log is already writing the maximum number of
+    /// groups. This is needed at shutdown.
     pub(crate) fn take_last(&mut self) -> Option<Group> {
         if self.gathered.is_empty() {
             return None;
@@ -179,7 +182,7 @@ impl SaveBarrier {
         );
     }
 
-    /// Returns whether there are gathered records that no group has taken.
+    /// Returns whether there are buffered records that have not been passed to the log.
     pub(crate) fn gathers(&self) -> bool {
         !self.gathered.is_empty()
     }

@@ -33,7 +33,7 @@ const EXPIRY_BLOCKS: u64 = 5_000;
 const PAUSE: Span = Span::from_ms(1);
 /// The number of blocks between two syncs.
 const BLOCKS_AT_ONCE: u64 = 4_096;
-/// The number of timers that may fire before a submission must be in a block.
+/// The most timers that may fire while we wait for a submission to appear in a block.
 const TIMERS_MAX: usize = 1_000;
 
 /// Extends the ledger of the member in `options.dir` to height `top`, with one transaction per
@@ -70,7 +70,8 @@ struct SingleMember {
     client: SecretKey,
     now: Time,
     timers: BTreeMap<Timer, Time>,
-    /// The newest log file for which the live records have been saved again.
+    /// The newest log file for which we have asked the replica to copy its still needed records out
+    /// of earlier files.
     asked: u64,
 }
 
@@ -199,8 +200,8 @@ impl SingleMember {
             Event::Ordered(..) | Event::Serve(..) | Event::Changed(_) | Event::Snapshot(_) => None,
             Event::Settled(file) => {
                 self.table_writer.settle(file);
-                // The records that were saved again may fill new files themselves. That must not
-                // trigger another request.
+                // The copied records may fill new log files themselves. That must not trigger
+                // another request to copy them.
                 self.asked = self.asked.max(self.log.end().file);
                 None
             }

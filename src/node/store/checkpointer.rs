@@ -2,8 +2,8 @@
 //!
 //! When a snapshot is due, the thread cuts it into segments, stores them, and tells the replica to
 //! vote for it. When the checkpoint block is certified, it stores the proof with the snapshot. It
-//! then selects the snapshots to retain, including those that new members have leased, and asks
-//! `write_behind` to prune the blocks below them.
+//! then selects the snapshots to retain, including those that joining members are still
+//! downloading, and asks `write_behind` to prune the blocks below them.
 //!
 //! Nothing below a snapshot is deleted until all of the following are durable:
 //! - the snapshot and its proof,
@@ -44,8 +44,9 @@ const TRIES_KEPT: usize = 2;
 /// How long to wait for the notifier to index a block that has been executed.
 const LAG_MAX: Duration = Duration::from_secs(60);
 const LAG_STEP: Duration = Duration::from_millis(5);
-/// A snapshot's pauses may add up to the time since the previous snapshot divided by this number. A
-/// snapshot that is still being written when the next one is due would be useless.
+/// Limits the pauses while a snapshot is written. Together they may last at most the time since the
+/// previous snapshot divided by this number, so that the snapshot is finished before the next one
+/// starts.
 const RESTS: u32 = 4;
 
 /// The retention settings.
@@ -77,7 +78,8 @@ pub(crate) struct Checkpointer {
     /// How many blocks ahead a transaction's expiry may be.
     pub(crate) span: u64,
     pub(crate) retention: Retention,
-    /// The leases on snapshots that new members are fetching.
+    /// The reservations that keep a snapshot from being deleted while a joining member downloads
+    /// it.
     pub(crate) shared_leases: SharedLeases,
     pub(crate) clock: Clock,
     /// When this process started its previous snapshot.
@@ -112,8 +114,8 @@ impl CheckpointerError {
     }
 }
 
-/// Returns the queued work without all but the newest snapshot, because votes for the older ones no
-/// longer count.
+/// Returns the queued work, keeping only the newest request to take a snapshot, because votes for
+/// older snapshots no longer count.
 fn newest(waiting: impl Iterator<Item = CheckpointWork>) -> Vec<CheckpointWork> {
     let is_taken = |work: &CheckpointWork| matches!(work, CheckpointWork::Take(..));
     let mut waiting: Vec<CheckpointWork> = waiting.collect();
@@ -140,9 +142,9 @@ pub(crate) fn fits_checkpoints(index: &Index, tip: &Header) -> Result<(), NodeEr
     Ok(())
 }
 
-/// Returns the checkpoint blocks that could certify a stored snapshot that has no proof yet, newest
-/// first. The newest block is not enough, because writing a snapshot can take longer than a
-/// checkpoint period.
+/// Returns the checkpoint blocks that could certify one of our uncertified snapshots, newest first.
+/// Older checkpoint blocks are included because writing a snapshot can take longer than the
+/// interval between checkpoints.
 fn unproved(index: &Index, tip: &Header) -> impl Iterator<Item = (Height, Checkpoint)> {
     let held = index.snapshot_store().held();
     let lowest = held.iter().find(|held| held.proof.is_none());
@@ -155,8 +157,8 @@ fn unproved(index: &Index, tip: &Header) -> impl Iterator<Item = (Height, Checkp
     })
 }
 
-/// Returns the height of the newest checkpoint block. If that is `tip` itself, its header still
-/// refers to the previous one.
+/// Returns the height of the newest checkpoint block. `tip` itself must be checked, because a
+/// checkpoint block's header refers to the previous checkpoint.
 fn last_checkpoint(index: &Index, tip: &Header) -> Height {
     match checkpoint_at(index, tip.height) {
         Some(_) => tip.height,
@@ -330,8 +332,8 @@ impl Checkpointer {
         }
     }
 
-    /// Starts pruning by asking the replica to save the live records of old log files again. If
-    /// there are no blocks to prune, it only deletes old snapshots.
+    /// Starts pruning by asking the replica to copy the records that it still needs out of old log
+    /// files. If there are no blocks to prune, it only deletes old snapshots.
     fn prune(&mut self) -> Result<(), CheckpointerError> {
         let first = self.index.first_block()?;
         let floor = self.floor().filter(|floor| first <= Some(*floor));
@@ -354,8 +356,8 @@ impl Checkpointer {
     }
 
     /// Returns the heights of the snapshots to retain, and the oldest one from which a new member
-    /// may start. That is `None` if new members cannot use any of them yet and therefore need all
-    /// blocks.
+    /// may start. The latter is `None` if new members cannot use any snapshot yet and therefore
+    /// need all blocks.
     fn kept(&self) -> (BTreeSet<Height>, Option<Taken>) {
         let held = self.snapshot_store().held();
         let shared_leases = self.shared_leases.floor(self.clock.now());
@@ -380,9 +382,9 @@ impl Checkpointer {
         (heights.collect(), oldest.copied())
     }
 
-    /// Returns the checkpoint block that new members would choose, which is the one that the newest
-    /// certified header refers to, or 0 if there is none. A checkpoint becomes visible in this way
-    /// only in the block after it.
+    /// Returns the height of the checkpoint block that new members would choose, or 0 if there is
+    /// none. They choose the one that the newest certified header refers to, so they find a
+    /// checkpoint only once a later block is certified.
     fn named(&self) -> Height {
         let newest = self.shared_status.newest_certified();
         newest.map_or(Height(0), |newest| newest.header.checkpoint.height)
@@ -395,7 +397,8 @@ impl Checkpointer {
         (floor > Height(0)).then_some(floor)
     }
 
-    /// Copies the steps of the view chain below `top` into the snapshot store.
+    /// Copies the reconfiguration blocks below `top`, with their certificates, into the snapshot
+    /// store, where pruning does not delete them.
     fn keep_steps(&self, top: Height) -> Result<(), CheckpointerError> {
         let known: BTreeSet<Height> = self
             .snapshot_store()

@@ -43,28 +43,33 @@ pub(crate) const CERTIFICATES: &str = "certificates";
 pub(crate) const BATCHES: &str = "batches";
 /// The table that maps a height and a row number to transaction results (see `result_rows`).
 pub(crate) const RESULTS: &str = "results";
-/// The whole bytes of the results that [`RESULTS`] truncates (see `long_results`).
+/// The table with the full bytes of the results that are stored truncated in [`RESULTS`] (see
+/// `long_results`).
 pub(crate) const LONG_RESULTS: &str = "long_results";
 /// The table that maps the first sequence number in a block to the block's height.
 pub(crate) const SEQUENCES: &str = "sequences";
-/// The table that maps a run and a row number to the application's entries (see `state_runs`).
+/// The table that maps the number of a sorted run and a row number to the application's entries
+/// (see `state_runs`).
 pub(crate) const RUNS: &str = "runs";
-/// The table in which the first format stored one application entry per row. The first merge
-/// empties it.
+/// The table in which the old database format stored one application entry per row. It is emptied
+/// when its rows are first merged into a sorted run.
 pub(crate) const STATE: &str = "state";
 /// The table that describes the state of the database as a whole.
 pub(crate) const META: &str = "meta";
 
-/// The stored result of a transaction that a block executed or repeated.
+/// The stored result of a transaction in a block. The transaction either executed there or was a
+/// duplicate of an earlier one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Kept {
     /// The client's key.
     pub(crate) client: PublicKey,
     /// The sequence number that the client chose.
     pub(crate) client_sequence: u64,
-    /// Where it executed, and its result. [`Index::whole_result`] completes a truncated one.
+    /// Where the transaction executed, and its result. If the result is truncated,
+    /// [`Index::whole_result`] returns all of it.
     pub(crate) executed: Executed,
-    /// The digest of its group and its index there, or `None` if it repeats an earlier transaction.
+    /// The digest of the signed group that contained the transaction, and its index in that group.
+    /// It is `None` for a duplicate of an earlier transaction.
     pub(crate) place: Option<(Digest, u32)>,
 }
 
@@ -84,7 +89,8 @@ impl Kept {
     }
 }
 
-/// Returns what executed or repeated in `applied`, in order and with long results truncated.
+/// Returns the results of the executed and duplicate transactions in `applied`, in order and with
+/// long results truncated.
 pub(crate) fn kept(applied: &Applied) -> Vec<Kept> {
     let (mut kept, mut truncated) = (kept_whole(applied), HashMap::new());
     for Kept { executed, .. } in &mut kept {
@@ -133,7 +139,7 @@ pub(crate) enum IndexError {
     /// A row or a log record is damaged.
     #[error("{what} is damaged: {reason}")]
     Damaged {
-        /// The item that is damaged.
+        /// A description of the damaged row or record.
         what: String,
         /// A description of the damage.
         reason: String,
@@ -222,8 +228,8 @@ impl Index {
         Ok(key.map(u64::from_be_bytes))
     }
 
-    /// Returns the transactions that the ledger remembered after the block at `height`, in receipt
-    /// order.
+    /// Returns the unexpired transactions that the ledger remembered, to detect duplicates, after
+    /// the block at `height`, in receipt order.
     ///
     /// All blocks up to `height` must be in the index. `span` is how many blocks ahead an expiry
     /// may be.
@@ -307,8 +313,8 @@ impl Index {
         self.receipts.applied(applied);
     }
 
-    /// Removes the entries that the database now contains from memory: the records up to `saved`,
-    /// and the results up to `height`.
+    /// Drops from memory the entries that are now in the database: the records up to `saved`, and
+    /// the results up to `height`.
     pub(crate) fn committed(&self, saved: Position, height: Height) {
         let mut recent = self.write();
         recent.blocks.retain(|_, position| *position > saved);
@@ -361,7 +367,8 @@ impl Index {
             ))
         });
         let first = [stored, recent].into_iter().flatten().min();
-        // The view chain may have a certificate that is lower than any in the log.
+        // The snapshot store keeps the certificates of reconfiguration blocks even after pruning,
+        // so it may have a lower one than the log.
         let steps = self.snapshot_store.steps();
         let step = steps.iter().map(|(at, _)| *at).find(|at| *at >= height);
         if let Some(at) = step.filter(|at| first.is_none_or(|(first, _)| *at <= first)) {
@@ -430,8 +437,9 @@ impl Index {
         }
     }
 
-    /// Returns the whole result of `executed`, or `None` if this member knows only its beginning,
-    /// because the block was pruned or was below the snapshot that the member started from.
+    /// Returns the whole result of `executed`, or `None` if this member has only its first bytes.
+    /// That happens if the block was pruned, or was below the snapshot that the member started
+    /// from.
     pub(crate) fn whole_result(&self, executed: &Executed) -> Result<Option<Outcome>, IndexError> {
         if !is_truncated(executed) {
             return Ok(Some(executed.outcome.clone()));

@@ -25,7 +25,7 @@ use crate::storage::{Batch, Direction, Range, TableError, Tables};
 
 const HEIGHT: u8 = b'h';
 const VALUE: u8 = b'v';
-/// The size at which a commit of results is closed, because a commit copies them.
+/// Results are committed in batches of about this size, because a commit copies them in memory.
 const COMMIT_BYTES: usize = 4 << 20;
 /// The number of height rows that pruning reads at once.
 const ROWS_AT_ONCE: usize = 1024;
@@ -54,7 +54,8 @@ pub(crate) fn of_block(applied: &Applied) -> LongResults {
     found
 }
 
-/// Returns whether `outcome` is longer than what the ledger remembers of it.
+/// Returns whether `outcome` is longer than the prefix that the ledger keeps for answering
+/// duplicate submissions.
 pub(crate) fn is_long(outcome: &Outcome) -> bool {
     outcome.bytes.len() > OUTCOME_BYTES_MAX
 }

@@ -1,4 +1,5 @@
-//! Syncs snapshot packs in the background while more segments are being stored.
+//! Syncs the files that hold snapshot segments (packs) in the background while more segments are
+//! being stored.
 //!
 //! This only shortens the final sync. Nothing is considered durable because of it.
 

@@ -20,10 +20,10 @@ pub(crate) enum LookError {
     /// The storage failed.
     #[error(transparent)]
     Index(#[from] IndexError),
-    /// The item has been pruned or does not exist yet. This is not a fault.
+    /// The data has been pruned or does not exist yet. This is not a fault.
     #[error("{what} is not available on this member")]
     Absent {
-        /// The missing item.
+        /// A description of the missing data.
         what: String,
     },
 }
@@ -34,7 +34,7 @@ impl LookError {
     }
 }
 
-/// Returns the signed groups of a block, in order.
+/// Returns the signed groups of transactions in a block, in order.
 pub(crate) fn groups(index: &Index, block: &Block) -> Result<Vec<SignedGroup>, LookError> {
     let mut groups = Vec::new();
     for batch in block.body.batches() {

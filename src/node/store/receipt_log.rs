@@ -113,8 +113,8 @@ impl Grown {
     /// Extends the tree with the blocks up to `height`.
     fn reach(&mut self, index: &Index, height: Height) -> Result<(), LookError> {
         for height in (self.height.next().0..=height.0).map(Height) {
-            // Results leave the index's memory only after they are committed, so none can be
-            // missed.
+            // The index drops results from memory only after they are in the database, so this
+            // lookup cannot miss any.
             for receipt in index.results(height)?.iter().filter_map(Kept::receipt) {
                 self.tree.append(receipt.leaf());
             }

@@ -14,18 +14,20 @@ use crate::blocks::receipts::{Nodes, node_hash};
 use crate::crypto::Digest;
 use crate::storage::{Batch, Direction, Range, TableError, Tables};
 
-/// The table of tiles.
+/// The table of tiles, which are rows of up to 256 hashes of the receipt log's Merkle tree.
 pub(crate) const TILES: &str = "tiles";
-/// The number of tree levels that one tile covers.
+/// The number of tree levels that one tile (a row of hashes) covers.
 pub(crate) const TILE_LEVELS: u8 = 8;
 /// The number of hashes in a full tile.
 pub(crate) const TILE_HASHES: u64 = 1 << TILE_LEVELS;
 
-/// The tiles in the database, with uncommitted changes in memory.
+/// The stored nodes of the receipt log's Merkle tree, with uncommitted changes in memory. They are
+/// stored in tiles of 256 hashes.
 pub(crate) struct ReceiptTiles {
     tables: Arc<dyn Tables>,
     changed: BTreeMap<(u8, u64), Vec<Digest>>,
-    /// The frontier of the snapshot that we started from. We never had the nodes below it.
+    /// The Merkle frontier (the roots of the complete subtrees) of the snapshot that we started
+    /// from. We never had the nodes below those roots.
     pins: BTreeMap<(u8, u64), Digest>,
     /// The first database error. Once it is set, every commit fails.
     failure: Option<TableError>,
@@ -58,8 +60,8 @@ impl ReceiptTiles {
         Ok(())
     }
 
-    /// Returns the keys of the leaf tiles that lie entirely within the first `size` leaves. Their
-    /// roots remain in the level above.
+    /// Returns the key range of the lowest-level tiles (rows of hashes) that contain only the first
+    /// `size` leaves. These can be pruned, because their roots remain in the level above.
     pub(crate) fn forgotten(size: u64) -> Range {
         Range::between(&key(0, 0), &key(0, size / TILE_HASHES))
     }
@@ -128,7 +130,7 @@ impl Nodes for ReceiptTiles {
     }
 }
 
-/// Returns the database key of a tile.
+/// Returns the database key of a tile (a row of Merkle tree hashes).
 pub(crate) fn key(level: u8, index: u64) -> Vec<u8> {
     let mut key = vec![level];
     key.extend_from_slice(&index.to_be_bytes());
@@ -140,7 +142,8 @@ pub(crate) fn pin_key(level: u8, index: u64) -> Vec<u8> {
     key(PIN | level, index)
 }
 
-/// The bit in a key's level that distinguishes a pin from a tile.
+/// The bit in a key's level that marks a single node from a snapshot's Merkle frontier, as opposed
+/// to a tile of hashes.
 pub(crate) const PIN: u8 = 0x80;
 
 fn pins(tables: &dyn Tables) -> Result<BTreeMap<(u8, u64), Digest>, TableError> {

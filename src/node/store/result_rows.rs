@@ -18,10 +18,11 @@ use crate::consortium::Executed;
 use crate::crypto::{Digest, PublicKey};
 use crate::storage::Row;
 
-/// The maximum size of a row, estimated as for the first format. Larger blocks use several rows.
+/// The maximum size of a row. Sizes are estimated as for the old, less compact format. Larger
+/// blocks use several rows.
 const ROW_BYTES: usize = 128 << 10;
-/// The marker at the start of a row. A row in the first format starts with its number of
-/// transactions instead.
+/// The marker at the start of a row. A row in the old format starts with its number of transactions
+/// instead.
 const SECOND: u64 = u64::MAX;
 /// The size of a row's header.
 const HEAD_BYTES: usize = 24;
@@ -30,9 +31,10 @@ const HEAD_BYTES: usize = 24;
 const CLIENT: u8 = 1;
 /// Flag: the transaction executed in this block, directly after the previous one.
 const NEXT: u8 = 2;
-/// Flag: the transaction has a position in a group, so it is not a repetition.
+/// Flag: the transaction is not a duplicate, so the row records its signed group and its index in
+/// that group.
 const PLACED: u8 = 4;
-/// Flag: that position is the next one in the previous transaction's group.
+/// Flag: the transaction directly follows the previous one in the same signed group.
 const GROUP: u8 = 8;
 /// Flag: the expiry is the same as in the previous transaction.
 const EXPIRY: u8 = 16;
@@ -162,14 +164,14 @@ fn next_in_group((group, index): (Digest, u32)) -> Option<(Digest, u32)> {
     Some((group, index.checked_add(1)?))
 }
 
-/// Returns the highest expiry in a row, or `None` if the row is in the first format.
+/// Returns the highest expiry in a row, or `None` if the row is in the old format.
 pub(crate) fn expiry(row: &[u8]) -> Option<Height> {
     let mut rest = row;
     let [first, _, expiry] = [(); 3].map(|()| number(&mut rest));
     (first? == SECOND).then_some(Height(expiry?))
 }
 
-/// Converts a row from the first format to the current one. An unreadable row is left unchanged.
+/// Converts a row from the old format to the current one. An unreadable row is left unchanged.
 pub(crate) fn renew((key, row): &mut Row) {
     if let Some(height) = key.first_chunk()
         && expiry(row).is_none()

@@ -87,7 +87,7 @@ pub(crate) enum SnapshotStoreError {
     /// A pack of segments could not be read or written.
     #[error(transparent)]
     Packs(#[from] PackError),
-    /// A manifest, proof or step file could not be read or written.
+    /// A file with a manifest, a proof or a reconfiguration block could not be read or written.
     #[error(transparent)]
     Sealed(#[from] SealedError),
     /// The state could not be cut into segments, or they could not be stored.
@@ -240,7 +240,7 @@ impl SnapshotStore {
         }
     }
 
-    /// Returns the packs of segments.
+    /// Returns the pack files, which contain the segments of all snapshots.
     pub(crate) fn packs(&self) -> &Packs {
         &self.packs
     }
@@ -272,10 +272,11 @@ impl SnapshotStore {
         held.filter(|held| held.proof.is_some()).cloned().collect()
     }
 
-    /// Cuts the state into segments, stores them, and lists the snapshot once it is durable.
+    /// Cuts the state into segments, stores them, and makes the snapshot available once it is
+    /// durable.
     ///
-    /// It pauses for at most `rests` in total. After each slice it calls `go_on`, and fails with
-    /// [`SnapshotStoreError::Cut`] if that returns false.
+    /// It pauses for at most `rests` in total. After every few megabytes it calls `go_on`, and
+    /// fails with [`SnapshotStoreError::Cut`] if that returns false.
     pub(crate) fn take<M, P>(
         &self,
         whole: Whole<M, P>,
@@ -312,7 +313,8 @@ impl SnapshotStore {
         Ok(taken)
     }
 
-    /// Syncs the segments of a snapshot that has been stored completely, and then lists it.
+    /// Syncs the segments of a snapshot that has been stored completely, and then writes its
+    /// manifest, which makes the snapshot available.
     pub(crate) fn list(&self, taken: Taken, manifest: Manifest) -> Result<(), SnapshotStoreError> {
         self.packs.sync()?;
         let bytes = write_snapshot(&taken, &manifest);
@@ -378,8 +380,8 @@ impl SnapshotStore {
 
     /// Reads a segment and checks it against the manifest.
     ///
-    /// Unless the store is read-only, a damaged segment is forgotten, because later snapshots would
-    /// otherwise reuse it.
+    /// Unless the store is read-only, a damaged segment is removed from the index of stored
+    /// segments, because later snapshots would otherwise reuse it.
     pub(crate) fn segment(&self, leaf: &Leaf) -> Result<Bytes, String> {
         match self.packs.read(&leaf.digest) {
             Ok(Some(segment)) if leaf.is_of(&segment) => Ok(segment),
@@ -434,7 +436,8 @@ impl SnapshotStore {
         Ok(content)
     }
 
-    /// Stores a step of the view chain durably.
+    /// Durably stores a step of the view chain, which is a reconfiguration block with its
+    /// certificate.
     pub(crate) fn add_step(&self, step: &Step) -> Result<(), SnapshotStoreError> {
         let (height, view) = (step.header.height, step.body.next);
         if self.read().steps.contains_key(&height) {
@@ -445,14 +448,14 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Returns the height and the new view of each stored step.
+    /// Returns the height of each stored reconfiguration block, and the view that it starts.
     pub(crate) fn steps(&self) -> Vec<(Height, ViewId)> {
         let known = self.read();
         let steps = known.steps.iter();
         steps.map(|(height, view)| (*height, *view)).collect()
     }
 
-    /// Returns the step whose reconfiguration block is at `height`.
+    /// Returns the stored reconfiguration block at `height`, with its certificate.
     pub(crate) fn step(&self, height: Height) -> Result<Option<Step>, SnapshotStoreError> {
         let Some(view) = self.read().steps.get(&height).copied() else {
             return Ok(None);
@@ -465,8 +468,8 @@ impl SnapshotStore {
         step.map_err(|error| wrong(&self.views.join(name), &error.to_string()))
     }
 
-    /// Deletes the step that starts view `first` and all later steps, because they belong to a
-    /// chain that we have rejected.
+    /// Deletes the stored reconfiguration blocks that start view `first` and all later views,
+    /// because they belong to a chain that we have rejected.
     pub(crate) fn forget_steps(&self, first: ViewId) -> Result<(), SnapshotStoreError> {
         let is_earlier = |name: &String| parse_step(name).is_some_and(|(view, _)| view < first);
         let mut names = names(&self.views)?;
@@ -548,7 +551,8 @@ pub(crate) fn parse_checkpoint(name: &str) -> Option<Height> {
     (checkpoint_name(height) == name).then_some(height)
 }
 
-/// Parses the new view and the block's height from the name of a step file.
+/// Parses the new view and the block's height from the name of the file that stores a
+/// reconfiguration block.
 pub(crate) fn parse_step(name: &str) -> Option<(ViewId, Height)> {
     let (view, height) = name.strip_suffix(".step")?.split_once('-')?;
     let (view, height) = (ViewId(view.parse().ok()?), Height(height.parse().ok()?));

@@ -7,7 +7,7 @@
 //! Invariants:
 //! - A missing row is reported as damage, and never ends a run early.
 //! - A reader has one row of each run in memory, unless an entry is longer. From the table of the
-//!   first format, it reads a few MiB at a time.
+//!   old database format, it reads a few MiB at a time.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -19,7 +19,7 @@ use super::index::{RUNS, STATE};
 use crate::storage::{Batch, Direction, Range, Row, TableError, Tables};
 
 /// The size of a row. Together with its key and the engine's overhead, it fits into 64 KiB, because
-/// redb allocates a power of two pages.
+/// redb rounds each allocation up to a power of two.
 const ROW_BYTES: usize = (64 << 10) - 64;
 /// The size of an entry's header, which contains the lengths of the key and the value.
 const HEAD_BYTES: usize = 8;
@@ -28,8 +28,8 @@ const GONE: u32 = u32::MAX;
 /// The number of rows of [`STATE`] that are converted at once. It is lower in tests, so that their
 /// small states also need several rounds.
 const OLD_ROWS_AT_ONCE: usize = if cfg!(test) { 20 } else { 256 };
-/// The number of such rows in one scan. Each may be long, so a round also ends after
-/// `OLD_BYTES_AT_ONCE`.
+/// The number of rows of [`STATE`] that one scan reads. Rows may be long, so the conversion also
+/// pauses after `OLD_BYTES_AT_ONCE` bytes.
 const OLD_ROWS_TOGETHER: usize = 16;
 const OLD_BYTES_AT_ONCE: usize = 4 << 20;
 

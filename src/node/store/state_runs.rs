@@ -20,14 +20,15 @@ use crate::storage::{Batch, Direction, Range, TableError, Tables};
 /// The key of the row in [`META`] that lists the live runs.
 pub(crate) const NAMED: &[u8] = b"runs";
 
-/// A run is merged with all newer runs when they are this many times as large as it is. A higher
-/// value writes less but leaves more runs.
+/// A run is merged with all newer runs once their total size is this many times its own size. A
+/// higher value writes less but leaves more runs.
 const SPREAD: u64 = 8;
-/// The same ratio for the oldest run, which contains most entries.
+/// Like [`SPREAD`], but for the oldest run, which contains most entries.
 const SPREAD_LOWEST: u64 = 1;
-/// A tombstone is weighted as this many average entries of the oldest run, because it makes one
-/// entry there obsolete and also shrinks the state by one. This keeps the runs at about twice the
-/// size of the state at most, unless values become much shorter.
+/// When we decide whether to merge, a tombstone counts as this many average entries of the oldest
+/// run. It counts twice because it makes one old entry obsolete and also shrinks the live state by
+/// one entry. This keeps the runs below about twice the size of the state, unless values become
+/// much shorter.
 const REMOVED_WEIGHT: u64 = 2;
 
 /// The number of bytes that one step of a merge reads.
@@ -35,27 +36,28 @@ const MERGED_AT_ONCE: u64 = 4 << 20;
 /// The number of rows of a run that one step deletes. The next constant is the same for [`STATE`].
 const ROWS_REMOVED_AT_ONCE: u32 = 64;
 const OLD_ROWS_REMOVED_AT_ONCE: usize = 4096;
-/// The number of such steps between two flushes.
+/// The number of merge or deletion steps between two flushes of the database.
 const UNFLUSHED_MAX: u32 = 8;
 
-/// The free space that a merge should leave for the log and for commits. With less than half of it,
-/// no large merge starts or continues, even if the database has unused space inside its file.
+/// The free disk space that a merge should leave for the log and for commits. If less than half of
+/// this is free, no large merge starts or continues, even if the database has unused space inside
+/// its file.
 const ROOM_LEFT_BYTES: u64 = 256 << 20;
 /// Merges up to this size run regardless of free space. Otherwise the runs of each commit would
 /// accumulate without limit on a full disk.
 const SHORT_BYTES: u64 = if cfg!(test) { 100_000 } else { 16 << 20 };
 
-/// The list of live sources.
+/// The list of the sorted runs that make up the current state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Named {
-    /// Whether the rows of [`STATE`], from the first format, are live. They are older than all
-    /// runs.
+    /// Whether the rows of [`STATE`], from the old database format, are still part of the state.
+    /// They are older than all runs.
     rows: bool,
     /// The live runs, oldest first.
     runs: Vec<Run>,
-    /// The peak size of all sources, including the output of merges. The difference from the
-    /// current size estimates the unused space inside the database's file, although the engine may
-    /// have released some of it.
+    /// The peak total size of all runs, including the output of merges. Subtracting the current
+    /// size estimates the unused space inside the database's file, although the engine may have
+    /// released some of it.
     most_bytes: u64,
 }
 
@@ -99,13 +101,14 @@ impl Named {
         self.runs_bytes() + if self.rows { rows_bytes } else { 0 }
     }
 
-    /// Returns the index of the first run at or after the source with index `source`.
+    /// Converts an index into the list of sources to an index into `runs`. The two differ by one if
+    /// the rows of the old format are the first source.
     fn run_from(&self, source: usize) -> usize {
         source.saturating_sub(usize::from(self.rows))
     }
 
-    /// Returns the largest merge that is due and fits into `room`, if there is one. The rows of
-    /// [`STATE`] have `rows_bytes`.
+    /// Returns the largest merge that is needed and fits into `room` bytes, if there is one.
+    /// `rows_bytes` is the size of the rows of [`STATE`].
     fn due(&self, rows_bytes: u64, room: u64) -> Option<Due> {
         let has_room = |bytes| bytes <= room.max(SHORT_BYTES);
         if self.rows && has_room(self.bytes(rows_bytes)) {
@@ -133,7 +136,7 @@ impl Named {
     }
 }
 
-/// A merge that is due.
+/// A merge that the sizes of the runs call for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Due {
     /// The index of the oldest source to merge. All newer sources are included.
@@ -170,7 +173,7 @@ pub(crate) struct StateRuns {
     rows_bytes: u64,
     /// [`ROOM_LEFT_BYTES`], unless a test overrides it.
     room_left_bytes: u64,
-    /// Whether all due merges are waiting for free space. The next commit checks again.
+    /// Whether all pending merges are waiting for free space. The next commit checks again.
     is_put_off: bool,
     /// Whether the last attempt to start a merge lacked space, so that we warn only once.
     lacked_room: bool,
@@ -218,8 +221,8 @@ impl StateRuns {
         })
     }
 
-    /// Records that startup read `bytes` of entries, which gives the size of the rows in the first
-    /// format.
+    /// Records that startup read `bytes` of entries in total. Subtracting the runs gives the size
+    /// of the rows in the old database format.
     pub(crate) fn having_read(mut self, bytes: u64) -> Self {
         self.rows_bytes = bytes.saturating_sub(self.named.runs_bytes());
         self
@@ -294,7 +297,8 @@ impl StateRuns {
         Ok(())
     }
 
-    /// Starts the `wanted` merge, or else the largest due merge for which there is space.
+    /// Starts the `wanted` merge if there is space for it, or else the largest pending merge that
+    /// fits.
     fn begin(
         &mut self,
         wanted: Due,
@@ -327,7 +331,8 @@ impl StateRuns {
             writer: self.writer(),
         });
         if self.named.runs.is_empty() {
-            // After an upgrade from the first format, the list must exist before any run's rows.
+            // After an upgrade from the old database format, the list must exist before any run's
+            // rows.
             batch.put(META, NAMED, codec::encode(&self.named));
         }
         Ok(())

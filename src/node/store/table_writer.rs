@@ -1,8 +1,9 @@
 //! Commits applied blocks to the local database, and prunes it.
 //!
 //! Three streams arrive independently: durable log records, applied blocks, and the application's
-//! changes at each sealed height. They are buffered, and everything up to a sealed height is then
-//! written in one atomic commit. The writer also tracks which log files are still needed.
+//! changes at each *sealed* height (one whose header the committee signs). They are buffered, and
+//! everything up to a sealed height is then written in one atomic commit. The writer also tracks
+//! which log files are still needed.
 //!
 //! Invariants:
 //! - The database is never ahead of the durable log.
@@ -34,7 +35,7 @@ use crate::storage::{Batch, Direction, Position, Range, TableError, Tables};
 
 /// The number of buffered changes that forces a commit.
 const PENDING_MAX: usize = 100_000;
-/// The number of buffered sealed heights that forces a commit.
+/// A commit is forced once the state changes of this many signed (sealed) headers are buffered.
 const SEALS_MAX: usize = 64;
 /// The size of long results in memory at which they are committed without further delay.
 const LONG_RESULT_BYTES_MAX: usize = 16 << 20;
@@ -42,7 +43,7 @@ const LONG_RESULT_BYTES_MAX: usize = 16 << 20;
 /// The number of rows that one commit deletes. It is small because a row of results can have 128
 /// KiB.
 const THINNED_AT_ONCE: usize = 256;
-/// The number of such commits between two flushes.
+/// The number of commits of deletions between two flushes of the database.
 const PIECES_UNFLUSHED_MAX: u64 = 64;
 /// The number of batch rows that are scanned at once.
 const BATCHES_AT_ONCE: usize = 4096;
@@ -54,8 +55,8 @@ pub(crate) const STANDING: &[u8] = b"standing";
 /// unexpired transaction. Startup reads results only from that height on.
 pub(crate) const REMEMBERED: &[u8] = b"remembered";
 
-/// Returns the lowest height whose results may be unexpired at `tip`. This is [`REMEMBERED`], but
-/// never more than `span` blocks below `tip`.
+/// Returns the lowest height whose results may be unexpired at `tip`. This is the height stored in
+/// [`REMEMBERED`], but never more than `span` blocks below `tip`.
 pub(crate) fn remembered_from(
     tables: &dyn Tables,
     tip: Height,
@@ -69,7 +70,8 @@ pub(crate) fn remembered_from(
 /// The metadata that describes how far the local database has been written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Standing {
-    /// The ledger's state, except for the remembered transactions.
+    /// The ledger's state, except for the results of unexpired transactions, which have their own
+    /// table.
     pub(crate) parts: Parts,
     /// The file and offset of the last log record that the database covers.
     pub(crate) saved: (u64, u32),
@@ -77,15 +79,15 @@ pub(crate) struct Standing {
     pub(crate) open: Vec<(Digest, (u64, u32))>,
     /// The log files, each with the highest block that needs it.
     pub(crate) needed: Vec<(u64, Height)>,
-    /// The height and the number of receipts of the snapshot that the database was restored from.
-    /// It has no rows for earlier blocks.
+    /// The snapshot that the database was restored from, as a block height and a receipt count. The
+    /// database has no rows for earlier blocks.
     pub(crate) base: (Height, u64),
     /// The first log file that startup must read. Everything that startup needs from earlier files
-    /// is either in the database or has been saved again.
+    /// is either in the database or has been copied to a later file.
     pub(crate) settled: u64,
-    /// The height and the number of receipts up to which rows have been pruned or never existed. It
-    /// is committed before the rows are deleted, so a crash can leave extra rows but no missing
-    /// ones.
+    /// The pruning boundary, as a block height and a receipt count. Rows up to it were pruned or
+    /// never stored. The boundary is committed before the rows are deleted, so a crash can leave
+    /// extra rows but no missing ones.
     pub(crate) pruned: (Height, u64),
 }
 
@@ -102,12 +104,13 @@ struct Waiting {
     header: Header,
     digest: Digest,
     is_checkpoint: bool,
-    /// The state of the views after this block, if the block changed it.
+    /// The current view and the progress towards the next one, if this block changed them.
     views: Option<Box<Views>>,
     snapshots: Snapshots,
     kept: Arc<Vec<Kept>>,
     nodes: Arc<Vec<Digest>>,
-    /// The block's batches, each with whether it is referred to by digest instead of being inline.
+    /// The digests of the block's batches. The flag is true if the block only refers to the batch,
+    /// and false if it contains it.
     batches: Vec<(Digest, bool)>,
     register: Option<Arc<Register>>,
 }
@@ -153,8 +156,8 @@ pub(crate) struct TableWriter {
     long_result_bytes: usize,
     /// How many blocks ahead a transaction's expiry may be.
     span: u64,
-    /// The blocks from the lowest one that has an unexpired transaction, each with its highest
-    /// expiry.
+    /// The height of each block and the highest expiry among its transactions, starting at the
+    /// oldest block that has an unexpired transaction.
     remembered: VecDeque<(Height, Height)>,
 }
 
@@ -218,7 +221,7 @@ impl TableWriter {
     }
 
     /// Advances [`Standing::settled`] to `file`, but not beyond the file of the newest record. The
-    /// records that were saved again must already have been passed to `saved`.
+    /// records that were copied out of earlier files must already have been passed to `saved`.
     pub(crate) fn settle(&mut self, file: u64) {
         self.settled = self.settled.max(file.min(self.saved.file));
     }
@@ -290,7 +293,8 @@ impl TableWriter {
         });
     }
 
-    /// Buffers the application's changes up to the sealed `height`.
+    /// Buffers the application's changes up to `height`, which is a height whose header the
+    /// committee signs.
     pub(crate) fn changed(&mut self, height: Height, changes: Vec<application::Change>) {
         self.pending += changes.len();
         self.changes.push_back((height, changes));
@@ -303,9 +307,9 @@ impl TableWriter {
             || self.long_result_bytes >= LONG_RESULT_BYTES_MAX
     }
 
-    /// Commits everything up to the highest sealed height that has been applied, and returns that
-    /// height. Returns `None` if there is no such height. After an error, the database is
-    /// unchanged.
+    /// Commits everything up to the highest applied block for which the application's changes have
+    /// arrived, and returns its height. Returns `None` if there is no such block. After an error,
+    /// the database is unchanged.
     pub(crate) fn commit(&mut self) -> Result<Option<Height>, TableError> {
         let Some(top) = self.blocks.back().map(|block| block.header.height) else {
             return Ok(None);
@@ -437,8 +441,8 @@ impl TableWriter {
         *needed = height.max(*needed);
     }
 
-    /// Deletes the rows of blocks up to the floor, and returns the first log file that is still
-    /// needed. Returns `None` if the database has not reached the floor yet.
+    /// Deletes the rows of blocks up to `pruning.floor`, and returns the first log file that is
+    /// still needed. Returns `None` if the database has not reached that height yet.
     pub(crate) fn prune(&mut self, pruning: &Pruning) -> Result<Option<u64>, TableError> {
         let (floor, before, held) = (pruning.floor, pruning.before, &pruning.held);
         if self.parts.tip.height < floor {
@@ -447,8 +451,8 @@ impl TableWriter {
         let waiting: BTreeSet<Digest> = { self.blocks.iter() }
             .flat_map(|block| block.batches.iter().map(|(digest, _)| *digest))
             .collect();
-        // Keep the open batches that the pool still holds. The other old ones will never be
-        // ordered.
+        // Of the old batches that are in no block, keep those that the transaction pool still
+        // holds. The others will never be ordered.
         let is_wanted = |digest: &Digest, at: &mut Position| {
             at.file >= before || held.contains(digest) || waiting.contains(digest)
         };
@@ -487,9 +491,9 @@ impl TableWriter {
 
     /// Deletes most of the pruned rows in several commits, from the lowest key up.
     ///
-    /// A crash between commits is safe, because the checkpoint above the floor is durable. Sequence
-    /// numbers are deleted before their blocks, because the lowest one determines which events are
-    /// reported as pruned.
+    /// A crash between commits is safe, because the checkpoint above the pruned blocks is durable.
+    /// Sequence numbers are deleted before their blocks, because the lowest stored sequence number
+    /// determines which events are reported as pruned.
     fn thin(&self, pruning: &Pruning) -> Result<(), TableError> {
         let above = pruning.floor.next().0;
         let remembered = pruning.floor.minus(self.span).0;
@@ -517,7 +521,8 @@ impl TableWriter {
             "only committed receipts are pruned"
         );
         batch.delete_range(TILES, ReceiptTiles::forgotten(pruning.receipts));
-        // Future snapshots need the results that are still unexpired above the floor.
+        // Keep the results that may still be unexpired after the last pruned block, because future
+        // snapshots include them.
         let remembered = pruning.floor.minus(self.span);
         let results = remembered.0.to_be_bytes();
         batch.delete_range(RESULTS, Range::between(&[], &results));

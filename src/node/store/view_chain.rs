@@ -50,8 +50,9 @@ impl Opened {
     }
 }
 
-/// Returns the steps that start the views from `first` to `last`, in order. `most` limits their
-/// number and their total size, but the first step is returned whatever its size.
+/// Returns the reconfiguration blocks that start the views from `first` to `last`, in order and
+/// with their certificates. `most` limits their number and their total size, but the first one is
+/// returned whatever its size.
 pub(crate) fn steps(
     index: &Index,
     first: ViewId,
@@ -91,7 +92,7 @@ pub(crate) fn opened(
     Ok(opening.map(|(header, _)| header.digest()))
 }
 
-/// Returns the committee of a view other than view 0, in seat order.
+/// Returns the committee of a view other than view 0, ordered by each member's index in it.
 pub(crate) fn committee(index: &Index, opened: Opened) -> Result<Vec<MemberId>, LookError> {
     let (_, body) = reconfiguration(index, opened.at)?;
     Ok(body.seats.iter().map(|seat| seat.member).collect())

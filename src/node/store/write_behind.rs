@@ -33,8 +33,8 @@ const LOG_TARGET: &str = "consortium::node::scribe";
 /// The maximum time for which an update is buffered before it is committed.
 const COMMIT_AFTER: Duration = Duration::from_millis(1_000);
 
-/// The pause that lets notes accumulate. Nothing waits for them, and waking up for each one would
-/// cost more than processing it.
+/// The pause that lets updates accumulate. Nothing waits for them, and waking up for each update
+/// would cost more than processing it.
 const GATHER: Duration = Duration::from_millis(20);
 
 /// A request to prune, which is carried out when [`TableNote::Resaved`] arrives.
@@ -43,20 +43,23 @@ pub(crate) struct Pruning {
     pub(crate) floor: Height,
     pub(crate) receipts: u64,
     pub(crate) before: u64,
-    /// The batches that the pool still holds, which must be kept even if they are in old log files.
+    /// The batches that the transaction pool still holds, which must be kept even if they are in
+    /// old log files.
     pub(crate) held: BTreeSet<Digest>,
 }
 
 /// The state of the `write-behind` thread.
 pub(crate) struct WriteBehind {
     table_writer: TableWriter,
-    /// The queue for requests to settle the log and to delete log files.
+    /// The queue for asking the replica to copy needed records out of old log files, and to delete
+    /// log files.
     to_replica: WakingSender<ToReplica>,
     pruning: Option<Pruning>,
     resaved: Option<(u64, Vec<Digest>)>,
-    /// The newest log file that needs no further request to settle.
+    /// The newest log file for which we have asked the replica to copy needed records out of
+    /// earlier files.
     asked: u64,
-    /// Whether a request to settle is outstanding.
+    /// Whether we are waiting for the replica to copy needed records out of old log files.
     is_asking: bool,
 }
 
@@ -86,7 +89,7 @@ impl WriteBehind {
         }
     }
 
-    /// Processes notes until all senders have stopped, and then commits once more.
+    /// Processes updates until all senders have stopped, and then commits once more.
     ///
     /// Fails if a write fails or another thread has found the database damaged. No data is lost in
     /// that case, because the log still has it.
@@ -149,8 +152,8 @@ impl WriteBehind {
             }
             TableNote::Settled(before) => {
                 self.table_writer.settle(before);
-                // The records that were saved again may fill new files themselves. That must not
-                // trigger another request.
+                // The copied records may fill new log files themselves. That must not trigger
+                // another request to copy them.
                 self.asked = self.asked.max(self.table_writer.newest_file());
                 self.is_asking = false;
             }
@@ -175,7 +178,8 @@ impl WriteBehind {
         }
     }
 
-    /// Asks the replica to settle the log if `file` is new and no request is outstanding.
+    /// If the log has moved on to a new `file`, asks the replica to copy the records that it still
+    /// needs out of earlier files. At most one such request is outstanding.
     fn ask(&mut self, file: u64) {
         if file > self.asked.max(1) && !self.is_asking {
             (self.asked, self.is_asking) = (file, true);
@@ -187,8 +191,8 @@ impl WriteBehind {
     /// Carries out the pending request to prune, and tells the replica which log files it may
     /// delete.
     ///
-    /// Only the live records below file `before` have been saved again, so no later file is
-    /// released even if the request would allow it.
+    /// The replica has copied needed records only out of the files below `before`, so no later file
+    /// is deleted even if the request would allow it.
     fn prune(&mut self, before: u64, held: Vec<Digest>) -> Result<(), TableError> {
         let Some(mut pruning) = self.pruning.take() else {
             return Ok(());
@@ -210,7 +214,8 @@ impl WriteBehind {
                 );
                 self.to_replica.send(ToReplica::Prune(first)).ok(); // fails only during shutdown
             }
-            // The database is still below the floor. Try again after the next `Resaved`.
+            // The database has not reached the last block to prune. Try again after the next
+            // `Resaved`.
             None => self.pruning = Some(pruning),
         }
         Ok(())

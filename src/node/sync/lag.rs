@@ -18,12 +18,13 @@ use crate::consortium::{Command, Consortium, Heard};
 use crate::fsm;
 use crate::machine::Input;
 
-/// How long we may lack a block that we have heard of.
+/// How long we may lack a block that we have heard of before we stop serving reads.
 const GRACE: Duration = Duration::from_secs(1);
 /// How long a newly connected peer must be silent before we assume that it has no certificate.
 const SILENCE: Duration = Duration::from_secs(1);
-/// The certificates of a running ledger are closer together than this. A larger jump means that we
-/// missed an unknown amount of time, so there is no grace period.
+/// On a running ledger, consecutive certificates are fewer than this many blocks apart. A larger
+/// jump means that we missed an unknown amount of time, so we count as behind at once, without a
+/// grace period.
 const NEAR: u64 = 90;
 /// If the replica's thread does not run for this long, we assume that the process was suspended.
 const STILL: Duration = Duration::from_secs(2);
@@ -32,8 +33,8 @@ const LISTEN: Duration = Duration::from_millis(500);
 /// If the view is not live and no block has been applied for this long, we stop waiting for the
 /// missing blocks.
 const STUCK: Duration = Duration::from_secs(10);
-/// The maximum number of heights in their grace period. Beyond it, the oldest become due
-/// immediately.
+/// The maximum number of heights in their grace period. Beyond it, the grace period of the oldest
+/// one ends early.
 const FRESH_MAX: usize = 1024;
 
 /// This member's position in the ledger.
@@ -63,7 +64,7 @@ struct State {
     later: BTreeMap<MemberId, (ViewId, Instant)>,
     /// The highest height that we know to exist.
     top: Height,
-    /// We must have all blocks up to this height.
+    /// We count as behind unless we have all blocks up to this height.
     due: Height,
     /// Higher heights that are still in their grace period, each with the time at which we heard of
     /// it.
@@ -135,7 +136,7 @@ impl Lag {
         }
     }
 
-    /// Returns why a read at `place` could be stale, or `None` if it is up to date.
+    /// Returns why a read from this member could be stale, or `None` if the member is up to date.
     pub(crate) fn behind(&self, now: Instant, place: &Place<'_>) -> Option<String> {
         let mut state = self.state();
         let is_still = now.duration_since(state.beat) >= STILL;
@@ -214,7 +215,7 @@ impl State {
         }
     }
 
-    /// Returns a reason if more than f peers are in a later view.
+    /// Returns the reason for rejecting reads if more than f peers are in a later view.
     fn elsewhere(&mut self, now: Instant, place: &Place<'_>) -> Option<String> {
         let view = place.view.id();
         self.later.retain(|_, (theirs, _)| *theirs > view);
@@ -224,8 +225,8 @@ impl State {
             Duration::ZERO
         };
         let is_old = |since: &Instant| now.duration_since(*since) >= grace;
-        // At most f seats are faulty, but any number of other peers may be. We count those only if
-        // too few seats are reachable.
+        // At most f committee members are faulty, but any number of other peers may be. Count the
+        // other peers only if too few committee members are reachable.
         let counts = |member: &MemberId| !place.is_live || place.view.seat_of(member).is_some();
         let later = self.later.iter();
         let later = later.filter(|(member, (_, since))| counts(member) && is_old(since));
@@ -233,9 +234,9 @@ impl State {
         is_behind.then(|| format!("the others are past view {view}"))
     }
 
-    /// Returns the number of seats whose height we know, and the number that we need. Together with
-    /// us they form a quorum, which shares a correct member with every quorum that has certified a
-    /// block.
+    /// Returns how many committee members' heights we know, and how many we need. The number needed
+    /// forms a quorum together with us. Such a quorum shares a correct member with every quorum
+    /// that has certified a block.
     fn heard(&self, now: Instant, place: &Place<'_>) -> (usize, usize) {
         let (seats, me) = (place.view.seats(), place.me);
         let is_silent = |since: &Instant| now.duration_since(*since) >= SILENCE;

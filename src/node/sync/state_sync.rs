@@ -153,7 +153,8 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
 }
 
 /// Creates the state machine from the data on disk. If the stored view chain conflicts with the
-/// pin, it is discarded. Segments are kept, because they are verified by their digests.
+/// trusted block in the `pin` setting, it is discarded. Segments are kept, because they are
+/// verified by their digests.
 fn machine(
     options: Options,
     (snapshot_store, folder): (&SnapshotStore, &Path),
@@ -326,7 +327,7 @@ impl StateSync<'_> {
     fn save(&mut self, record: Record) -> Result<(), NodeError> {
         match record {
             Record::Step(bytes) => {
-                // The state machine has verified the step, so it decodes.
+                // The state machine has verified this reconfiguration block, so it decodes.
                 if let Ok(step) = Step::from_bytes(&bytes) {
                     self.add_step(&step)?;
                 }
@@ -343,8 +344,9 @@ impl StateSync<'_> {
         Ok(())
     }
 
-    /// Stores a step. A different stored step for the same view belongs to a chain that the pin
-    /// rules out, so it is discarded, unless our own log follows it.
+    /// Stores a reconfiguration block with its certificate. If a different one is stored for the
+    /// same view, it belongs to a chain that the `pin` setting rules out. It is then discarded,
+    /// unless our own log follows it, which is an error.
     fn add_step(&self, step: &Step) -> Result<(), NodeError> {
         let view = step.body.next;
         let held = self.snapshot_store.steps().into_iter();
@@ -380,8 +382,8 @@ impl StateSync<'_> {
         }
     }
 
-    /// Stores the prefetched blocks in a message. A peer that sends invalid ones is not asked
-    /// again.
+    /// Stores the prefetched blocks that `message` contains. A peer that sends invalid ones is not
+    /// asked again.
     fn keep(&mut self, from: MemberId, message: &Frame) {
         let now = self.clock.now();
         let heard = { self.deferred.as_mut() }.map_or(Ok(()), |one| one.hear(now, from, message));
@@ -483,7 +485,8 @@ impl StateSync<'_> {
         Ok(())
     }
 
-    /// Lists the complete snapshot with its proof, and finishes the bootstrap.
+    /// Records the complete snapshot and its proof in the snapshot store, and finishes the
+    /// bootstrap.
     fn assembled(&mut self, assembled: Assembled) -> Result<(), NodeError> {
         let Assembled { target, manifest } = assembled;
         let taken = target.taken();
@@ -533,7 +536,8 @@ impl StateSync<'_> {
             })
     }
 
-    /// Finishes the bootstrap, and stores `fresh` as the anchor that our chain must reach.
+    /// Finishes the bootstrap. `fresh` is the recent block that a quorum signed for us. It is
+    /// stored, so that we can check later that our chain contains it.
     fn finish(&mut self, fresh: &Fresh) -> Result<(), NodeError> {
         let link = Link {
             height: fresh.header.height,
@@ -596,8 +600,8 @@ impl StateSync<'_> {
     }
 }
 
-/// Returns the bytes received since the count was `before`. The count restarts if the snapshot
-/// changes.
+/// Returns the bytes received since the byte counter showed `before`. The counter restarts at zero
+/// if we switch to another snapshot.
 fn gained(before: u64, received: u64) -> u64 {
     received.checked_sub(before).unwrap_or(received)
 }

@@ -1,9 +1,9 @@
 //! The threads that serve stored data to new members and to members that lag.
 //!
-//! The two groups have separate threads and queues, so that a member that consensus needs never
-//! waits behind a snapshot download. Bandwidth is limited per peer and in total, and a peer that
-//! exceeds its share is delayed without losing its requests. A snapshot that a new member is
-//! fetching is protected from pruning by a lease.
+//! The two kinds of peer have separate threads and queues, so that a member that consensus needs
+//! never waits behind a snapshot download. Bandwidth is limited per peer and in total, and a peer
+//! that exceeds its share is delayed without losing its requests. A snapshot that a new member is
+//! fetching is protected from pruning by a temporary reservation (a *lease*).
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -31,17 +31,19 @@ use crate::node::store::index::Index;
 use crate::node::store::snapshot_store::Held;
 use crate::node::store::view_chain::{self, Opened};
 
-/// The leases on snapshots, which the sync servers grant and the checkpointer respects.
+/// The leases, which keep a snapshot from being deleted while a joining member downloads it. The
+/// sync servers grant them, and the checkpointer respects them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SharedLeases(Arc<Mutex<Leases>>);
 
 impl SharedLeases {
-    /// Returns the height of the oldest leased snapshot.
+    /// Returns the height of the oldest snapshot that is reserved for a joining member.
     pub(crate) fn floor(&self, now: Time) -> Option<Height> {
         self.with(|leases| leases.floor(now))
     }
 
-    /// Grants or renews the lease of `who` on a snapshot.
+    /// Reserves a snapshot for the joining member `who`, or renews the reservation, so that the
+    /// snapshot is not deleted.
     pub(crate) fn hold(&self, now: Time, who: MemberId, taken: &Taken) {
         self.with(|leases| leases.hold(now, who, (taken.height, taken.bytes)));
     }
@@ -69,7 +71,8 @@ impl SyncRequest {
         matches!(self, Self::Wanted(Wanted::Bootstrap(Ask::Steps(..))))
     }
 
-    /// Returns the number of items to look up, for the quota.
+    /// Returns the number of lookups that this request needs, which count towards the sender's
+    /// quota.
     fn things(&self) -> usize {
         match self {
             Self::Wanted(Wanted::Batches(digests)) => digests.len(),
@@ -158,7 +161,8 @@ impl SyncServer {
         bytes
     }
 
-    /// Responds to a new member, and grants a lease if it asks whether we have a snapshot.
+    /// Responds to a joining member. If it asks whether we have a snapshot, that snapshot is
+    /// reserved so that it is not deleted during the download.
     fn answer_newcomer(&self, now: Time, member: MemberId, ask: &Ask) -> Vec<Frame> {
         if let Ask::Holding(manifest) = ask
             && let Some(held) = self.held(manifest)

@@ -50,7 +50,8 @@ pub fn verify_archive(options: VerifyArchive<'_>) -> Result<Verdict, VerifyError
     look(options, Cut::FORMAT).map(|(verdict, _)| verdict)
 }
 
-/// Like [`verify_archive`], but also returns the statistics of the group engine.
+/// Like [`verify_archive`], but also returns the statistics of the group engine, the protocol by
+/// which all members agree that a block is final.
 pub(crate) fn archive_group(
     options: VerifyArchive<'_>,
 ) -> Result<(Verdict, GroupSeen), VerifyError> {
@@ -68,7 +69,8 @@ pub fn archive_legacy(options: VerifyArchive<'_>) -> Result<(Verdict, Legacy), V
     Ok((verdict, legacy(&genesis, &walked)))
 }
 
-/// Like [`verify_archive`], but with different limits for extents.
+/// Like [`verify_archive`], but with different limits on how many blocks and bytes one object
+/// contains.
 pub(super) fn look(options: VerifyArchive<'_>, cut: Cut) -> Result<(Verdict, Walked), VerifyError> {
     let started = Instant::now();
     let VerifyArchive {
@@ -126,7 +128,8 @@ fn walk(
                 if !walk.is_ahead(&tail) {
                     break tail;
                 }
-                // A concurrent archiver may have written more extents since we listed them.
+                // A concurrent archiver may have written more ranges of blocks since we listed
+                // them.
                 let again = Listing::of(&chain, &objects.list(&archive::folder(&chain))?);
                 if again.extents == listing.extents {
                     break tail;
@@ -181,14 +184,16 @@ struct Walk<'a> {
     replay: Replay,
     /// The last block read, with its header's digest.
     last: (Header, Digest),
-    /// An earlier proof's ballot for a block that we have not read yet, and the name of that proof.
+    /// The height and digest that an earlier proof certifies for a block that we have not read yet,
+    /// and the name of that proof.
     ahead: Option<(Ballot, String)>,
-    /// The names of the objects. A signature's subject refers to one by its index.
+    /// The names of the objects read so far. Each queued signature refers to its object by an index
+    /// into this list.
     names: Vec<String>,
     blocks: u64,
     checkpoints: u64,
     certified: Option<Height>,
-    /// Whether something that later extents depend on is missing or invalid.
+    /// Whether something that later blocks depend on is missing or invalid.
     is_broken: bool,
 }
 
@@ -310,8 +315,8 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Handles a proof without an extent. Either its writer was interrupted, or the extent has been
-    /// lost.
+    /// Handles a proof whose blocks are not in the archive. Either its writer was interrupted, or
+    /// the object with the blocks has been lost.
     fn lone(&mut self, (first, last): (Height, Height)) {
         let cover = &archive::name(self.chain(), Kind::Proof, first, last);
         if first == self.last.0.height.next() {
@@ -324,13 +329,15 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Returns whether there is a gap between the last extent and the tail.
+    /// Returns whether blocks are missing between the last one that we read and the tail object,
+    /// which holds the newest blocks.
     fn is_ahead(&self, tail: &Result<Bytes, ObjectsError>) -> bool {
         let opening = tail.as_ref().ok().and_then(archive::tail_opening);
         opening.is_some_and(|opening| opening.first > self.last.0.height.next())
     }
 
-    /// Verifies the fetched tail. A missing tail is a fault only if it was listed.
+    /// Verifies the tail object, which holds the newest blocks. Its absence is a fault only if the
+    /// archive's listing included it.
     fn tail(
         &mut self,
         got: Result<Bytes, ObjectsError>,
@@ -384,7 +391,7 @@ impl<'a> Walk<'a> {
         self.last.0.height = self.last.0.height.max(last);
     }
 
-    /// Checks that an extent ends where the format requires.
+    /// Checks that an extent (range of blocks) ends where the format requires.
     fn ends(&mut self, name: &str, extent: &Extent) {
         let blocks = extent.blocks.iter().zip(&extent.sizes).enumerate();
         let is_end = |(index, ((block, _), bytes)): (usize, (&(Block, Digest), &u64))| {
@@ -397,7 +404,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Verifies and executes the blocks of an extent.
+    /// Verifies and executes the blocks in one archive object.
     fn take(&mut self, name: &str, extent: &Extent) {
         let object = self.names.len() as u64;
         self.names.push(name.to_owned());

@@ -140,7 +140,8 @@ pub(super) struct Compare {
 struct Batches {
     logged: BTreeMap<Digest, Position>,
     /// The batches that were logged twice, or after a block that contains them. Whether the
-    /// database lists such a batch as open depends on timing, so we do not check it.
+    /// database lists such a batch as still waiting for a block depends on timing, so we do not
+    /// check it.
     late: BTreeSet<Digest>,
     /// The batches that a block contained before they were logged.
     inlined: BTreeSet<Digest>,
@@ -159,7 +160,8 @@ impl Batches {
         self.open.insert(digest);
     }
 
-    /// Records that a block refers to this batch. Returns its position if it was open.
+    /// Records that a block refers to this batch. Returns its position if it was logged and no
+    /// earlier block referred to it.
     fn named(&mut self, digest: Digest) -> Option<Position> {
         let was_open = self.open.remove(&digest);
         let position = self.logged.get(&digest).copied();
@@ -203,8 +205,8 @@ impl Compare {
         };
         if floor > Height(0) {
             // Skip the pruned heights. The log may still contain their records, and a crash may
-            // have left their rows. The certificate that started the view is also saved again after
-            // its block is gone.
+            // have left their rows. The certificate that started the view is also copied to newer
+            // log files, so it outlives its block.
             let above = floor.next().0.to_be_bytes();
             compare.blocks.start_at(&above);
             compare.certificates.start_at(&above);
@@ -213,7 +215,7 @@ impl Compare {
         Ok(Ok(compare))
     }
 
-    /// Continues from the snapshot at which `replay` now is.
+    /// Continues the comparison after `replay` has jumped to a snapshot.
     pub(super) fn rebase(&mut self, replay: &Replay, findings: &mut Findings) {
         let tip = replay.ledger().tip();
         self.skip(tip.height, tip.receipts.size);
@@ -221,8 +223,8 @@ impl Compare {
         self.tell(tip.height, findings);
     }
 
-    /// Skips the rows that result from executing the blocks up to `height`, which have `receipts`
-    /// receipts.
+    /// Skips the rows that result from executing the blocks up to `height`. `receipts` is the
+    /// number of receipts up to that block.
     fn skip(&mut self, height: Height, receipts: u64) {
         if self.base.is_some_and(|base| base >= height) {
             return;
@@ -254,7 +256,8 @@ impl Compare {
                 let row = (&key[..], &value[..]);
                 self.blocks.expect(&*self.tables, row, &mut self.found);
             }
-            // A certificate may be saved again before pruning, and the last copy counts.
+            // A certificate may be copied to a newer log file before pruning, and the database
+            // points to the last copy.
             Name::Certificate(height) => drop(self.certified.insert(height, position)),
             Name::Batch(digest) => self.batches.logged(digest, position),
             Name::Nameless => {}
@@ -364,7 +367,8 @@ impl Compare {
         }
     }
 
-    /// Compares the remembered transactions that a start would load.
+    /// Compares the unexpired transactions that startup would load from the database with those of
+    /// the replay.
     fn memory(&self, ledger: &Ledger, findings: &mut Findings) {
         let place = Place::Height(self.height);
         let mut add = |what: String| {
@@ -408,8 +412,8 @@ impl Compare {
         }
     }
 
-    /// Checks the metadata about snapshots, pruning and the settled log file. The newest trusted
-    /// snapshot is at `newest`.
+    /// Checks the metadata about snapshots, pruning and the first log file that startup reads. The
+    /// newest trusted snapshot is at `newest`.
     fn beginnings(&self, newest: Height, findings: &mut Findings) {
         let (base, receipts) = self.standing.as_ref().map_or((Height(0), 0), |s| s.base);
         if base > newest || (base == Height(0) && receipts != 0) {
@@ -525,8 +529,8 @@ impl Compare {
 
     fn meta(&mut self, register: &Register) {
         let mut cursor = Cursor::new(META, Range::all());
-        // The register's rows sort first. They exist only if it has changed or came from a
-        // snapshot.
+        // The rows of the membership register sort first. They exist only if the register has
+        // changed since genesis or came from a snapshot.
         if register.is_touched() || self.filled() > Height(0) {
             for (key, value) in register.to_table_rows() {
                 let row = (key, &value[..]);
@@ -542,7 +546,8 @@ impl Compare {
             }
         }
         if let Some(standing) = &self.standing {
-            // Its fields have been compared, so here we only look for extra rows.
+            // The fields of this metadata row have already been compared, so here we only look for
+            // extra rows.
             let value = codec::encode(standing);
             let row = (STANDING, &value[..]);
             cursor.expect(&*self.tables, row, &mut self.found);
@@ -580,7 +585,8 @@ impl Compare {
         let open: BTreeMap<Digest, (u64, u32)> = standing.open.iter().copied().collect();
         let Batches { logged, late, .. } = &self.batches;
         let missing = { self.batches.open.iter() }
-            // Pruning drops the open batches that will never be ordered.
+            // Pruning drops unordered batches that will never be in a block, so they may be
+            // missing.
             .filter(|digest| is_whole && !open.contains_key(digest));
         let extra = open.iter().filter(|(digest, (file, offset))| {
             let (file, offset) = (*file, *offset);

@@ -10,7 +10,7 @@ use crate::storage::Position;
 /// The maximum number of notes. There are only about a dozen kinds.
 const TABLE_NOTES_MAX: usize = 64;
 
-/// The block that a finding concerns.
+/// Says at which block a finding is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     /// The block at this height.

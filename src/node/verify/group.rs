@@ -1,4 +1,5 @@
-//! Verifies the group engine's records in a log.
+//! Verifies the log records of the group engine, the protocol by which all members agree that a
+//! block is final.
 //!
 //! A finished round of `quorum-broadcast` must be signed by a quorum of the members that its view
 //! lists. The records of other engines are opaque, and are not checked.
@@ -15,7 +16,8 @@ use crate::consortium::journal::{Entry, Owner};
 use crate::crypto::Verifier;
 use crate::storage::Position;
 
-/// What the verification found about the group engine.
+/// What the verification found about the group engine, the protocol by which all members agree that
+/// a block is final.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupSeen {
     /// The number of members that the newest view lists.
@@ -44,7 +46,8 @@ impl GroupSeen {
 }
 
 impl Walk<'_> {
-    /// Returns the finished round in an engine's record, if it is one and is valid.
+    /// Returns the finished `quorum-broadcast` round that `record` contains, or `None` if it
+    /// contains something else or the round is invalid.
     pub(super) fn finished_round(
         &mut self,
         record: &Bytes,

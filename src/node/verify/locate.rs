@@ -69,8 +69,8 @@ pub(super) fn places(log: &Log, findings: &mut Findings) -> Result<(), LogError>
     Ok(())
 }
 
-/// Returns whether the record at `offset`, whose checksum failed, looks like a torn write. That is
-/// so if the file is all zeros from some sector boundary within the record.
+/// Returns whether the record at `offset`, whose checksum failed, looks like a torn write. It does
+/// if the file contains only zeros from a sector boundary inside the record to its end.
 ///
 /// `offset` is the start of the record's frame, whose first four bytes are its length.
 pub(super) fn is_torn(file: &Path, offset: u64) -> bool {

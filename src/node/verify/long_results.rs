@@ -30,8 +30,8 @@ impl Expected {
         kept(applied)
     }
 
-    /// Reports missing, wrong and superfluous results. Nothing is known about a result that was
-    /// last returned by a block that was not replayed, except that it must match its digest.
+    /// Reports missing, wrong and superfluous results. If the last block that returned a result was
+    /// not replayed, the result is only checked against its digest.
     pub(super) fn compare(
         &self,
         tables: &dyn Tables,

@@ -71,7 +71,8 @@ pub struct VerifyDir<'a> {
 pub struct Verdict {
     /// Whether no fault was found.
     pub ok: bool,
-    /// What makes a block final: its `certificate`, or a `probabilistic` group engine.
+    /// How blocks become final: `certificate` if signatures of a quorum prove it, or
+    /// `probabilistic` if the members use a probabilistic protocol.
     pub finality: &'static str,
     /// The height of the last block that was verified.
     pub height: Height,
@@ -100,8 +101,9 @@ pub struct Verdict {
 pub struct Fault {
     /// The path of the file, relative to the member's directory.
     pub file: String,
-    /// The block that contains the fault. For another log record it is the next block, and for a
-    /// file that belongs to no block it is the last valid one.
+    /// The height of the block that contains the fault. If the fault is in a log record that is not
+    /// a block, this is the next block in the log. If it is in a file that belongs to no block,
+    /// this is the last valid block.
     pub height: u64,
     /// What is wrong, and where in the file.
     pub what: String,
@@ -185,7 +187,8 @@ pub fn verify_dir(options: VerifyDir<'_>) -> Result<Verdict, VerifyError> {
     look(options).map(|(verdict, _)| verdict)
 }
 
-/// Like [`verify_dir`], but also returns the statistics of the group engine.
+/// Like [`verify_dir`], but also returns the statistics of the group engine, the protocol by which
+/// all members agree that a block is final.
 pub(crate) fn verify_group(options: VerifyDir<'_>) -> Result<(Verdict, GroupSeen), VerifyError> {
     look(options).map(|(verdict, walked)| (verdict, walked.group))
 }
@@ -201,10 +204,11 @@ pub struct Legacy {
     pub is_running: bool,
     /// The parameters, including the changes made by vote.
     pub parameters: Parameters,
-    /// The consensus keys that this ledger has certified or seated. A successor must not reuse
-    /// them.
+    /// The consensus keys that this ledger has certified or used on a committee. A successor must
+    /// not reuse them.
     pub keys: BTreeSet<PublicKey>,
-    /// The application's state and the names of the unexpired transactions.
+    /// The application's state, and the client key and sequence number of each unexpired
+    /// transaction.
     pub carried: PredecessorState,
 }
 

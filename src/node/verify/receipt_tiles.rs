@@ -1,4 +1,6 @@
-//! Checks the stored tiles of the receipt log against the frontier that the replay produces.
+//! Checks the stored hashes of the receipt log's Merkle tree, which are kept in rows called
+//! *tiles*. They are compared with the frontier (the roots of the complete subtrees) that the
+//! replay produces.
 //!
 //! A stored hash is correct if, together with its siblings, it hashes up to a node of the frontier.
 //! The receipts themselves are therefore not needed, so tiles of pruned blocks can be checked too.
@@ -28,13 +30,14 @@ const OTHER: &str = "the row differs from the one that the replay produces";
 const NO_MATCH: &str =
     "this row and its neighbours do not hash to what the replay produces, so one of them is wrong";
 
-/// The extent of the receipt log in the database.
+/// Describes which part of the receipt log the database contains.
 pub(super) struct Span<'a> {
-    /// The frontier at the database's height.
+    /// The Merkle frontier (the roots of the complete subtrees) at the database's height.
     pub(super) edge: &'a Frontier,
     /// The number of receipts in the snapshot that the database was restored from.
     pub(super) base: u64,
-    /// Whether the database has blocks above that snapshot. If not, it contains only pins.
+    /// Whether the database has blocks above that snapshot. If not, it contains only the snapshot's
+    /// Merkle frontier.
     pub(super) has_grown: bool,
     /// The number of pruned receipts.
     pub(super) pruned: u64,
@@ -97,7 +100,7 @@ struct Look<'a> {
     found: &'a mut Vec<Difference>,
 }
 
-/// The range of nodes in one level of tiles.
+/// The range of Merkle tree nodes that the database stores for one level.
 #[derive(Clone, Copy)]
 struct Level {
     level: u8,
@@ -139,7 +142,8 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// Loads the pins. A snapshot's frontier has one for each set bit of its number of receipts.
+    /// Loads the pins, which are the nodes of the Merkle frontier of the snapshot that the database
+    /// was restored from. There is one for each set bit in the snapshot's number of receipts.
     fn pins(&mut self) -> Result<(), TableError> {
         let base = self.base;
         let levels = (0..64u8).filter(|level| base >> level & 1 == 1);
@@ -162,7 +166,8 @@ impl Look<'_> {
     fn of_level(&self, level: u8) -> Level {
         let shift = level * TILE_LEVELS;
         let (held, nodes) = (self.base >> shift, self.size >> shift);
-        // Once the tree has grown, the snapshot's last node at this level is also stored in a tile.
+        // Once the tree has grown, the snapshot's last node at this level is also stored in an
+        // ordinary row of hashes.
         let of_edge = u64::from(self.has_grown && held & 1 == 1);
         Level {
             level,
@@ -175,7 +180,8 @@ impl Look<'_> {
         let at = self.of_level(level);
         let rows = at.rows();
         if rows.is_empty() {
-            // There is no row at this level, so its pins must still be part of the frontier.
+            // There is no row at this level, so the nodes that came from the snapshot must still be
+            // part of the current frontier.
             let index = at.first / TILE_HASHES;
             let count = at.nodes - index * TILE_HASHES;
             self.judge((at, index), (0..count).map(|_| None).collect())?;
@@ -224,8 +230,8 @@ impl Look<'_> {
         self.judge((at, index), nodes)
     }
 
-    /// Hashes a row up through its levels, and compares each node with the pins, the frontier and
-    /// the row above.
+    /// Hashes a row up through its levels, and compares each node with the snapshot's frontier, the
+    /// current frontier and the row above.
     fn judge(
         &mut self,
         (at, index): (Level, u64),
@@ -263,7 +269,8 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// Reports a row, and the pins below the differing nodes at `places`.
+    /// Reports a row as wrong, together with the nodes of the snapshot's frontier that lie below
+    /// the differing nodes at `places`.
     fn differs(&mut self, (level, index): (u8, u64), is_row: bool, places: &[(u8, u64)]) {
         let is_under = |&&(at, index): &&(u8, u64)| {
             let mut places = places.iter();

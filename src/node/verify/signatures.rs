@@ -19,7 +19,7 @@ const THREADS: usize = 2;
 /// The maximum number of queued batches.
 const JOBS_MAX: usize = 16;
 
-/// The item to which signatures belong.
+/// The batch, block or vote to which signatures belong.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
     /// A logged batch with this digest.
@@ -30,7 +30,7 @@ pub(super) enum Subject {
     Votes(Height, Position),
 }
 
-/// Signatures to verify, with the number that belongs to each subject.
+/// Signatures to verify. `subjects` says how many of them belong to each batch, block or vote.
 #[derive(Default)]
 struct Job {
     subjects: Vec<(Subject, usize)>,

@@ -12,8 +12,8 @@ use crate::node::store::snapshot_store::SNAPSHOTS;
 use crate::storage::Position;
 
 impl Walk<'_> {
-    /// Prepares for a pruned log, whose first records refer to views that only the view chain
-    /// describes.
+    /// Prepares for a pruned log. Its first records belong to views whose reconfiguration blocks
+    /// are no longer in the log, so those views are loaded from the snapshot store.
     pub(super) fn begin(&mut self) {
         if let Some(held) = self.kept.bases.first() {
             let height = held.taken.height;

@@ -107,8 +107,8 @@ impl Views {
         }
     }
 
-    /// Like `signed`, for this member's own promise. The member must also have had the certificate
-    /// that started the view.
+    /// Like `signed`, for one of this member's own votes or locks. The log must also contain the
+    /// certificate that started the view before that record.
     pub(super) fn promised(&self, id: ViewId, height: Height) -> Result<&View, String> {
         let view = self.signed(id, height)?;
         match id <= self.opened {

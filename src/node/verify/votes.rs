@@ -1,8 +1,9 @@
 //! Checks that the member never contradicted its own votes.
 //!
-//! The log must contain only one digest for each kind of vote, view, regency and height. A PERSIST
-//! vote must be for the stored header, and a decision must be for the stored body. Votes are
-//! forgotten at the same point at which the member forgot them, which bounds memory use.
+//! The log must contain only one digest for each kind of vote, view, regency (leader term) and
+//! height. A PERSIST vote must be for the stored header, and a decision must be for the stored
+//! body. Votes are forgotten at the same point at which the member forgot them, which bounds memory
+//! use.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,13 +20,14 @@ use crate::fsm::Payload;
 /// sooner.
 const HEADERS_MAX: usize = 16_384;
 
-/// The member's promises so far.
+/// The votes and locks that the member has logged so far.
 #[derive(Default)]
 pub(super) struct Votes {
     floor: Height,
     signed: BTreeMap<(Height, ViewId, Kind, Regency), Digest>,
     headers: BTreeMap<Height, (ViewId, Digest)>,
-    /// The body root of each known proposal, and whether it is a control body.
+    /// The body root of each known proposal, and whether it is a control block, such as a
+    /// reconfiguration.
     bodies: BTreeMap<(Height, Digest), (Digest, bool)>,
     decided: BTreeSet<(Height, ViewId, Digest)>,
     /// Whether the log is pruned and no block has been read yet. A PERSIST vote may then be for a
@@ -33,11 +35,12 @@ pub(super) struct Votes {
     is_headless: bool,
 }
 
-/// The height that a record concerns, with either its signatures or its fault.
+/// The result of checking a record: the height that it concerns, with either the signatures to
+/// verify or a description of the fault.
 type Looked = Result<(Height, Vec<Check>), (Height, String)>;
 
 impl Votes {
-    /// Checks one of the member's promises.
+    /// Checks one of the member's own logged votes, locks or leader changes.
     pub(super) fn promise(&mut self, views: &Views, id: ViewId, record: &VoterRecord) -> Looked {
         let at = match record {
             VoterRecord::Installed(_) | VoterRecord::Lapsed(_) => Height(0),
@@ -49,7 +52,8 @@ impl Votes {
             | VoterRecord::Forgotten(height) => *height,
         };
         let signed = match record {
-            // The base may be the block that started the view, which this view does not sign.
+            // The base of a STOP-DATA message may be the block that started the view. That block
+            // was signed by the previous view, so check the next height.
             VoterRecord::Stopped(data, _) => data.base.next(),
             // These records are not votes for a height.
             VoterRecord::Installed(_) | VoterRecord::Lapsed(_) | VoterRecord::Forgotten(_) => {
@@ -204,10 +208,12 @@ impl Votes {
         let above = (height.next(), ViewId(0), Digest::ZERO);
         let open = self.decided.split_off(&above);
         let decided = std::mem::replace(&mut self.decided, open);
-        // Ignore decisions of an earlier view. They are above its last block, and have no effect.
+        // Ignore decisions that an earlier view made for this height. That view ended before it, so
+        // they have no effect.
         let here = { decided.iter() }.filter(|(at, view, _)| (*at, *view) == (height, header.view));
         let bodies = here.filter_map(|(at, _, digest)| self.bodies.get(&(*at, *digest)));
-        // A control body that has no effect is stored as an empty block.
+        // A control block, such as a reconfiguration, that has no effect is stored as an empty
+        // block.
         let empty = Body::Transactions(Vec::new()).root();
         let is_other = |(root, is_control): &&(Digest, bool)| {
             *root != header.body && !(*is_control && header.body == empty)
@@ -224,7 +230,7 @@ impl Votes {
         self.headers.get(&height).copied()
     }
 
-    /// Forgets the promises below `height`.
+    /// Forgets the votes and proposals below `height`.
     pub(super) fn forget_below(&mut self, height: Height) {
         self.floor = self.floor.max(height);
         let floor = self.floor;

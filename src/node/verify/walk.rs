@@ -33,7 +33,7 @@ use crate::storage::{
 
 /// The number of log bytes between two progress reports.
 const PROGRESS_BYTES: u64 = 4 << 20;
-/// How far below a certified height a promise may still appear in the log.
+/// How many blocks below a certified height one of the member's votes may still appear in the log.
 const PROMISES_KEPT: u64 = 4096;
 
 /// The ledger's definition, against which the data is checked.
@@ -465,7 +465,7 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
-    /// Returns the groups in a block's batches.
+    /// Returns the groups of transactions in a block's batches.
     fn groups(&mut self, block: &Block, position: Position) -> Result<Vec<Group>, String> {
         let (chain, bounds) = (*self.context.founders.chain(), self.context.bounds);
         let mut groups = Vec::new();
@@ -526,7 +526,8 @@ impl<'a> Walk<'a> {
                     "a certificate is for header {}, but the stored one is {header}",
                     ballot.digest
                 )),
-                // The certificate that started an old view has been saved again.
+                // This is the certificate that started a view, which was copied to a newer log
+                // file.
                 None if self.views.is_opening(&ballot) => Ok(checks),
                 None => Err("a certificate is for a block that is not stored before it".into()),
             },

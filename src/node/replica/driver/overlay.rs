@@ -14,7 +14,7 @@ use crate::machine::{Input, Output, Span, Time};
 use crate::membership::Notice;
 use crate::node::overlay::board::{Board, Look};
 
-/// The minimum interval between updates of the board.
+/// The minimum interval between publishing copies of the overlay's state for other threads.
 const SHOW_EVERY: Span = Span::from_ms(250);
 /// The interval at which the overlay's persistent state is saved.
 const KEEP_EVERY: Span = Span::from_ms(10_000);
@@ -22,7 +22,7 @@ const KEEP_EVERY: Span = Span::from_ms(10_000);
 /// The destinations of the overlay's outputs.
 pub(crate) struct OverlayPorts {
     board: Arc<Board>,
-    /// The notices that the overlay receives before it starts.
+    /// The initial data for the overlay: its saved state, its tags and the observers.
     notices: Vec<Notice>,
     to_keeper: SyncSender<Bytes>,
     /// State that could not be queued for saving yet.
@@ -54,7 +54,7 @@ impl OverlayPorts {
 }
 
 impl<P: Ports> Driver<P> {
-    /// Delivers the initial notices to the overlay.
+    /// Gives the overlay its saved state, its tags and the observers.
     pub(super) fn prepare_overlay(&mut self) {
         for notice in std::mem::take(&mut self.overlay.notices) {
             self.notice(notice);
@@ -116,8 +116,8 @@ impl<P: Ports> Driver<P> {
             let now = self.clock.now();
             self.replica
                 .tell_overlay(now, Notice::Leave, &mut self.outbox);
-            // Bypass the barrier, which releases nothing from now on. This message depends on no
-            // save.
+            // Send directly, because the save barrier releases nothing during shutdown. That is
+            // safe, since the leave message does not depend on any saved record.
             for output in self.outbox.drain().collect::<Vec<_>>() {
                 if let Output::Send {
                     to,

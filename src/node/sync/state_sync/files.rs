@@ -1,7 +1,9 @@
-//! The files in which a bootstrap records its progress, apart from segments and steps.
+//! The files in which a bootstrap records its progress, apart from segments and reconfiguration
+//! blocks.
 //!
 //! They contain the request to bootstrap, the chosen snapshot (the *target*), the pages of its
-//! manifest, and the anchor. Downloaded data that is unreadable is fetched again.
+//! manifest, and the recent block that our chain must reach (the *anchor*). Downloaded data that is
+//! unreadable is fetched again.
 
 use std::fs;
 use std::path::Path;
@@ -40,21 +42,24 @@ pub(crate) fn wanted(data: &Path) -> Result<Option<Height>, SealedError> {
     Ok(local.map(|bytes| Height(u64::from_le_bytes(bytes))))
 }
 
-/// Returns the anchor that our chain must reach, or `None` if there is none or it has been reached.
+/// Returns the recent block that a quorum signed during our bootstrap, which our chain must
+/// contain. Returns `None` if there is none or our chain has reached it.
 pub(crate) fn anchor(data: &Path) -> Result<Option<Link>, SealedError> {
     let bytes = read_sealed(&data.join(FOLDER), ANCHOR)?;
     Ok(bytes.and_then(|bytes| codec::decode(&bytes, ENCODED_BYTES_MAX).ok()))
 }
 
-/// Removes the anchor after our chain has reached it.
+/// Deletes the record of the block that a quorum signed during our bootstrap, once our chain has
+/// reached that block.
 pub(crate) fn forget_anchor(data: &Path) {
     let folder = data.join(FOLDER);
-    // If this fails, the next start just checks the anchor again.
+    // If this fails, the next start just compares that block again.
     fs::remove_file(folder.join(ANCHOR)).ok();
     fs::remove_dir(folder).ok(); // fails if another bootstrap has files there
 }
 
-/// Discards an earlier attempt's target, and its steps from view `first` on.
+/// Discards the snapshot that an earlier attempt chose, and the reconfiguration blocks that it
+/// stored from view `first` on.
 pub(crate) fn forget_from(
     first: ViewId,
     pinned: ViewId,
@@ -121,7 +126,7 @@ pub(crate) fn held(
     })
 }
 
-/// Removes the target and its manifest pages, but keeps the segments.
+/// Removes the description and manifest pages of the chosen snapshot, but keeps its segments.
 pub(crate) fn forget_target(folder: &Path) -> Result<(), NodeError> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     for entry in entries {
