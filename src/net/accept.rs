@@ -241,12 +241,12 @@ impl Reader {
         length: usize,
     ) -> Result<OwnedSemaphorePermit, FrameError> {
         let charge = u32::try_from(length + FRAME_CHARGE_BYTES)
-            .expect("a payload within its lane's bound fits 32 bits");
+            .expect("a payload's length must fit into 32 bits after the size check");
         let credits = self.link.lane(self.lane).credits.clone();
         let mut asked = std::pin::pin!(credits.acquire_many_owned(charge));
         loop {
             if let Ok(given) = timeout(self.shared.limits.ping_interval, &mut asked).await {
-                return Ok(given.expect("the credits of a peer are never closed"));
+                return Ok(given.expect("a peer's semaphore must never be closed"));
             }
             self.answer(frames, Kind::Pong).await?;
         }

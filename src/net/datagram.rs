@@ -63,7 +63,7 @@ impl Secret {
         let (head, body) = datagram.split_at_mut(HEAD_BYTES);
         let cipher = self.cipher(key);
         let tag = cipher.seal_in_place_separate_tag(nonce(counter), Aad::from(&*head), body);
-        let tag = tag.expect("a datagram is far shorter than what the cipher takes");
+        let tag = tag.expect("a datagram must be within the cipher's length limit");
         datagram.extend_from_slice(tag.as_ref());
         datagram
     }
@@ -82,7 +82,7 @@ impl Secret {
     fn cipher(&self, key: &Key) -> LessSafeKey {
         let mixed = hmac::sign(&self.mixer, key.0.as_slice());
         let key = UnboundKey::new(&CHACHA20_POLY1305, mixed.as_ref());
-        LessSafeKey::new(key.expect("SHA-256 gives the 32 bytes that the cipher takes"))
+        LessSafeKey::new(key.expect("a SHA-256 output must be a valid 32-byte cipher key"))
     }
 }
 
@@ -119,7 +119,10 @@ impl Window {
 
     /// Records `counter` as seen. Call this only after the datagram has been authenticated.
     pub(super) fn mark(&mut self, counter: u64) {
-        assert!(self.is_fresh(counter), "a counter is marked once");
+        assert!(
+            self.is_fresh(counter),
+            "a datagram counter must be recorded only once"
+        );
         let ahead = u32::try_from(counter.saturating_sub(self.newest)).unwrap_or(u32::MAX);
         self.newest = self.newest.max(counter);
         self.seen = self.seen.checked_shl(ahead).unwrap_or(0) | 1 << (self.newest - counter);

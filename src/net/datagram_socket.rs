@@ -254,7 +254,7 @@ impl Datagrams {
             return Ok(None);
         }
         let charge = u32::try_from(datagram.len() + FRAME_CHARGE_BYTES);
-        let charge = charge.expect("the length of a datagram was checked");
+        let charge = charge.expect("a datagram's length must fit into 32 bits");
         let credits = Arc::clone(&inlet.link.lane(Lane::Votes).credits);
         let credit = credits.try_acquire_many_owned(charge);
         Ok(Some(Inbound {

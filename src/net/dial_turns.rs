@@ -36,7 +36,10 @@ impl DialTurns {
     /// next attempt.
     pub(super) async fn run<T>(&self, is_slow: &mut bool, attempt: impl Future<Output = T>) -> T {
         let queue = if *is_slow { &self.slow } else { &self.usual };
-        let turn = queue.acquire().await.expect("the queues are never closed");
+        let turn = queue
+            .acquire()
+            .await
+            .expect("the dial semaphores must never be closed");
         let mut attempt = pin!(attempt);
         let done = timeout(TURN_MAX, &mut attempt).await;
         drop(turn);

@@ -116,7 +116,8 @@ pub(super) enum FrameError {
 
 /// Encodes the header of a frame with `length` bytes of payload.
 pub(super) fn header(kind: Kind, lane: Lane, length: usize) -> [u8; HEADER_BYTES] {
-    let length = u32::try_from(length).expect("a payload within its lane's bound fits 32 bits");
+    let length = u32::try_from(length)
+        .expect("a payload's length must fit into 32 bits after the size check");
     let mut bytes = [0; HEADER_BYTES];
     bytes[..4].copy_from_slice(&length.to_le_bytes());
     bytes[4] = kind.byte(lane);
@@ -183,7 +184,7 @@ impl<S: AsyncRead + Unpin> FrameReader<S> {
     pub(super) async fn payload(&mut self, length: usize) -> Result<Bytes, FrameError> {
         assert!(
             length <= self.lane.frame_bytes_max(),
-            "a length was checked when its header was read"
+            "the payload length must have been checked when the frame header was read"
         );
         if length <= GATHER_BYTES {
             self.gather(length).await?;

@@ -146,7 +146,7 @@ impl Identity {
         });
         let mut config = ClientConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .expect("the ring provider has suites of TLS 1.3")
+            .expect("the ring provider must support TLS 1.3")
             .dangerous()
             .with_custom_certificate_verifier(verifier)
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
@@ -169,7 +169,7 @@ impl Identity {
         });
         let mut config = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&[&TLS13])
-            .expect("the ring provider has suites of TLS 1.3")
+            .expect("the ring provider must support TLS 1.3")
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(
                 self.certified.clone(),
@@ -184,7 +184,7 @@ impl Identity {
 /// Returns a placeholder for the server name that rustls requires. It is neither sent nor checked,
 /// because keys are pinned.
 pub(super) fn any_name() -> ServerName<'static> {
-    ServerName::try_from("member").expect("the placeholder is a valid DNS name")
+    ServerName::try_from("member").expect("the placeholder must be a valid DNS name")
 }
 
 /// Returns the key that the other end presented, if it is a single Ed25519 key.

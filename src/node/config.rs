@@ -430,7 +430,7 @@ impl Config {
 
     /// Returns the settings as TOML.
     pub fn to_toml(&self) -> String {
-        toml::to_string_pretty(self).expect("settings of strings and numbers have a TOML form")
+        toml::to_string_pretty(self).expect("the settings must be serializable as TOML")
     }
 
     /// Returns the effective number of threads that verify signatures.

@@ -72,7 +72,7 @@ impl MemberFiles {
         let held = keys::held(dir)?;
         let me = MemberId::of(&identity.public());
         let view = genesis.view();
-        let view = view.expect("a validated genesis file defines a view");
+        let view = view.expect("a validated genesis file must define the first view");
         let is_founder = view.seat_of(&me).is_some();
         if is_founder == options.config.observer {
             let (dir, chain, member) = (dir.clone(), genesis.chain(), me);

@@ -114,14 +114,14 @@ impl Stretch {
 
     /// Returns the first and the last height.
     pub(super) fn heights(&self) -> (Height, Height) {
-        let (first, last) = self.ends().expect("a returned stretch is not empty");
+        let (first, last) = self.ends().expect("a block range must not be empty");
         (first.header.height, last.header.height)
     }
 
     /// Returns the digest of the last header.
     pub(super) fn digest(&self) -> Digest {
         self.ends()
-            .expect("a returned stretch is not empty")
+            .expect("a block range must not be empty")
             .1
             .digest
     }
@@ -130,7 +130,7 @@ impl Stretch {
     pub(super) fn last(&self) -> &Header {
         &self
             .ends()
-            .expect("a returned stretch is not empty")
+            .expect("a block range must not be empty")
             .1
             .header
     }
@@ -150,7 +150,7 @@ impl Stretch {
     ) -> Result<Bytes, ArchiveError> {
         let blocks = self.blocks.iter();
         let blocks = blocks.take_while(|block| block.header.height <= last);
-        let (first, _) = self.ends().expect("a returned stretch is not empty");
+        let (first, _) = self.ends().expect("a block range must not be empty");
         let opening = Opening {
             chain,
             view: first.header.view,
@@ -238,7 +238,7 @@ impl Cutter {
     ) -> Result<Vec<(Stretch, Proof)>, ArchiveError> {
         match record {
             Record::Batch(bytes) => {
-                let length = u32::try_from(bytes.len()).expect("a record is shorter than 4 GiB");
+                let length = u32::try_from(bytes.len()).expect("a log record must be under 4 GiB");
                 let digest = Digest::of(Domain::Batch, &bytes);
                 self.batches
                     .insert(digest, Source::Logged(position, length));
@@ -379,7 +379,7 @@ impl Cutter {
             let full = self
                 .waiting
                 .pop_front()
-                .expect("the queue was just checked");
+                .expect("the queue must not be empty here");
             let certificate = certificate.clone();
             ready.push((
                 full,

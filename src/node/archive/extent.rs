@@ -99,13 +99,14 @@ impl Writer {
     pub(super) fn block(&mut self, header: &[u8], body: &[u8], batches: usize) {
         self.part(header);
         self.part(body);
-        let count = u32::try_from(batches).expect("a block names few batches");
+        let count = u32::try_from(batches).expect("a block's batch count must fit into 32 bits");
         self.0.extend_from_slice(&count.to_le_bytes());
     }
 
     /// Appends a batch or another part, prefixed with its length.
     pub(super) fn part(&mut self, bytes: &[u8]) {
-        let length = u32::try_from(bytes.len()).expect("a part is shorter than 4 GiB");
+        let length =
+            u32::try_from(bytes.len()).expect("a header, body or batch must be under 4 GiB");
         self.0.extend_from_slice(&length.to_le_bytes());
         self.0.extend_from_slice(bytes);
     }
@@ -195,7 +196,10 @@ impl Extent {
 
     /// Returns the last header and its digest.
     pub(crate) fn last(&self) -> (&Header, Digest) {
-        let (block, digest) = self.blocks.last().expect("an extent has a block");
+        let (block, digest) = self
+            .blocks
+            .last()
+            .expect("a decoded range of blocks must not be empty");
         (&block.header, *digest)
     }
 

@@ -43,7 +43,8 @@ impl Proof {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = HEAD.to_vec();
         let mut part = |bytes: Vec<u8>| {
-            let length = u32::try_from(bytes.len()).expect("a header or a certificate is short");
+            let length =
+                u32::try_from(bytes.len()).expect("a header or certificate must be under 4 GiB");
             out.extend_from_slice(&length.to_le_bytes());
             out.extend_from_slice(&bytes);
         };

@@ -68,7 +68,7 @@ fn refused(place: &str, reason: String) -> ConfigError {
 }
 
 fn defaults() -> Table {
-    let form = "settings of strings and numbers have a TOML form";
+    let form = "the settings must be serializable as TOML";
     let mut table = Table::try_from(Config::default()).expect(form);
     table.extend(Table::try_from(ApiHosts::default()).expect(form));
     table.extend(Table::try_from(HttpSettings::default()).expect(form));

@@ -112,7 +112,7 @@ impl Fetcher {
             let sought = self
                 .sought
                 .get_mut(&digest)
-                .expect("every due value has an entry");
+                .expect("every scheduled request must have an entry in `sought`");
             if !is_lacking(&sought.lacking) {
                 self.sought.remove(&digest);
             } else if sought.asked < peers.len() {

@@ -44,12 +44,12 @@ impl Salted {
     /// Returns the salted digest that the ledger stores instead of the value.
     pub(crate) fn digest(&self) -> Digest {
         let stand_in = stand_in(&self.key, &self.salt, &self.value);
-        digest_in(&stand_in).expect("a stand-in holds a digest")
+        digest_in(&stand_in).expect("the placeholder for a value must contain its digest")
     }
 
     /// Returns the encoding that is used in files, archive objects and frames.
     pub(crate) fn to_bytes(&self) -> Bytes {
-        let length = u16::try_from(self.key.len()).expect("a key is short");
+        let length = u16::try_from(self.key.len()).expect("a key's length must fit into 16 bits");
         let parts = [
             &length.to_le_bytes()[..],
             &self.key,

@@ -36,7 +36,7 @@ impl BlockReaders {
         let mut task = JoinSet::new();
         task.spawn(async move {
             let permit = self.0.acquire().await;
-            let permit = permit.expect("the semaphore is never closed");
+            let permit = permit.expect("the semaphore must never be closed");
             // The work continues if the request times out, so the work holds the permit.
             let work = move || {
                 let _permit = permit;
@@ -44,7 +44,7 @@ impl BlockReaders {
             };
             spawn_blocking(work).await
         });
-        task.join_next().await.expect("the set contains a task")?
+        task.join_next().await.expect("a task must be running")?
     }
 }
 

@@ -403,7 +403,9 @@ fn fresh_secret(dir: &Path) -> Result<SecretKey, KeyError> {
 fn fresh_store(dir: &Path) -> Result<StoreId, KeyError> {
     let bytes = entropy().map_err(failed(dir))?;
     let (half, _) = bytes.split_at(16);
-    Ok(StoreId(half.try_into().expect("half of 32 bytes is 16")))
+    Ok(StoreId(
+        half.try_into().expect("a store id must have 16 bytes"),
+    ))
 }
 
 fn write_identity(dir: &Path, secret: &SecretKey) -> Result<(), KeyError> {

@@ -39,7 +39,7 @@ pub(crate) fn read_tags(dir: &Path) -> Result<Tags, ConfigError> {
 /// Replaces the tags in `dir`. A failed write is reported as [`ConfigError::Read`].
 pub(crate) fn write_tags(dir: &Path, tags: &Tags) -> Result<(), ConfigError> {
     let path = dir.join(TAGS_FILE);
-    let text = serde_json::to_string_pretty(tags).expect("names and values have a JSON form");
+    let text = serde_json::to_string_pretty(tags).expect("tags must be serializable as JSON");
     replace_file(&path, (text + "\n").as_bytes())
         .map_err(|source| ConfigError::Read { path, source })
 }

@@ -54,7 +54,7 @@ impl OverlaySettings {
 
     /// Returns these settings as TOML, followed by the text in `others`.
     pub(crate) fn and(&self, others: &str) -> String {
-        toml::to_string(self).expect("numeric settings serialize to TOML") + others
+        toml::to_string(self).expect("the settings must be serializable as TOML") + others
     }
 }
 

@@ -99,7 +99,7 @@ impl Replay<'_> {
         let execution = execute(&mut *self.application, &work);
         let state = execution.state;
         let applied = self.ledger.finish(execution);
-        let applied = applied.expect("the results belong to the block being executed");
+        let applied = applied.expect("the results must belong to the block being executed");
         if applied.digest != want {
             let got = applied.digest;
             return Err(ReplayError::Differs {

@@ -75,7 +75,7 @@ pub(super) fn fresh(opening: &Opening<'_>) -> Start {
     let (mut application, mut ledger) = (opening.application(), Ledger::genesis(opening.genesis));
     if let Some(carried) = opening.carried {
         let filled = carried.fill(&mut *application);
-        filled.expect("a state file was loaded when it was read");
+        filled.expect("the inherited state must load, because it was checked when it was read");
         ledger = ledger.inheriting(carried.names());
     }
     Start {

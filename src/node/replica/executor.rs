@@ -54,7 +54,7 @@ pub(crate) fn execute(application: &mut dyn Application, block: &Execute) -> Exe
     assert_eq!(
         executed.results.len(),
         operations.len(),
-        "an application gives one outcome per operation"
+        "the application must return one result per operation"
     );
     let outcomes = executed.results.into_iter().map(|one| Outcome {
         code: one.code,

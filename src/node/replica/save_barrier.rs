@@ -155,10 +155,14 @@ impl SaveBarrier {
         positions: Vec<Position>,
         out: &mut Vec<Leaving>,
     ) {
-        assert_eq!(number, self.durable + 1, "the log answers in order");
+        assert_eq!(
+            number,
+            self.durable + 1,
+            "log writes must complete in order"
+        );
         assert!(
             number < self.group,
-            "only a group that was taken is durable"
+            "only records that were passed to the log can become durable"
         );
         self.durable = number;
         self.positions.extend(positions);
@@ -170,7 +174,7 @@ impl SaveBarrier {
                 }
                 Held::Save(_, name) => {
                     let position = self.positions.pop_front();
-                    let position = position.expect("the log gives one position per record");
+                    let position = position.expect("the log must return one position per record");
                     out.push(Leaving::Saved(name, position));
                 }
                 Held::Other(leaving) => out.push(leaving),
@@ -178,7 +182,7 @@ impl SaveBarrier {
         }
         assert!(
             self.positions.is_empty(),
-            "every position belongs to a save"
+            "the log must not return more positions than records"
         );
     }
 

@@ -125,13 +125,13 @@ impl SingleMember {
                 return Ok(());
             }
             let next = self.timers.iter().min_by_key(|(_, at)| **at);
-            let (timer, at) = next.expect("a flush is armed");
+            let (timer, at) = next.expect("a timer must be set while a transaction is pending");
             let (timer, at) = (*timer, *at);
             self.now = self.now.max(at);
             self.timers.remove(&timer);
             self.handle(Input::Timer(timer))?;
         }
-        panic!("no block follows {before}");
+        panic!("the submitted transaction should have produced a block after height {before}");
     }
 
     fn handle(&mut self, input: Input<Consortium>) -> Result<(), NodeError> {

@@ -111,7 +111,7 @@ pub(crate) fn kept_whole(applied: &Applied) -> Vec<Kept> {
         let (executed, place) = match &answer.verdict {
             Verdict::Executed(executed) => {
                 let receipt = receipts.next();
-                let receipt = receipt.expect("each executed transaction has its receipt");
+                let receipt = receipt.expect("each executed transaction must have a receipt");
                 (executed, Some((receipt.group, receipt.index)))
             }
             Verdict::Repeated(executed) => (executed, None),

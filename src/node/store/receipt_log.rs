@@ -201,7 +201,10 @@ impl Nodes for RecentNodes {
             recent.first = index;
         }
         let next = recent.first + recent.nodes.len() as u64;
-        assert_eq!(index, next, "nodes of a level are completed in order");
+        assert_eq!(
+            index, next,
+            "the nodes of a Merkle tree level must be added in order"
+        );
         recent.nodes.push_back(node);
     }
 }

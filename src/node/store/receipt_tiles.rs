@@ -117,10 +117,11 @@ impl Nodes for ReceiptTiles {
             }
         }
         let tile = self.changed.entry(place).or_default();
-        let at = usize::try_from(index % TILE_HASHES).expect("a tile has 256 hashes");
+        let at =
+            usize::try_from(index % TILE_HASHES).expect("an index below 256 must fit into usize");
         match tile.get_mut(at) {
             Some(hole) if *hole == Digest::ZERO => *hole = node,
-            Some(before) => assert_eq!(*before, node, "a complete node never changes"),
+            Some(before) => assert_eq!(*before, node, "a complete Merkle node must not change"),
             None => {
                 // We do not know the nodes to the left of a snapshot's frontier, so they stay zero.
                 tile.resize(at, Digest::ZERO);

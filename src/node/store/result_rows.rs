@@ -142,7 +142,7 @@ fn put(height: Height, before: &Kept, one: &Kept, row: &mut Vec<u8>) {
     if now.outcome == last.outcome && now.outcome_digest == last.outcome_digest {
         same |= OUTCOME;
     } else {
-        let length = u32::try_from(bytes.len()).expect("results are bounded");
+        let length = u32::try_from(bytes.len()).expect("a result's length must fit into 32 bits");
         row.extend_from_slice(&code.to_le_bytes());
         row.extend_from_slice(&length.to_le_bytes());
         row.extend_from_slice(bytes);

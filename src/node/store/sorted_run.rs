@@ -86,7 +86,7 @@ impl RunWriter {
     pub(crate) fn add(&mut self, (key, value): Entry<'_>, batch: &mut Batch) {
         let length = |bytes: &[u8]| {
             let length = u32::try_from(bytes.len()).ok();
-            length.expect("the application bounds the size of its entries")
+            length.expect("an application's key or value must be under 4 GiB")
         };
         self.run.entries += 1;
         self.run.removed += u64::from(value.is_none());
@@ -148,7 +148,8 @@ impl Source {
                 let mut bytes = Vec::new();
                 let next = old_rows(tables, from, OLD_ROWS_AT_ONCE, |(key, value)| {
                     for length in [key.len(), value.len()] {
-                        let length = u32::try_from(length).expect("tables bound their rows");
+                        let length =
+                            u32::try_from(length).expect("a database row must be under 4 GiB");
                         bytes.extend_from_slice(&length.to_le_bytes());
                     }
                     bytes.extend_from_slice(&key);
@@ -237,7 +238,7 @@ impl Reader {
         }
         let length = |from: usize| {
             let bytes = self.bytes[self.at + from..].first_chunk();
-            u32::from_le_bytes(*bytes.expect("the head was read"))
+            u32::from_le_bytes(*bytes.expect("the entry's header must already be in the buffer"))
         };
         let (key, value) = (length(0), length(4));
         self.is_gone = value == GONE;

@@ -207,7 +207,10 @@ impl TableWriter {
 
     /// Records a durable log record.
     pub(crate) fn saved(&mut self, name: Name, position: Position) {
-        assert!(position >= self.saved, "records become durable in order");
+        assert!(
+            position >= self.saved,
+            "log records must become durable in order"
+        );
         self.saved = position;
         match name {
             Name::Batch(digest) => drop(self.open.insert(digest, position)),
@@ -266,7 +269,7 @@ impl TableWriter {
         assert_eq!(
             header.height,
             last.height.next(),
-            "blocks are applied in order"
+            "blocks must be applied in order"
         );
         self.pending += kept.len() + 1;
         for (digest, long) in long_results::of_block(applied) {
@@ -332,7 +335,10 @@ impl TableWriter {
             .front()
             .is_some_and(|b| b.header.height <= height)
         {
-            let mut block = self.blocks.pop_front().expect("the queue has a front");
+            let mut block = self
+                .blocks
+                .pop_front()
+                .expect("the queue must not be empty here");
             register = block.register.take().or(register);
             self.put_block(&mut batch, block)?;
         }
@@ -341,7 +347,10 @@ impl TableWriter {
         }
         let mut changed = Vec::new();
         while self.changes.front().is_some_and(|(at, _)| *at <= height) {
-            let (_, changes) = self.changes.pop_front().expect("the queue has a front");
+            let (_, changes) = self
+                .changes
+                .pop_front()
+                .expect("the queue must not be empty here");
             changed.extend(changes);
         }
         self.runs.add(changed, &mut batch);
@@ -518,7 +527,7 @@ impl TableWriter {
         batch.delete_range(SEQUENCES, Range::between(&[], &receipts));
         assert!(
             pruning.receipts <= self.parts.frontier.size(),
-            "only committed receipts are pruned"
+            "receipts must be committed before they are pruned"
         );
         batch.delete_range(TILES, ReceiptTiles::forgotten(pruning.receipts));
         // Keep the results that may still be unexpired after the last pruned block, because future

@@ -166,8 +166,10 @@ impl RequestQueue {
 
     fn take(&mut self, member: MemberId) -> (MemberId, SyncRequest) {
         let by_member = self.by_member.get_mut(&member);
-        let by_member = by_member.expect("a member in the rotation has a queue");
-        let sync_request = by_member.pop_front().expect("empty queues are removed");
+        let by_member = by_member.expect("the member that is served next must have a queue");
+        let sync_request = by_member
+            .pop_front()
+            .expect("a member's queue must not be empty");
         if by_member.is_empty() {
             self.by_member.remove(&member);
         }

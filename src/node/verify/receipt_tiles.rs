@@ -68,7 +68,8 @@ pub(super) fn compare(
     };
     look.pins()?;
     let levels = (0..TILE_LEVELS).take_while(|level| look.size >> (level * TILE_LEVELS) > 0);
-    let levels = u8::try_from(levels.count()).expect("a size has 64 bits");
+    let levels =
+        u8::try_from(levels.count()).expect("the number of tree levels must fit into a byte");
     let higher = Range::between(&[levels], &[PIN]);
     look.scan(&higher, |look, (key, _)| {
         look.tell(key, EXTRA);

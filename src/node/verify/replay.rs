@@ -27,7 +27,7 @@ impl Replay {
         let (mut ledger, mut application) = (Ledger::genesis(&context.genesis), (context.make)());
         if let Some(carried) = &context.carried {
             let filled = carried.fill(&mut *application);
-            filled.expect("a state file was loaded when it was read");
+            filled.expect("the inherited state must load, because it was checked when it was read");
             ledger = ledger.inheriting(carried.names());
         }
         Self {
@@ -105,13 +105,16 @@ impl Replay {
     /// Applies the next block, whose links have been checked. If the resulting header differs from
     /// the stored one, the replay stops and the error names the differing fields.
     pub(super) fn apply(&mut self, block: Block, groups: Vec<Group>) -> Result<Applied, String> {
-        assert!(!self.stopped, "no block is applied after a faulty one");
+        assert!(
+            !self.stopped,
+            "no block may be applied after the replay has stopped"
+        );
         let stored = block.header.clone();
         let digest = stored.digest();
         let work = self.ledger.begin(Decided::replay(block, groups));
         let execution = execute(&mut *self.application, &work);
         let applied = self.ledger.finish(execution);
-        let applied = applied.expect("the results belong to the block being executed");
+        let applied = applied.expect("the results must belong to the block being executed");
         if applied.digest != digest {
             (self.stopped, self.is_ahead) = (true, true);
             return Err(differs(&stored, &applied.block.header));

@@ -108,7 +108,7 @@ pub fn verify_snapshots(options: VerifyDir<'_>) -> Result<SnapshotsVerdict, Veri
             break;
         }
     }
-    let mut verdict = verdict.expect("the loop runs at least once");
+    let mut verdict = verdict.expect("at least one verification attempt must have run");
     verdict.seconds = started.elapsed().as_secs_f64();
     Ok(verdict)
 }

@@ -69,7 +69,9 @@ impl Views {
 
     /// Returns the view that orders the next block.
     pub(super) fn present(&self) -> &View {
-        self.made.last().expect("view 0 is there from the start")
+        self.made
+            .last()
+            .expect("the list of views must always contain view 0")
     }
 
     /// Adds the view that the reconfiguration block at `opening` defines, and returns the
