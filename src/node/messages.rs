@@ -55,14 +55,14 @@ pub(crate) type Inputs = Vec<Input<Consortium>>;
 pub(crate) enum InboxItem {
     /// The inputs that result from peers' frames.
     Inputs(Inputs),
-    /// Clients' groups.
+    /// Clients' signed groups of transactions.
     Groups(Vec<CheckedGroup>),
 }
 
-/// A client's group whose signature and operations have been checked.
+/// A client's group of transactions whose signature and operations have been checked.
 pub(crate) struct CheckedGroup {
     pub(crate) group: Verified<(SignedGroup, Group)>,
-    /// The size of the stored values that the group is expected to read.
+    /// The size of the stored values that the transactions are expected to read.
     pub(crate) read_bytes: usize,
 }
 

@@ -15,7 +15,7 @@ const READERS_MAX: usize = 2;
 pub(super) static PAGES: BlockReaders = BlockReaders::new();
 /// The queue for event streams and proofs of events.
 pub(super) static EVENTS: BlockReaders = BlockReaders::new();
-/// The queue for proofs of transactions and responses to repeated groups.
+/// The queue for proofs of transactions and responses to repeated submissions.
 pub(super) static TRANSACTIONS: BlockReaders = BlockReaders::new();
 
 /// A queue of work that decodes blocks.
@@ -37,7 +37,7 @@ impl BlockReaders {
         task.spawn(async move {
             let permit = self.0.acquire().await;
             let permit = permit.expect("the semaphore must never be closed");
-            // The work continues if the request times out, so the work holds the permit.
+            // The blocking task continues if the request times out, so it must own the permit.
             let work = move || {
                 let _permit = permit;
                 work()

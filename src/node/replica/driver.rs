@@ -264,7 +264,8 @@ impl<P: Ports> Driver<P> {
         inputs.into_iter().for_each(|input| self.handle(input));
     }
 
-    /// Passes a client's group to the replica, or responds from memory if it has already executed.
+    /// Passes a client's transactions to the replica, or responds from memory if they have already
+    /// executed.
     fn submit(&mut self, CheckedGroup { group, read_bytes }: CheckedGroup) {
         if let Some(answers) = self.replica.recall(&group.1) {
             self.barrier

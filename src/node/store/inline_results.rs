@@ -16,7 +16,8 @@ use crate::consortium::Outcome;
 use crate::crypto::Digest;
 use crate::storage::{Direction, Range, Tables};
 
-/// The number of remembered results above which all are forgotten. They take a few megabytes.
+/// The cache of row locations is cleared when it has more entries than this, which take a few
+/// megabytes.
 const RESULTS_MAX: usize = 32_768;
 
 /// The key of a row that contains the result, by the result's digest.
