@@ -186,7 +186,10 @@ pub(crate) fn outlive_hangups() {
     let mut hangups = match signal(SignalKind::hangup()) {
         Ok(hangups) => hangups,
         Err(error) => {
-            return tracing::warn!(%error, "cannot handle SIGHUP, so it will stop this member");
+            return tracing::warn!(
+                %error,
+                "could not install a SIGHUP handler, so this member will exit if it receives SIGHUP"
+            );
         }
     };
     tokio::spawn(async move {
@@ -220,7 +223,7 @@ pub(crate) async fn signalled() {
     });
     match signals {
         Err(error) => {
-            tracing::warn!(%error, "cannot handle SIGTERM and SIGINT");
+            tracing::warn!(%error, "could not install handlers for SIGTERM and SIGINT");
             std::future::pending().await
         }
         Ok((mut terminate, mut interrupt)) => tokio::select! {

@@ -316,7 +316,8 @@ impl StateRuns {
         if lacks_room && !self.lacked_room {
             let wanted = wanted.bytes.saturating_add(self.room_left_bytes);
             tracing::warn!(
-                "the disk is too full to merge the state: {wanted} bytes of free space are needed"
+                "the disk is too full to compact the local database: {wanted} bytes of free space \
+                 are needed"
             );
         }
         self.lacked_room = lacks_room;

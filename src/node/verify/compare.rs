@@ -423,13 +423,18 @@ impl Compare {
         }
         let (floor, gone) = self.standing.as_ref().map_or((Height(0), 0), |s| s.pruned);
         if floor < base || (floor == Height(0) && gone != 0) {
-            let what = format!("table {META}: {gone} receipts of blocks up to {floor} are pruned");
+            let what = format!(
+                "table {META}: the pruning boundary (block {floor}, {gone} receipts) is invalid"
+            );
             findings.add(FOLDER, Place::Height(self.height), what);
         }
         let standing = self.standing.as_ref();
         if let Some(wrong) = standing.filter(|standing| standing.settled > standing.saved.0) {
             let settled = wrong.settled;
-            let what = format!("table {META}: log file {settled} is not known to be settled");
+            let what = format!(
+                "table {META}: startup would skip ahead to log file {settled}, which the database \
+                 has not reached"
+            );
             findings.add(FOLDER, Place::Height(self.height), what);
         }
         if let Some(floor) = self.base.filter(|floor| *floor > newest) {
