@@ -13,15 +13,16 @@ use crate::node::keys::{CONSENSUS_FILE, IDENTITY_FILE, KeyError, NEXT_FILE};
 use crate::node::{NodeError, ReplayError, RootError, Unusable};
 use crate::storage::{LogError, StoreError, TableError};
 
-/// Moves the member's data aside and downloads it again from the other members.
+/// The suggested `rejoin` command that moves the member's data aside and downloads it again.
 pub(super) const REPLACE_DATA: Piece = Piece::Rejoin("--replace-data --start");
-/// Brings the member back with a new consensus key.
+/// The suggested `rejoin` command that brings the member back with a new consensus key.
 const REJOIN: Piece = Piece::Rejoin("--start");
 const NEWER_PROGRAM: &str = "use the version of the program that wrote this data, or a later one";
 
 impl From<NodeError> for Failure {
     fn from(error: NodeError) -> Self {
-        // Permission to listen on a port has nothing to do with the owner of the directory.
+        // The usual advice for "permission denied" is to check who owns the directory. That does
+        // not help if the member was denied a network port.
         let is_denied = |cause: &io::Error| cause.kind() == io::ErrorKind::PermissionDenied;
         let is_port_denied = matches!(error, NodeError::Net(_))
             && system_errors::cause(&error).is_some_and(is_denied);

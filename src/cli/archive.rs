@@ -23,7 +23,7 @@ use crate::storage::without_secrets;
 /// How often `--follow` checks the log for new blocks.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// How long `--follow` waits before it retries a store that failed.
+/// How long `--follow` waits before it retries after an error of the object store.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 /// How often `--follow` repeats its warning about a store that keeps failing.
@@ -44,7 +44,7 @@ struct Clock {
     runtime: Runtime,
     /// When the last warning was printed, or `None` if the store has worked since.
     said: Option<Instant>,
-    /// Whether a round has ever succeeded.
+    /// Whether any round of archiving has succeeded so far.
     has_worked: bool,
 }
 
@@ -53,8 +53,8 @@ impl Clock {
         self.runtime.block_on(async { time::sleep(so_long).await });
     }
 
-    /// Returns whether a retry may succeed. Access that is denied from the start means a wrong
-    /// setting, but if it worked before, someone is probably changing a credential.
+    /// Returns whether a retry may succeed. If the store denies access from the start, a setting is
+    /// wrong. If access worked earlier, someone is probably changing a credential.
     fn is_worth_waiting(&self, error: &ArchiveError) -> bool {
         error.may_pass() || self.has_worked && error.is_refusal()
     }

@@ -1,7 +1,8 @@
 //! Finds the error probability (`Chance`) to report if a ledger's finality is probabilistic.
 //!
-//! The probability depends on the group engine and on the number of members. For a proof it is
-//! derived from the genesis file and the view chain, so no member has to be trusted.
+//! The probability depends on the number of members and on the group engine, which is the protocol
+//! by which all members confirm blocks. For a proof it is derived from the genesis file and the
+//! signed membership changes since then, so no member has to be trusted.
 
 use std::path::Path;
 
@@ -11,21 +12,21 @@ use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, Genesis};
 use crate::consensus::{ChoiceError, EngineChoice};
 
-/// Returns the error probability for a view of `members`, or `None` if finality is absolute. Fails
-/// if this program does not have the ledger's group engine.
+/// Returns the error probability for a ledger of `members`, or `None` if finality is absolute.
+/// Fails if this program lacks the ledger's finality protocol (its group engine).
 pub(super) fn among(genesis: &Genesis, members: usize) -> Result<Option<Chance>, ChoiceError> {
     let choice = EngineChoice::parse(&genesis.parameters.group_engine)?;
     Ok(choice.finality(members)?.chance(members))
 }
 
-/// Returns the assumptions under which the group engine's error bound holds.
+/// Returns the assumptions under which the error bound of the ledger's finality protocol holds.
 pub(super) fn premise(genesis: &Genesis, members: usize) -> Option<&'static str> {
     let choice = EngineChoice::parse(&genesis.parameters.group_engine).ok()?;
     Some(choice.watcher(members).ok()?.profile()?.needs)
 }
 
-/// Returns the error probability that a member reports for the current view, or that of the first
-/// view if no member responds.
+/// Returns the error probability of finality that a member currently reports. If no member
+/// responds, it is calculated from the founding members in the genesis file.
 pub(super) async fn present(targets: &Targets) -> Option<Chance> {
     let genesis = targets.genesis.as_ref();
     let founded = genesis.and_then(|genesis| among(genesis, genesis.founders.len()).ok());

@@ -269,8 +269,8 @@ fn due(next: &NextSnapshot) -> String {
     }
 }
 
-/// Returns the directory of the member that signs the request. In a `dev` ledger, the first one
-/// does.
+/// Returns the directory of the member that signs the snapshot request. In a `dev` ledger, that is
+/// the first member.
 fn signer(common: &Common) -> Result<PathBuf, Failure> {
     let dir = common.dir.as_deref().unwrap_or(Path::new("."));
     let cluster = Cluster::read(dir)?;

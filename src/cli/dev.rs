@@ -114,8 +114,8 @@ fn first_steps(cluster: &Cluster, dir: &Path) -> String {
     }
 }
 
-/// Returns the name to use in suggested commands. A program under another name probably has its own
-/// application, which the standard `consortium` would not know.
+/// Returns the program name to use in suggested commands. A binary with another name probably
+/// contains a custom application, which the standard `consortium` binary would not know.
 fn program() -> String {
     let called = std::env::args_os().next().map(PathBuf::from);
     let is_own = |path: &PathBuf| path.file_name().is_some_and(|name| name != "consortium");

@@ -15,7 +15,7 @@ pub(crate) enum Document {
     Report,
 }
 
-/// A top-level field that identifies each kind. The first match counts.
+/// For each kind of file, a top-level JSON field that identifies it. The first match counts.
 const MARKS: [(&str, Document); 5] = [
     ("founders", Document::Genesis),
     ("identity", Document::Founder),
@@ -49,7 +49,8 @@ pub(crate) fn kind_of(text: &str) -> Option<Document> {
     found.map(|(_, kind)| *kind)
 }
 
-/// Explains why `text` is not a valid `wanted`: what it is instead, or else the parser's `reason`.
+/// Explains why `text` is not a file of the kind `wanted`. If it is recognized as another kind of
+/// file, the explanation names that kind. Otherwise it is the parser's error, `reason`.
 pub(crate) fn explain(wanted: Document, text: &str, reason: impl fmt::Display) -> String {
     match kind_of(text).filter(|kind| *kind != wanted) {
         Some(Document::Empty) => "it is empty".into(),

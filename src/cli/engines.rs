@@ -119,8 +119,8 @@ impl Role {
                 Failure::usage(format!("engine '{name}' takes no parameters"), NEXT),
             ),
             Ok(_) => Ok(choice),
-            // An engine that has no watcher at any size can check its parameters only when a member
-            // starts.
+            // Some engines cannot be instantiated outside a running member, whatever the number of
+            // members. Their parameters are checked only when a member starts.
             Err(ChoiceError::Make(_)) if matches!(choice.watcher(1), Err(ChoiceError::Make(_))) => {
                 Ok(choice)
             }

@@ -14,7 +14,8 @@ use super::{output, system_errors, terminal};
 use crate::api::Problem;
 use crate::client::ClientError;
 
-/// The real limit on a value, which is lower than the limit of its encoding.
+/// Advice that explains the size limit of an operation. A value reaches this limit before it
+/// reaches the maximum length that its encoding allows.
 pub(super) const SIZE_LIMIT: &str = "a whole operation must fit into transaction_bytes_max of the \
                                      genesis file (131072 bytes by default), where a put takes the \
                                      key, the value and 9 more bytes";
@@ -75,7 +76,8 @@ impl Failure {
     /// Returns the failure for a file that cannot be read or written.
     pub(crate) fn file(path: &Path, error: &io::Error) -> Self {
         let next = if error.kind() == io::ErrorKind::PermissionDenied {
-            // The path can be anywhere, so taking it over with `chown` would be bad advice.
+            // The file may be anywhere on the system, so do not give the usual advice to `chown`
+            // it.
             next![
                 "check the owner and permissions with `ls -ld ",
                 Piece::Path,

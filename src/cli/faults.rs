@@ -2,8 +2,8 @@
 //! checks it.
 //!
 //! Evidence consists of the accused member's own signatures, so the member that collected it need
-//! not be trusted. It is verified with only the genesis file and the view chain, which the export
-//! includes. `blocks::evidence` defines what counts as proof.
+//! not be trusted. Verifying it takes only the genesis file and the view chain (the signed history
+//! of committees), which the export includes. `blocks::evidence` defines what counts as proof.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -53,20 +53,22 @@ struct Row {
     cause: Option<AskError>,
     #[serde(flatten)]
     kept: Option<Faults>,
-    /// Why the member is not participating, if it is not.
+    /// The reason why the member is not participating in consensus, or `None` if it participates.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
-    /// Problems that its operator should fix.
+    /// Problems that the member's operator should fix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
-    /// The view chain up to the newest view in the evidence. It is empty for view 0.
+    /// The committee changes from the genesis file up to the newest view (epoch) that the evidence
+    /// names. The list is empty for view 0.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     views: Vec<Step>,
 }
 
 pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     let targets = Targets::find(common)?;
-    // Only the members that return their first page promptly are asked for the rest.
+    // Evidence is fetched in pages. Only the members that return their first page promptly are
+    // asked for further pages.
     let begun = targets.every(async |api, _| api.faults(0, LIMIT).await);
     let begun = targets.members.iter().zip(begun.await);
     let rows = begun.map(async |(target, first)| {
@@ -122,14 +124,15 @@ async fn row(target: &Target, first: Result<Faults, AskError>) -> Row {
     }
 }
 
-/// Fetches all of a member's evidence, and the part of the view chain that verifies it.
+/// Fetches all of a member's evidence, and the committee changes that are needed to verify it.
 async fn whole(target: &Target, first: Faults) -> Result<(Faults, Vec<Step>), AskError> {
     let all = every_page(target, first).await?;
     let views = all.faults.iter().filter_map(|fault| {
         let bytes = hex::decode(&fault.evidence).ok()?;
         Some(Evidence::from_bytes(&bytes).ok()?.view())
     });
-    // The evidence is not verified here and may name any view, so the number of steps is bounded.
+    // The evidence is not verified here, so it may name an arbitrarily high view. Limit the number
+    // of committee changes that are fetched for it.
     let last = ViewId(views.max().map_or(0, |view| view.0.min(STEPS_MAX as u64)));
     let mut steps: Vec<Step> = Vec::new();
     while (steps.len() as u64) < last.0 {
@@ -138,7 +141,7 @@ async fn whole(target: &Target, first: Faults) -> Result<(Faults, Vec<Step>), As
             .views(ViewId(steps.len() as u64 + 1), LIMIT)
             .await?;
         if page.views.is_empty() {
-            break; // `verify --evidence` will report the missing steps.
+            break; // `verify --evidence` will report the missing committee changes.
         }
         steps.extend(page.views.into_iter().map(|entry| entry.step));
     }
@@ -254,7 +257,8 @@ pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<
     ))
 }
 
-/// Returns the pieces of evidence in a file (in hexadecimal) and its lists of view chain steps.
+/// Reads an evidence file. Returns the pieces of evidence in hexadecimal, and the list of committee
+/// changes that each exporting member supplied.
 fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
     let mut bytes = Vec::new();
     let limited = File::open(path).map(|file| file.take(FILE_BYTES_MAX + 1));
@@ -304,7 +308,8 @@ fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
     Ok((pieces, lists))
 }
 
-/// Returns the first piece of evidence against each accused seat. The ledger verifies them.
+/// Returns the first piece of evidence against each accused committee member. The evidence is not
+/// verified here, because the ledger does that when it is submitted.
 pub(crate) fn accusations(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     let next = export_again();
     let wrong =
@@ -342,7 +347,8 @@ fn collect(document: &Value, wanted: &str, take: &mut impl FnMut(&Value)) {
     }
 }
 
-/// Extends the view chain with each list of steps in turn. Also returns the first error, if any.
+/// Builds the verified history of committees from the genesis file and each of the `lists` of
+/// committee changes. Also returns the first verification error, if any.
 fn proved(genesis: &Genesis, lists: Vec<Value>) -> (ViewChain, Option<String>) {
     let chain = ViewChain::of(genesis);
     let mut chain = chain.expect("a validated genesis file defines the first view");

@@ -1,8 +1,9 @@
 //! The `forget` command, and the handling of forgettable spaces in `submit` and `get`.
 //!
-//! In a forgettable space the chain stores only a salted digest (the stand-in), and members store
-//! the value separately. A value that reaches a block can never be erased, so the spaces are looked
-//! up before a write is signed. See `docs/use/forgetting.md`.
+//! A forgettable space is a key prefix whose values can be erased. The chain stores only a salted
+//! digest of each value (called its stand-in), and members store the value separately. A value that
+//! reaches a block can never be erased, so the spaces are looked up before a write is signed. See
+//! `docs/use/forgetting.md`.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -30,13 +31,14 @@ use crate::blocks::WithChance;
 use crate::client::{AskError, Client, Options, needs_salt};
 use crate::committee::Height;
 
-/// How long `submit -` uses one list of forgettable spaces while lines follow each other closely.
-/// A lookup for every line would limit the throughput to one line per round trip.
+/// How long `submit -` caches the list of forgettable spaces while input arrives without pauses. A
+/// lookup for every line would limit the throughput to one line per round trip.
 const SPACES_AGE: Duration = Duration::from_secs(1);
-/// After a pause of this length in the input, the spaces are looked up again. The writer may
-/// have been waiting for a space to be created.
+/// After a pause of this length in the input, the forgettable spaces are looked up again. The
+/// program that writes the input may have paused to wait for a new space to be created.
 const INPUT_PAUSE: Duration = Duration::from_millis(20);
-/// How long a failed refresh is repeated, so that a brief outage does not abort a long input.
+/// How long a failed refresh of the cached spaces is retried, so that a brief outage does not abort
+/// a long input.
 const REFRESH_LIMIT: Duration = Duration::from_secs(10);
 const REFRESH_PAUSE: Duration = Duration::from_millis(200);
 
@@ -74,7 +76,8 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<ExitCod
     Ok(ExitCode::SUCCESS)
 }
 
-/// Fetches the forgettable spaces that could contain the keys for which `operation` has values.
+/// Fetches the forgettable spaces (key prefixes with erasable values) that may apply to the values
+/// in `operation`.
 pub(super) async fn spaces_of(client: &Client, operation: &[u8]) -> Result<Vec<Space>, Failure> {
     let shared = |one: Bytes, other: Bytes| {
         one.slice(..one.iter().zip(&other).take_while(|(a, b)| a == b).count())
@@ -96,9 +99,9 @@ struct Cached {
 }
 
 impl KnownSpaces {
-    /// Returns the spaces for the next line, and whether the line must be sent alone. That is
-    /// necessary if it creates a space, or if it compares a forgettable value that must be read
-    /// first.
+    /// Returns the forgettable spaces for the next input line, and whether no other line may be in
+    /// flight with it. A line must be sent alone if it creates a space, or if it has a condition on
+    /// a forgettable value, because the client must then read the current value first.
     pub(super) async fn for_line(
         &mut self,
         client: &Client,
@@ -128,8 +131,9 @@ impl KnownSpaces {
 }
 
 impl Cached {
-    /// Looks up the spaces. An outdated list never takes their place, because a plain value could
-    /// then end up in a block.
+    /// Fetches the list of forgettable spaces. If that fails, the outdated list is not used
+    /// instead, because it may lack a new space, whose values would then be written to a block
+    /// permanently.
     async fn fetch(client: &Client, is_refresh: bool) -> Result<Self, Failure> {
         let start = Instant::now();
         loop {
@@ -159,7 +163,8 @@ fn expects_value(operation: &[u8]) -> bool {
     matches!(read, Ok(kv::Operation::CompareAndSet { old: Some(_), .. }))
 }
 
-/// Replaces a stand-in in `value` with the actual value.
+/// If `value` contains the salted digest of a forgettable value, replaces the digest with the
+/// actual value.
 pub(super) async fn reveal(targets: &Targets, key: &[u8], value: Value) -> Result<Value, Failure> {
     let held = value.value.as_ref();
     let Some(held) = held.filter(|text| digest_in(text.as_bytes()).is_some()) else {
@@ -174,8 +179,8 @@ pub(super) async fn reveal(targets: &Targets, key: &[u8], value: Value) -> Resul
     })
 }
 
-/// Resolves `held`, which is stored under `key` at `height`, to the actual value if it is a
-/// stand-in.
+/// Returns the actual value of `key` at `height`, given the bytes `held` that the ledger stores.
+/// The two differ only in a forgettable space, where the ledger stores a salted digest.
 pub(super) async fn bytes_of(
     targets: &Targets,
     (key, height): (&[u8], Height),

@@ -45,7 +45,8 @@ impl FoundingArgs {
         tools::known_application(self.application.as_deref().unwrap_or(usual))
     }
 
-    /// Returns the number of names if there are any, or else `given`. Fails if they disagree.
+    /// Returns the number of members: the length of `--names`, or else `given` (from `--members`).
+    /// Fails if both options are present and disagree.
     pub(crate) fn members(&self, given: Option<u16>) -> Result<Option<u16>, Failure> {
         let count = u16::try_from(self.names.len()).unwrap_or(u16::MAX);
         match given {
@@ -58,7 +59,7 @@ impl FoundingArgs {
         }
     }
 
-    /// Returns the format and the names, rejecting any name that the ledger would have to alter.
+    /// Returns the ledger format and the member names. Fails if a name is invalid or is used twice.
     pub(crate) fn founding(&self) -> Result<Founding, Failure> {
         let wrong = |what: String| {
             Err(Failure::usage(

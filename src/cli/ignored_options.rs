@@ -38,7 +38,8 @@ const RULES: &[Rule] = &[
         applies: |given| existing_ledger(given).is_some(),
         why: "because the ledger in --dir already exists",
     },
-    // `dev` itself rejects any other count that differs from the ledger's.
+    // Only the default value of `--members` is ignored. `dev` rejects any other value that differs
+    // from the size of the existing ledger.
     Rule {
         commands: "dev",
         options: "members",

@@ -40,8 +40,8 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> 
         None => node_access::member_name(dir)?,
     };
     let founder = match args.action {
-        // Do not fail here. In `key generate > FILE`, the shell has already emptied the earlier
-        // public file.
+        // Existing keys are not an error. With `key generate > FILE`, the shell has already
+        // truncated FILE, so the public keys must be printed again to restore it.
         KeyAction::Generate if node_access::has_keys(dir) => {
             say(
                 "note: this member already has keys, so they were kept and its public file is \
@@ -63,7 +63,8 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> 
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the public file of the member in `dir`. An empty `address` means its `listen_p2p`.
+/// Returns the public file (name, address and public keys) of the member in `dir`. If `address` is
+/// empty, the member's `listen_p2p` setting is used.
 fn public(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
     let address = match address {
         "" => node_access::p2p_address(dir)?,
@@ -72,7 +73,7 @@ fn public(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
     node_access::show_keys(dir, name, &address)
 }
 
-/// Creates a member's keys, and settings that match `address` if it has none.
+/// Creates a member's keys. If the member has no `member.toml`, also creates one for `address`.
 pub(crate) fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
     let listen = listen_at(address, dir)?;
     let address = match address {
@@ -246,8 +247,8 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
     Ok(ExitCode::SUCCESS)
 }
 
-/// Warns about founders that the ledger will know under another name, while that is still easy to
-/// fix.
+/// Warns if a founder's name is taken or ambiguous, so that the ledger will assign it a different
+/// one. This is easy to fix only before the ledger starts.
 fn note_numbered(genesis: &Genesis) {
     let register = Register::genesis(genesis);
     for Founder { name, identity, .. } in &genesis.founders {

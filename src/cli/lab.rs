@@ -111,7 +111,8 @@ struct Committees {
     committees: Vec<Committee>,
 }
 
-/// The smallest committee for one set of assumptions. The results are `None` if no size is enough.
+/// The smallest safe committee for one set of assumptions. The last three fields are `None` if no
+/// committee size meets the accepted risk.
 #[derive(Serialize)]
 struct Committee {
     members: u32,
@@ -121,7 +122,7 @@ struct Committee {
     seats: Option<usize>,
     /// The probability that a committee has more faulty members than it tolerates.
     failure: Option<f64>,
-    /// The number of committees after which a failure has occurred with probability one half.
+    /// How many committees can be drawn before the probability of at least one failure reaches 50%.
     draws_median: Option<f64>,
 }
 

@@ -231,7 +231,7 @@ impl ParametersArgs {
 }
 
 impl Root {
-    /// Saves the pin, if one was given, in the settings of the member in `folder`.
+    /// Saves the `--pin` option, if it was given, in the settings of the member in `folder`.
     fn settle(&self, folder: &Path) -> Result<(), Failure> {
         self.pin
             .map_or(Ok(()), |pin| node_access::settle_pin(folder, &pin))
@@ -342,8 +342,8 @@ async fn submit_operation(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Approves a ballot. Ballots on application operations are separate, because the deciding vote
-/// returns the application's result.
+/// Votes for a ballot. A ballot on an application operation is handled separately, because its
+/// deciding vote returns the application's result instead of the state of the ballot.
 async fn approve(common: &Common, targets: &Targets, id: &Digest) -> Result<ExitCode, Failure> {
     let ballot = ballot(targets, id).await?;
     if ballot.kind == "application" {
@@ -353,14 +353,15 @@ async fn approve(common: &Common, targets: &Targets, id: &Digest) -> Result<Exit
     submit_operation(common, targets, &folders(common)?, &approval).await
 }
 
-/// Implements `key rotate` by requesting a new view, in which every seat gets a new consensus key.
+/// Implements `key rotate`. It requests a new view (epoch), in which every committee member gets a
+/// new consensus key.
 pub(crate) async fn renew(common: &Common) -> Result<ExitCode, Failure> {
     let targets = Targets::find(common)?;
     submit_operation(common, &targets, &[own_folder(common)?], &Operation::Renew).await
 }
 
-/// Replaces this member's identity with the one in `heir`, and then announces the heir's address,
-/// because the old and the new member must run at different addresses for a while.
+/// Replaces this member's identity key with the one in the directory `heir`. It then announces a
+/// new address, because the old and the new member process must run side by side for a while.
 async fn identity(
     common: &Common,
     targets: &Targets,
@@ -404,7 +405,8 @@ async fn identity(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Submits one piece of evidence against each accused seat. Succeeds if any of them is accepted.
+/// Submits one piece of evidence against each accused committee member. Succeeds if the ledger
+/// accepts at least one piece.
 async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<ExitCode, Failure> {
     let folder = own_folder(common)?;
     let output = Output::new(common);
@@ -469,8 +471,9 @@ async fn log(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns the newest member list on which f + 1 members agree. No proof covers the list, and a
-/// member that has just started does not know the newest ballots.
+/// Returns the newest member list on which f + 1 members agree. Several members are compared
+/// because the list comes without a proof, and a member that has just started may have an outdated
+/// one.
 async fn membership(targets: &Targets, history: bool) -> Result<Membership, Failure> {
     let ask = async |api: Api, limit| api.membership(history, limit).await;
     let is_same = |a: &Membership, b: &Membership| {
@@ -525,7 +528,8 @@ async fn request(
     })
 }
 
-/// Returns a caught-up report that names the newest block that the register accepts for it.
+/// Returns the operation with which a joining member reports that it has caught up. The report must
+/// name a recent block, and the ledger accepts only certain heights, so this picks the newest one.
 async fn caught_up(targets: &Targets) -> Result<Operation, Failure> {
     let status = targets
         .first(async |api, limit| api.status(limit).await)

@@ -87,7 +87,8 @@ impl NextStep {
         }
     }
 
-    /// Returns the member's directory. The directory of a whole test ledger does not count.
+    /// Returns the directory of the member that the error is about. Returns `None` if the path is
+    /// unknown, or if it is the directory of a whole test ledger.
     fn member_dir(&self) -> Option<&Path> {
         let path = self.path.as_deref();
         path.filter(|dir| !dir.join(CLUSTER_FILE).exists())
@@ -155,8 +156,8 @@ fn ledger_options(common: &Common) -> Option<String> {
     Some(options)
 }
 
-/// Returns the option that tells `rejoin` where the other members are. In a test ledger it finds
-/// them by itself.
+/// Returns the option that tells `rejoin` where the other members are. The option is empty in a
+/// test ledger, where `rejoin` finds them in `cluster.json`.
 fn peers_option(member: Option<&Path>) -> &'static str {
     match member.and_then(test_ledger) {
         Some(_) => "",

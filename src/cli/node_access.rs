@@ -89,11 +89,11 @@ pub(crate) fn admission(dir: &Path, chain: &Digest) -> Result<KeyProof, Failure>
     Ok(KeyProof::make(chain, ViewId(0), &zero, &identity, secret))
 }
 
-/// Like [`admission`], but for a consensus key that has never voted.
+/// Like [`admission`], but first makes sure that the member's consensus key has never voted.
 ///
-/// A key that has voted is erased, because its votes may be lost and it must not contradict them.
-/// An unused key from an earlier attempt is reused. If the data and the key are both intact, this
-/// fails unless `replaces` is set.
+/// A key that has voted is replaced, because the record of its votes may be lost and the member
+/// could then contradict them. An unused key from an earlier attempt to rejoin is reused. If the
+/// data and the key are both intact, this fails unless `replaces` is set.
 pub(crate) fn fresh_admission(
     dir: &Path,
     chain: &Digest,
@@ -196,7 +196,8 @@ pub(crate) fn make_newcomer(dir: &Path, genesis: Option<&Path>) -> Result<(), Fa
     let document = dir.join(&config.genesis);
     if let Some(genesis) = genesis.filter(|_| !document.exists()) {
         let text = std::fs::read(genesis).map_err(|error| Failure::file(genesis, &error))?;
-        // Copy a successor's state first, so that a genesis file never exists without it.
+        // A ledger created by `restore` has a state file next to its genesis file. Copy the state
+        // first, so that the genesis file never exists without it.
         let state = state_file(genesis);
         match std::fs::read(&state) {
             Ok(bytes) => write_whole(&state_file(&document), &bytes)?,
@@ -393,11 +394,12 @@ pub(crate) struct Checked {
     pub(crate) timing: CheckedTiming,
 }
 
-/// How often the self-test is tried before a timeout is rejected, since a disk can stall once by
-/// chance.
+/// How many times the disk and network measurement is tried before the configured timeout is
+/// rejected as too short. A single measurement can be slow by chance.
 const SELFTESTS_MAX: usize = 3;
 
-/// The result of the self-test, and what it means for `progress_timeout_least_ms`.
+/// The measured disk and network latency, and whether `progress_timeout_least_ms` is long enough
+/// for it.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct CheckedTiming {
     pub(crate) measured: Measured,
@@ -556,12 +558,13 @@ pub(crate) fn door_of(folder: &Path) -> Result<Option<(String, Option<Genesis>)>
     Ok(Some((format!("http://{}", config.listen_api), genesis)))
 }
 
-/// Returns the path of the state file that belongs to a successor's genesis file.
+/// Returns the path of the initial state file that `restore` writes next to the genesis file
+/// `document`.
 pub(crate) fn state_file(document: &Path) -> PathBuf {
     node::PredecessorState::path(document)
 }
 
-/// Writes the state that a successor starts from.
+/// Writes the initial state of a successor, which is a new ledger that continues a stopped one.
 pub(crate) fn write_state(carried: &node::PredecessorState, path: &Path) -> Result<(), Failure> {
     Ok(carried.write(path).map_err(NodeError::from)?)
 }

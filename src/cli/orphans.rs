@@ -9,8 +9,9 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The log target is set explicitly so that existing log filters keep working.
 const LOG_TARGET: &str = "consortium::cli::process";
 
-/// Starts reaping orphans if this process is PID 1. It must be called on a Tokio runtime, and not
-/// by a command that waits for its own children, whose exit status it would take.
+/// Starts reaping orphans if this process is PID 1. It must be called on a Tokio runtime. A command
+/// that waits for its own children must not call it, because the reaper would take their exit
+/// statuses.
 pub(crate) fn bury_orphans() {
     if std::process::id() != 1 {
         return;

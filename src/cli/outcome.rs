@@ -13,7 +13,8 @@ use crate::application::records::Effect;
 use crate::application::{code_name, kv, records};
 use crate::membership::register::{self, Done, Refusal};
 
-/// The end of each certified rejection reason that is hard to read, and its replacement.
+/// Replacements for rejection reasons that are hard to read. Each pair has the end of the reason as
+/// the ledger stores it, and the text to display instead.
 const REWORDED: [(&str, &str); 13] = [
     (
         "the signer is none of its writers",
@@ -97,7 +98,8 @@ pub(crate) fn describe(kind: Kind, outcome: &Outcome) -> String {
     describe_as(kind, outcome, code_name(outcome.code))
 }
 
-/// Like [`describe`], where `known` is the name of the code if it is a built-in application's.
+/// Like [`describe`]. `known` is the name of the result code, or `None` if the code does not belong
+/// to a built-in application.
 fn describe_as(kind: Kind, outcome: &Outcome, known: Option<&str>) -> String {
     if let Some(refusal) = Refusal::of(outcome.code) {
         return refusal.to_string();
@@ -141,7 +143,8 @@ fn success(kind: Kind, bytes: &[u8]) -> Option<String> {
     }
 }
 
-/// Summarizes the effects that a write to shared tables lists, such as `c1 c1 u2`.
+/// Counts the rows that a write to shared tables created, updated and deleted. `effects` is the
+/// result of the write, which has one word per row, as in `c1 c1 u2`.
 fn count_effects(effects: &str) -> Option<String> {
     let (mut created, mut updated, mut deleted) = (0, 0, 0);
     for effect in effects.split_whitespace() {

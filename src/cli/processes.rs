@@ -31,13 +31,15 @@ use crate::node::shell_quoting::word;
 const END_LIMIT: Duration = Duration::from_secs(8);
 /// How long the ledger gets to become ready.
 const READY_LIMIT: Duration = Duration::from_secs(30);
-/// Added to both limits for each process, because they all share this machine.
+/// The extra time per member process that is added to `END_LIMIT` and `READY_LIMIT`, because all
+/// processes share this machine.
 const PROCESS_LIMIT: Duration = Duration::from_secs(1);
-/// The interval between readiness checks, per four members.
+/// The interval between readiness checks for up to four members. It grows in proportion for more.
 const READY_PAUSE: Duration = Duration::from_millis(20);
 /// How many processes start at once. With more, their thousands of TLS handshakes would time out.
 const AT_ONCE: usize = 16;
-/// The pause after starting each further process, per running process that it must connect to.
+/// After the first `AT_ONCE` processes, each start is followed by a pause for its TLS handshakes.
+/// The pause is this duration times the number of running processes.
 const HANDSHAKE_PAUSE: Duration = Duration::from_millis(5);
 /// How long to wait for the remaining members once a quorum is ready.
 const LATE_LIMIT: Duration = Duration::from_secs(3);
@@ -113,7 +115,8 @@ struct Process {
 }
 
 impl Processes {
-    /// Starts the first members of the ledger in `dir`, creating it if `dir` is missing or empty.
+    /// Starts up to `AT_ONCE` members of the ledger in `dir`, and `ready` starts the rest. The
+    /// ledger is created if `dir` is missing or empty.
     pub(crate) fn start(dir: &Path, ledger_options: &LedgerOptions) -> Result<Self, Failure> {
         let cluster = match known(dir)? {
             Some(cluster) => {
@@ -306,7 +309,8 @@ impl Processes {
 }
 
 impl Process {
-    /// Removes this process id from `cluster.json`, unless the member was restarted under another.
+    /// Removes this process id from `cluster.json`, unless the member was restarted and has a new
+    /// one.
     fn note_end(&self, folder: &Path) {
         let ended = |pid: Option<u32>| pid.filter(|_| pid != self.pid);
         if let Err(failure) = Cluster::note_pid(folder, &self.dir, ended) {
@@ -417,7 +421,8 @@ fn spawn(member: &ClusterMember, has_seat: bool) -> Result<Process, Failure> {
         .stdout(Stdio::null())
         .stderr(log)
         .kill_on_drop(true);
-    // Our own variables would override every member's settings.
+    // Do not pass on our `CONSORTIUM_*` variables, because they would override each member's
+    // settings.
     for (name, _) in std::env::vars_os() {
         let is_passed_on = PASSED_ON.iter().any(|passed| name == *passed);
         if name.to_string_lossy().starts_with("CONSORTIUM_") && !is_passed_on {

@@ -97,7 +97,8 @@ async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed,
     let ask = async |api: Api, limit| api.value(key, false, limit).await;
     if let Some(genesis) = targets.genesis.as_ref().filter(|it| is_provable(it)) {
         if targets.members.len() == 1 {
-            // A member that is catching up rejects this read, but would prove an old state.
+            // If the only member is still catching up, it would return a valid proof of an old
+            // state. It rejects a read without a proof in that case, so try one first.
             targets.first(ask).await?;
         }
         let progress = Progress::ask(targets).await?;
@@ -106,7 +107,8 @@ async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed,
             printed.value.key = Encoding::write(key).0;
             return Ok(printed);
         }
-        // A new ledger is empty, and a member would have to order a block to prove that.
+        // The ledger has no blocks yet, so every key is absent. Do not ask for a proof of that,
+        // because the member would have to create a block for it.
         if let Ok(value @ Value { value: None, .. }) = targets.first(ask).await {
             return Ok(unproved(key, value));
         }
@@ -130,7 +132,8 @@ fn unproved(key: &[u8], value: Value) -> Printed {
     }
 }
 
-/// Returns whether this program contains the ledger's application, and that can prove its state.
+/// Returns whether this program includes the ledger's application and that application supports
+/// proofs of its state.
 fn is_provable(genesis: &Genesis) -> bool {
     let plugin = Registry::standard().and_then(|it| it.get(&genesis.parameters.application));
     plugin.is_ok_and(|it| (it.make)().prove(b"key", &Digest::ZERO) != Err(QueryError::Uncertified))
@@ -182,7 +185,8 @@ pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<ExitCode,
                 checked.block
             }
             Err(error) => {
-                // If the members serve another ledger, that is the better explanation.
+                // First check whether the members serve a different ledger, because that error
+                // would be more helpful than a failed verification.
                 Progress::ask(&targets).await?;
                 return Err(proved::failure(&targets, &error));
             }

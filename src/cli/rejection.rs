@@ -1,7 +1,7 @@
 //! Turns a transaction that was recorded but rejected into an error with advice.
 //!
-//! The certified reason of a denied write does not name the writers of the space, so they are
-//! looked up here. If that query fails, the advice is only less specific.
+//! If a write is denied, the ledger's reason does not say who may write to that key prefix (space),
+//! so this module queries the list of writers. If the query fails, more general advice is given.
 
 use std::path::Path;
 
@@ -107,7 +107,8 @@ fn written_keys(operation: &[u8]) -> Vec<Bytes> {
 
 /// Looks up the space that denied a write to one of `keys`.
 async fn denying_space(client: &Client, keys: Vec<Bytes>, outcome: &Outcome) -> Option<Space> {
-    // The chain fixes the form of this reason: `space PREFIX of OWNER: WHY`.
+    // The reason is part of the certified result, so it always has the form
+    // `space PREFIX of OWNER: WHY`.
     let reason = outcome.encoding.read(&outcome.value)?;
     let named = reason.strip_prefix(b"space ")?;
     let shared = |key: &Bytes| key.iter().zip(named).take_while(|(a, b)| a == b).count();

@@ -1,4 +1,5 @@
-//! The `restore` command, which creates a successor for a ledger that can no longer commit.
+//! The `restore` command, which creates a new ledger (a successor) to continue one that can no
+//! longer commit.
 //!
 //! It verifies one member's directory or an archive, and writes the last state together with a new
 //! genesis file that names the old chain's last block. No vote approves a successor, so the
@@ -85,7 +86,7 @@ struct Made {
     name: String,
     members: Vec<MadeMember>,
     successor_of: Predecessor,
-    /// The height of the predecessor's last certified block.
+    /// The height of the old ledger's last certified block.
     certified: Height,
 }
 
@@ -156,7 +157,7 @@ fn free(out: &Path, state: &Path) -> Result<(), Failure> {
     };
     match (out.exists(), state.exists()) {
         (true, _) => Err(Failure::refused(exists(out), "choose a different --out")),
-        // The genesis file is written last.
+        // The genesis file is written last, so a state file without it is from an interrupted run.
         (false, true) => Err(Failure::refused(
             exists(state),
             "it has no genesis file next to it, so an interrupted restore left it behind. Delete \
@@ -277,7 +278,8 @@ fn successor(
     })
 }
 
-/// Copies the forgettable values of the inherited state next to the genesis file `out`.
+/// Copies the erasable (forgettable) values, which are stored outside the state, from the old
+/// ledger to a directory next to the new genesis file `out`.
 fn carry_forgettable(source: &Source<'_>, legacy: &Legacy, out: &Path) -> Result<(), Failure> {
     let objects;
     let origin = match source {

@@ -45,8 +45,9 @@ impl Signing {
         }
     }
 
-    /// Returns the key that the options name, or else the identity key in `--dir`. In a `dev`
-    /// ledger that is the key of `preferred`, or of the first member.
+    /// Returns the key that `--key` or `--as` names, or else the identity key of the member in
+    /// `--dir`. If `--dir` is a `dev` ledger, the member named `preferred` signs, or else the first
+    /// member.
     pub(crate) fn or_member(
         &self,
         common: &Common,
@@ -105,7 +106,8 @@ pub(super) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
         return;
     }
     let answers = targets.every(async |api, _| api.signers(QUICK).await).await;
-    // A member that lags may not know a name yet, so one response that has it is enough.
+    // A member that lags may not know a new name yet, so a name counts as known if any member lists
+    // it.
     let known = answers.iter().flatten().flat_map(|list| &list.signers);
     let known: BTreeSet<&str> = known.map(|signer| signer.name.as_str()).collect();
     if known.is_empty() {

@@ -21,11 +21,12 @@ use crate::sim::{
     self, Faults, Options, Report, Speed, Summary, TwinsReport, VillainKind, Violation,
 };
 
-/// The typical number of worlds that shrinking tries, for the progress bar.
+/// The typical number of simulation runs that `--shrink` needs, used to scale the progress bar.
 const WORLDS_TRIED: u64 = 50;
-/// The maximum number of members and observers. With the newcomers they must fit a 128-bit set.
+/// The maximum number of members and observers. It leaves room for members that join later, because
+/// the simulator tracks all machines in a 128-bit set.
 const MACHINES_MAX: usize = 108;
-/// The `--plant` value that selects all bugs, and the default number of seeds for each bug.
+/// The `--plant` value that injects each of the deliberate bugs in turn.
 #[cfg(feature = "plants")]
 const EVERY_PLANT: &str = "all";
 #[cfg(feature = "plants")]
@@ -285,7 +286,8 @@ fn metered<T>(
     result
 }
 
-/// Returns the same violation in the smallest world that shrinking finds.
+/// Searches for a smaller simulation run that has the same violation, and returns the violation
+/// from the smallest such run.
 fn shrunk(common: &Common, options: &Options, found: Violation) -> Violation {
     let options = Options {
         seed: found.seed,

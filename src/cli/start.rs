@@ -43,7 +43,8 @@ pub(crate) struct StartArgs {
     pub(crate) until_input_ends: bool,
 }
 
-/// How long to wait for a killed process to release the ports and the data.
+/// How long to wait for a previous, killed process of this member to release its ports and its lock
+/// on the data directory.
 const LEFT_BEHIND_MAX: Duration = Duration::from_secs(2);
 /// How often the progress of a start is updated.
 const SHOW_EVERY: Duration = Duration::from_millis(200);
@@ -51,7 +52,7 @@ const SHOW_EVERY: Duration = Duration::from_millis(200);
 const CLEAR_LINE: &[u8] = b"\r\x1b[2K";
 /// The name of the setting for the peer address.
 const P2P: &str = "listen_p2p";
-/// The interval between attempts to take the ports and the data.
+/// The interval between attempts to bind the ports and to lock the data directory.
 const PAUSE: Duration = Duration::from_millis(20);
 
 pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<ExitCode, Failure> {
@@ -66,7 +67,7 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<ExitCode, Failure
     listen_to_talk(&load(common, dir)?.config)?;
     let runtime = super::runtime()?;
     let parent = args.until_input_ends.then(input_end);
-    // If there is a parent, it maintains `cluster.json` itself.
+    // If `dev` or `bench` started this process, that parent updates `cluster.json` itself.
     let (is_alone, me) = (parent.is_none(), std::process::id());
     let signals = runtime.block_on(async {
         node::outlive_hangups();
@@ -164,8 +165,8 @@ impl Life<'_> {
         Ok(next)
     }
 
-    /// Starts the member and waits until it stops. Returns it with whether this process was asked
-    /// to stop, or `None` if that request came during startup.
+    /// Starts the member and waits until it stops. Returns the node, and whether this process was
+    /// asked to stop. Returns `None` if the request to stop came during startup.
     async fn run(
         &mut self,
         launch: &Launch,
@@ -181,8 +182,8 @@ impl Life<'_> {
             return Ok(None);
         };
         let is_told = tokio::select! {
-            // The member receives signals too. Check ours first, so that a signal is not mistaken
-            // for a restart.
+            // The node handles signals too, and stops when it gets one. Check for a signal first,
+            // so that this stop is not mistaken for a request to restart.
             biased;
             () = ends(&mut self.signals, self.parent.clone()) => true,
             () = node.wait() => false,
@@ -229,10 +230,10 @@ fn note(dir: &Path, change: impl Fn(Option<u32>) -> Option<u32>) {
     }
 }
 
-/// Binds both addresses and waits until no other process has locked the data.
+/// Binds the peer and HTTP addresses, and waits until no other process has locked the data.
 ///
-/// A killed process keeps all three until its last disk write completes. Waiting briefly lets an
-/// immediate restart succeed.
+/// A killed process keeps its ports and its lock until its last disk write completes. Waiting
+/// briefly lets an immediate restart succeed.
 async fn open(options: &mut Options) -> Result<TcpListener, Failure> {
     let config = &mut options.config;
     let deadline = Instant::now() + LEFT_BEHIND_MAX;

@@ -1,8 +1,8 @@
 //! The `status` command, which queries all members in parallel and prints one row for each.
 //!
 //! A member that is unreachable or still starting is listed too. The condition of the whole ledger
-//! is the worst one that more than f members report, so a few lying or partitioned members cannot
-//! raise a false alarm. See `docs/operate/monitor.md`.
+//! (live, stalled or dead) is the worst one that more than f members report, so a few lying or
+//! partitioned members cannot raise a false alarm. See `docs/operate/monitor.md`.
 
 use std::cmp::Reverse;
 use std::path::Path;
@@ -37,12 +37,12 @@ struct Report {
     members: Vec<Row>,
     quorum: u64,
     faults_tolerated: u64,
-    /// The worst condition that more than f members report.
+    /// The ledger's condition (live, stalled or dead): the worst that more than f members report.
     condition: Option<Condition>,
-    /// The reason for that condition, unless the ledger is live.
+    /// Why the ledger is stalled or dead, or `None` if it is live.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
-    /// The newest view. `committee` lists its members in the order of their seats.
+    /// The newest view (epoch). The next field lists its committee, ordered by index.
     view: Option<ViewId>,
     committee: Vec<SeatEntry>,
 }
@@ -54,10 +54,10 @@ struct Row {
     api: String,
     /// Whether the member responded and has finished starting.
     reachable: bool,
-    /// Why it did not respond.
+    /// Why the member did not respond.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
-    /// Its progress, if it is still starting.
+    /// The member's startup progress, if it is still starting.
     #[serde(skip_serializing_if = "Option::is_none")]
     bootstrap: Option<Bootstrap>,
     #[serde(flatten)]
@@ -79,7 +79,8 @@ struct Place {
     first_block: Option<Height>,
 }
 
-/// A member's view status without the committee, which the report lists only once.
+/// What a member reports about its current view (epoch). The committee is left out, because the
+/// report lists it once for all members.
 #[derive(Serialize)]
 struct Views {
     state: String,
@@ -120,19 +121,20 @@ struct Part {
     regency: Option<Regency>,
     leader: Option<MemberId>,
     faults_seen: Option<u64>,
-    /// The state of its current view and of the change to the next.
+    /// The state of the member's current view (epoch), and of the change to the next view.
     views: Option<Views>,
-    /// Why it is not participating, if it is not.
+    /// The reason why the member is not participating in consensus, or `None` if it participates.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
-    /// Problems that its operator should fix.
+    /// Problems that the member's operator should fix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
-    /// How its clock compares with the other members' clocks.
+    /// How the member's clock compares with the other members' clocks.
     #[serde(skip_serializing_if = "Option::is_none")]
     clocks: Option<Clocks>,
     version: Option<String>,
-    /// The `share` and `apply` processes that use its directory, if that is on this machine.
+    /// The `share` and `apply` processes that use the member's directory. They are known only if
+    /// the directory is on this machine.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     databases: Vec<standing::Standing>,
 }
@@ -163,14 +165,14 @@ pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     Err(targets.all_unreachable(answers.iter().filter_map(|it| it.as_ref().err())))
 }
 
-/// Returns the status of a member that reports the ledger's condition, which is the worst one that
-/// more than f members report.
+/// Picks the member whose status is used for the whole ledger. It is one that reports the worst
+/// condition (live, stalled or dead) that more than f members report.
 pub(crate) fn voice<'a>(serving: impl Iterator<Item = &'a Status> + Clone) -> Option<&'a Status> {
     highest(serving, |status| status.views.condition)
 }
 
 /// Returns the status with the (f + 1)th highest value of `of`, so that at least one correct member
-/// reports that value or a higher one. Observers count only if no seated member responded.
+/// reports that value or a higher one. Observers count only if no committee member responded.
 fn highest<'a, K: Ord>(
     serving: impl Iterator<Item = &'a Status> + Clone,
     of: impl Fn(&Status) -> K,
@@ -180,7 +182,8 @@ fn highest<'a, K: Ord>(
     if voices.is_empty() {
         voices = serving.collect();
     }
-    // Members also report f itself. A minority cannot shift the median.
+    // The fault threshold f also comes from the members' reports. Use the median, which a lying
+    // minority cannot shift.
     let mut borne: Vec<u64> = voices.iter().map(|s| s.order.faults_tolerated).collect();
     borne.sort_unstable();
     let borne = usize::try_from(*borne.get(borne.len() / 2)?).unwrap_or(usize::MAX);
@@ -188,8 +191,8 @@ fn highest<'a, K: Ord>(
     voices.get(borne.min(voices.len() - 1)).copied()
 }
 
-/// Returns the reason that `spoken` gives, with a hint about `restore` if more than f members are
-/// down.
+/// Returns the reason why the ledger is not live, according to the status `spoken`. Adds a hint
+/// about `restore` if more than f members are down.
 fn reason(spoken: &Status, silent_count: usize) -> Option<String> {
     let reason = spoken.views.reason.as_ref()?;
     let borne = spoken.order.faults_tolerated;
@@ -277,7 +280,8 @@ impl Row {
 }
 
 impl Part {
-    /// Adds the member's clocks and warnings, and fills its directory `dir` into their commands.
+    /// Adds the member's clock offsets and warnings to the row. In any command that a warning or
+    /// note suggests, the placeholder for the member's directory is replaced with `dir`.
     fn place(&mut self, dir: Option<&Path>, surroundings: Surroundings) {
         self.clocks = surroundings.clocks;
         let said = |text: &String| fill_member_note(dir, text);
@@ -300,7 +304,8 @@ impl Report {
         let quorum = newest.map(|status| status.order.quorum);
         let borne = newest.map(|status| status.order.faults_tolerated);
         let spoken = voice(serving);
-        // Prefer the member that reports the condition, so that the lost seats match it.
+        // Take the committee from the member whose condition is reported, if possible, so that the
+        // committee members shown as lost are consistent with that condition.
         let seats = spoken.filter(|s| newest.is_some_and(|n| n.order.view == s.order.view));
         let seats = seats.or(newest);
         let silent_count = answers.iter().filter(|answer| answer.is_err()).count();

@@ -1,8 +1,9 @@
 //! `submit -`, which reads one operation per line from standard input.
 //!
-//! Many lines are in flight at once, and their results are printed in input order. A file is parsed
-//! completely before anything is sent. A pipe cannot be, so after an invalid line the command waits
-//! for the results of all lines that were already sent, and then fails.
+//! Many lines are in flight at once, and their results are printed in input order. If the input is
+//! a file, it is parsed completely before anything is sent. A pipe is parsed as it arrives, so
+//! after an invalid line the command waits for the results of the lines already sent, and then
+//! fails.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -61,7 +62,8 @@ impl Sender {
 struct Line {
     number: u64,
     operation: Bytes,
-    /// The forgettable spaces that its keys may be in.
+    /// The forgettable spaces (key prefixes with erasable values) that may contain this line's
+    /// keys.
     spaces: Arc<[Space]>,
 }
 
@@ -130,8 +132,8 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
     }
 }
 
-/// The rejections that were already explained. Advice can cost a query, and a long input tends to
-/// repeat the same mistake on every line.
+/// A cache of the explanations for recent rejections. Building an explanation can take a query to
+/// the ledger, and a long input tends to repeat the same mistake on every line.
 #[derive(Default)]
 struct Rejections(VecDeque<(Outcome, Failure)>);
 

@@ -142,7 +142,7 @@ pub(crate) struct Targets {
     pub(crate) limit: Duration,
     /// Sends the requests, and remembers which members respond.
     asks: Members,
-    /// The advice for when none of them can be reached.
+    /// The advice to print if none of the members can be reached.
     if_down: NextStep,
 }
 
@@ -153,7 +153,8 @@ impl Targets {
         limit: Duration,
         if_down: NextStep,
     ) -> Self {
-        // An address that is listed twice must not confirm its own responses.
+        // Remove duplicate addresses, so that one member is not counted twice when responses are
+        // compared.
         let mut seen = BTreeSet::new();
         members.retain(|member| seen.insert(member.api.base().to_owned()));
         let doors = members.iter().map(|member| member.api.clone());
@@ -257,8 +258,8 @@ impl Targets {
         self.members.iter().map(|m| m.api.clone()).collect()
     }
 
-    /// Returns the rules to verify responses against. Without a genesis file, the members must at
-    /// least agree on the chain id.
+    /// Returns the chain id and keys to verify responses against. Without a genesis file,
+    /// signatures cannot be verified, so this only checks that the members agree on the chain id.
     pub(crate) async fn rules(&self) -> Result<Rules, Failure> {
         if let Some(genesis) = &self.genesis {
             return Ok(Rules::of(genesis)?);
@@ -319,7 +320,7 @@ impl Targets {
         }
     }
 
-    /// Fails if `standing` belongs to another ledger than the genesis file.
+    /// Fails if the member status `standing` names a different ledger than the genesis file does.
     fn recognise(&self, standing: &Standing) -> Result<(), AskError> {
         let chain = self.genesis.as_ref().map(Genesis::chain);
         match chain.is_some_and(|chain| chain != name_of(standing).chain) {
@@ -443,7 +444,8 @@ impl Targets {
         }
     }
 
-    /// See [`Members::newest`].
+    /// Returns the newest of `answers` that a few lying members cannot have inflated. See
+    /// [`Members::newest`].
     pub(crate) fn newest<T, K: Ord>(&self, answers: Vec<T>, of: impl Fn(&T) -> K) -> Option<T> {
         self.asks.newest(answers, of)
     }

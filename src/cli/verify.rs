@@ -42,10 +42,10 @@ pub(crate) struct Report {
     /// The error probability in the last verified view, if finality is probabilistic.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) chance: Option<Chance>,
-    /// The assumptions behind `chance`.
+    /// The assumptions under which that error probability (`chance`) holds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) assumes: Option<&'static str>,
-    /// The number of members in that view, or `None` for the number of founders.
+    /// The number of members in the last verified view, or `None` to use the number of founders.
     #[serde(skip)]
     pub(crate) members: Option<usize>,
     pub(crate) height: Height,
@@ -58,7 +58,8 @@ pub(crate) struct Report {
     pub(crate) views: u64,
     pub(crate) checkpoints: u64,
     pub(crate) signatures: u64,
-    /// The number of `quorum-broadcast` rounds whose signatures are stored in the directory.
+    /// The number of completed rounds of the `quorum-broadcast` finality protocol whose signatures
+    /// are stored in the member's directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) finished_rounds: Option<u64>,
     pub(crate) seconds: f64,
@@ -69,29 +70,30 @@ pub(crate) struct Report {
     /// The statement that a proof file proves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) proof: Option<ProofReport>,
-    /// The view that the view chain ends in.
+    /// The newest view (epoch) that was verified.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) view: Option<ViewReport>,
-    /// The predecessor of this ledger, if it has one.
+    /// The earlier ledger that this one was restored from, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) successor_of: Option<Link>,
 }
 
-/// The point at which a successor continues its predecessor, and how thoroughly that was checked.
+/// The block of an earlier ledger that this ledger was restored from, and how thoroughly that link
+/// was checked.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Link {
     #[serde(flatten)]
     predecessor: Predecessor,
-    /// `named` if the link was not checked, `document` if the predecessor's genesis file matches,
-    /// or `replayed` if its whole chain was verified and ends at that point.
+    /// How the link was checked: `named` if it was not checked, `document` if the earlier ledger's
+    /// genesis file matches, or `replayed` if its whole chain was verified and ends at that block.
     followed: &'static str,
 }
 
-/// The newest view of a verified view chain.
+/// The newest view (epoch) in a verified history of committees.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct ViewReport {
     pub(crate) id: ViewId,
-    /// The committee, in the order of its seats.
+    /// The committee members, ordered by their index in the committee.
     pub(crate) committee: Vec<SeatReport>,
 }
 
@@ -117,14 +119,14 @@ pub(crate) struct Found {
 pub(crate) enum ProofReport {
     Transaction {
         client: String,
-        /// The name of the founder that has this identity key. A proof cannot show the names of
+        /// The signer's name, if the signer is a founder. A proof cannot establish the names of
         /// other keys.
         signer: Option<String>,
         #[serde(flatten, with = "crate::api::exact_numbers::sequence")]
         sequence: u64,
         height: Height,
-        /// The time of the transaction's block if that is the certified block, or `None` if it is
-        /// earlier.
+        /// The time of the transaction's block. It is `None` if the proof contains only the header
+        /// of a later block, because the exact time is then unknown.
         time: Option<String>,
         ledger_sequence: u64,
         operation: String,
@@ -212,7 +214,8 @@ fn of_genesis(genesis: &Genesis) -> Report {
     }
 }
 
-/// Checks the link to the predecessor as far as the options allow, and adds any fault to `report`.
+/// If this ledger was restored from an earlier one, checks the link between them as far as the
+/// `--predecessor` options allow. Any fault is added to `report`.
 pub(crate) fn follow(
     common: &Common,
     args: &VerifyArgs,
@@ -286,7 +289,8 @@ fn predecessor_read(
     })
 }
 
-/// Describes how the predecessor's actual end differs from what the successor names, if it does.
+/// Compares the last block of the earlier ledger (`got`) with the block that the restored ledger
+/// claims to continue (`want`), and describes any difference.
 fn differs(got: &Predecessor, want: &Predecessor) -> Option<String> {
     if got.height != want.height {
         let (got, want) = (got.height, want.height);
@@ -351,9 +355,9 @@ const DISTRUST: &str = "do not trust this file; get a new proof from a member";
 const AS_WRITTEN: &str = "get an unmodified copy of the file, for example as an attachment, and do \
                           not save it from an editor";
 
-/// Diagnoses an invalid proof file and returns the reason and advice. It recognizes harmless causes
-/// (an editor rewrote it, or it is another kind of file or belongs to another ledger) and otherwise
-/// keeps `what`.
+/// Diagnoses an invalid proof file, and returns the reason and advice. It recognizes three harmless
+/// causes: an editor rewrote the file, it is another kind of file, or it belongs to another ledger.
+/// In any other case the reason is the original error, `what`.
 fn mistaken(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static str) {
     let text = saved_text(bytes);
     let text = match &text {
@@ -393,9 +397,9 @@ fn is_of_other(dir: &Path, genesis: &Genesis) -> bool {
     own.is_ok_and(|own| own.chain() != genesis.chain())
 }
 
-/// Returns the name of the founder with the identity `key`, if it is still a member after `steps`.
-/// Names of later members are never shown, because a proof cannot rule out that one copied
-/// another's name.
+/// Returns the name of the founder with the identity `key`, if it is still a member after the
+/// committee changes in `steps`. Members that joined later are never named, because a proof cannot
+/// rule out that such a member copied another member's name.
 fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<String> {
     let founders = || genesis.founders.iter();
     let name = &founders().find(|it| it.identity == *key)?.name;
@@ -418,7 +422,7 @@ impl Report {
         Err(Failure::violation(what, next))
     }
 
-    /// Adds the error probability if the group engine makes finality probabilistic.
+    /// Adds the error probability to the report if the ledger's finality is probabilistic.
     pub(crate) fn name_chance(&mut self, genesis: &Genesis) {
         match chance::among(genesis, self.members.unwrap_or(genesis.founders.len())) {
             Ok(None) => {}

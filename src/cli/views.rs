@@ -1,7 +1,8 @@
-//! `verify --views`, which verifies the chain of views from the genesis file to the newest view.
+//! `verify --views`, which verifies every committee change from the genesis file to the newest view
+//! (epoch).
 //!
-//! No member is trusted. Each one continues the chain from where the previous one ended, and a
-//! member that serves an invalid step is reported as a fault.
+//! No member is trusted. The members are asked in turn for the changes after the last verified one,
+//! and a member that serves an invalid change is reported as a fault.
 
 use std::process::ExitCode;
 use std::time::Instant;
@@ -28,7 +29,7 @@ pub(crate) async fn verify(
     report.verdict("check that --genesis belongs to this ledger, then try another member")
 }
 
-/// Extends the view chain with the steps of each member in turn.
+/// Fetches and verifies committee changes from each member in turn, and reports the newest view.
 pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Report, Failure> {
     let start = Instant::now();
     let chain = ViewChain::of(genesis);

@@ -18,8 +18,9 @@ const KEY: u8 = 0x0a;
 /// The protobuf tag of field 2 of `PutRequest`.
 const VALUE: u8 = 0x12;
 
-/// The budget that `h2` allows for unread small frames, each of which counts as 256 bytes. Every
-/// response is such a frame, and the default would close the connection at 128 of them.
+/// The memory budget for small HTTP/2 frames that have not been read yet. `h2` counts each one as
+/// 256 bytes. Every etcd response is a small frame, so the default budget would close the
+/// connection at 128 unread responses.
 const SMALL_FRAMES_BYTES: usize = 16 << 20;
 
 /// Why a write to etcd failed.

@@ -79,7 +79,8 @@ fn clients(
     };
     let options = Options {
         group_transactions_max: per_group,
-        // Transactions form groups only while they wait, so batching needs few groups in flight.
+        // The client signs several transactions together only if they queue up behind earlier
+        // requests. Allow few requests in flight, so that such a queue forms.
         groups_under_way_max: match per_group {
             1 => under_way
                 .div_ceil(keys as usize)

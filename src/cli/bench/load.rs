@@ -1,7 +1,7 @@
 //! Generates the benchmark's load, in the same way for the ledger and for etcd.
 //!
 //! An open loop sends at a fixed rate, and a closed loop keeps a fixed number of writes in flight.
-//! In an open loop, latency counts from the time at which a write was due, so that a stalled
+//! In an open loop, latency counts from the time for which a write was scheduled, so that a stalled
 //! service cannot hide its delay by slowing the sender (coordinated omission).
 
 use std::sync::Arc;
@@ -60,7 +60,7 @@ pub(crate) struct Records {
 pub(crate) struct Outcome<T> {
     pub(crate) submitted: u64,
     pub(crate) committed: Vec<T>,
-    /// In ascending order.
+    /// The latencies of the committed writes, in ascending order.
     pub(crate) latencies_us: Vec<u64>,
     pub(crate) failed: u64,
     pub(crate) first_failure: Option<String>,

@@ -23,7 +23,8 @@ const GET_INFERNO: &str = "install it with `cargo install inferno`";
 const ALLOW: &str =
     "allow profiling with `sudo sysctl kernel.perf_event_paranoid=1`, or run as root";
 
-/// The destination of a flame graph, for which the tools are known to work.
+/// The output file and working directory for a flame graph. Creating this value checks that the
+/// profiling tools work.
 pub(crate) struct Profile {
     file: PathBuf,
     folder: Folder,

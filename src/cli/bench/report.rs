@@ -78,7 +78,7 @@ pub(crate) struct PerTransaction {
     bulk_bytes: Option<f64>,
     pub(crate) log_bytes: Option<f64>,
     pub(crate) table_bytes: Option<f64>,
-    /// Sorted by processor time, highest first.
+    /// The usage by thread name, sorted by processor time with the highest first.
     threads: Vec<Stage>,
 }
 

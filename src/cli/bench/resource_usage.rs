@@ -39,7 +39,7 @@ pub(crate) struct Reading {
     pub(crate) bulk_bytes: Option<f64>,
     /// Responses with a 4xx status.
     pub(crate) refusals: Option<f64>,
-    /// The highest height that any member reports, and likewise for `regency`.
+    /// The highest height that any member reports. Likewise, `regency` is the highest leader term.
     pub(crate) height: Option<f64>,
     pub(crate) regency: Option<f64>,
     pub(crate) threads: Threads,

@@ -58,11 +58,11 @@ struct Voice {
     holds: Vec<CheckpointEntry>,
     /// The number of faulty members that the ledger tolerates, according to this member.
     liars_max: u64,
-    /// Whether its status explains why it is not participating.
+    /// Whether the member's status has a note that explains why it is not participating.
     has_note: bool,
 }
 
-/// What the user can do so that a member gets compared.
+/// What the user can do about a member whose snapshots could not be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Remedy {
     AskAgain,
@@ -175,7 +175,8 @@ async fn hear(targets: &Targets, compared: &mut Compared) -> Result<Vec<Voice>, 
     }
 }
 
-/// Returns f as the upper median of what the members report, which a minority cannot shift.
+/// Returns the fault threshold f. Each member reports a value, and this takes the upper median,
+/// which a lying minority cannot shift.
 fn liars_max(heard: &[Voice]) -> usize {
     let mut said: Vec<u64> = heard.iter().map(|voice| voice.liars_max).collect();
     said.sort_unstable();
@@ -201,7 +202,8 @@ fn shared(heard: &[Voice]) -> BTreeMap<Height, Vec<(&Voice, &CheckpointEntry)>> 
     by_height
 }
 
-/// The segment list of a snapshot, or how it contradicts the member's own summary.
+/// The segments that a member lists for a snapshot, or an error if they contradict the size and
+/// digest that the same member reported for it.
 type Shown = Result<Vec<Leaf>, String>;
 
 /// Fetches all pages of a snapshot's segment list and checks them against its manifest.
@@ -274,8 +276,8 @@ impl Compared {
             Err(AskError::Problem(problem)) if problem.status == 404 => {
                 say(format!("note: {member} no longer has snapshot {height}"));
             }
-            // This is not a fault, because an operator might wipe a member that is reported as
-            // faulty.
+            // Do not report a failed request as a fault, because an operator might then wipe a
+            // member whose data is intact.
             Err(error) => {
                 self.uncompared.push(Uncompared {
                     member,

@@ -111,13 +111,14 @@ pub(super) fn judge(copies: &[Held], liars_max: usize) -> Option<Judged> {
     ))
 }
 
-/// Returns the only snapshot, or the one that more than f members have. Members that run two
-/// different versions can produce two such snapshots, in which case certification decides.
+/// Returns the group of members whose snapshot counts as correct: the only group, or the one with
+/// more than f members. If members run two program versions, two groups can be that large. The
+/// group whose snapshot is certified then wins.
 fn common<'a, 'b>(groups: &'a [Alike<'b>], liars_max: usize) -> Option<&'a Alike<'b>> {
     if let [all] = groups {
         return Some(all);
     }
-    // Even with f = 0, a single member does not decide.
+    // Require at least two matching members, even if f = 0.
     let outweighs = |count: usize| count > liars_max.max(1);
     let is_backed = |group: &&Alike<'_>| outweighs(voices(group.iter().copied()));
     let is_certified = |group: &&Alike<'_>| {

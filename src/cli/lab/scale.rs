@@ -22,7 +22,8 @@ pub(super) const HELP: &str = "\
 Real replicas run in the simulator, each with its own simulated processor and disk.
 Example:  consortium lab scale --members 4,31 --clients 1024 --link-us 5000 -o json";
 
-/// Progress units per member, because the time of a run grows with the size of the ledger.
+/// The length of the progress bar per simulated member. Larger ledgers get a larger share of the
+/// bar, because they take longer to simulate.
 const STEPS_PER_MEMBER: usize = 100;
 
 #[derive(Debug, Args)]

@@ -76,8 +76,8 @@ async fn vote(
         if result.code != 0 {
             return Err(in_vain(result));
         }
-        // Any result that does not name this ballot is the application's response to the deciding
-        // vote.
+        // While the ballot is open, a vote returns the ballot's state. Any other result means that
+        // this vote decided it, and comes from the application executing the operation.
         let is_open = |done: &Done| matches!(done, Done::Open { ballot, .. } if *ballot == id);
         let open = Done::from_bytes(&said).filter(is_open);
         let done = open.unwrap_or(Done::Effective);

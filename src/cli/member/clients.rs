@@ -129,7 +129,7 @@ struct Member {
     /// Its name on the ledger.
     name: String,
     identity: SecretKey,
-    /// The named keys before the change.
+    /// The names and keys of all members and clients, as they were before the change.
     named: Signers,
 }
 
@@ -246,7 +246,8 @@ async fn consent_of(
     name: &str,
 ) -> Result<Consent, Failure> {
     let rules = targets.rules().await?;
-    // A new key under the client's own name is expected, but any other name may be a typo.
+    // A missing key is created. That is expected if the key is named after the client. Any other
+    // name may be a typo, so `client_key` prints a note in that case.
     let secret = if file == name {
         Keystore::from_environment()?.key(file)?
     } else {
@@ -282,7 +283,7 @@ async fn consent(
     Ok(())
 }
 
-/// Returns the newest names on which f + 1 members agree.
+/// Returns the newest list of member and client names on which f + 1 members agree.
 async fn signers(targets: &Targets) -> Result<Signers, Failure> {
     let ask = async |api: Api, limit| api.signers(limit).await;
     let is_same = |a: &Signers, b: &Signers| a.signers == b.signers;

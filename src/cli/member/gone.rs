@@ -1,7 +1,8 @@
-//! `member remove --gone`, which attaches evidence of absence to a ballot on excluding a member.
+//! `member remove --gone`, which proposes to exclude a member and attaches evidence that it is
+//! unreachable.
 //!
 //! The evidence consists of the signed accusations that the members' failure detectors have
-//! collected. Nothing is submitted unless most probing members consider the member dead.
+//! collected. Nothing is submitted unless most members with a failure detector consider it dead.
 //! Accusations that the ledger would reject are filtered out first, so that one faulty member
 //! cannot spoil the evidence.
 
@@ -59,7 +60,8 @@ pub(super) async fn remove(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns what each probing member knows about `id`, provided that most of them consider it dead.
+/// Returns what each member's failure detector reports about the member `id`. Fails unless most of
+/// the detectors consider it dead.
 fn sights(overlays: Vec<OverlayStatus>, id: MemberId) -> Result<Vec<OverlayMember>, Failure> {
     let probes = |one: &OverlayStatus| one.offers.iter().any(|it| it == "failure_detection");
     let probing = overlays.into_iter().filter(probes);
@@ -94,7 +96,9 @@ fn evidence(
     list: &Membership,
     chain: &Digest,
 ) -> Result<Absence, Failure> {
-    // Accusations against an earlier incarnation were refuted. A minority cannot shift the median.
+    // A member refutes accusations by raising its incarnation number (as in SWIM), so ignore those
+    // against earlier incarnations. Take the median of the reported numbers as the current one,
+    // because a lying minority cannot shift it.
     let mut incarnations: Vec<_> = sights.iter().map(|sight| sight.incarnation).collect();
     incarnations.sort_unstable();
     let present = incarnations.get(incarnations.len() / 2).copied().flatten();

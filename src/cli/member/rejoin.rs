@@ -1,8 +1,8 @@
 //! The `rejoin` command, which brings back a member that lost its data or its consensus key.
 //!
 //! A member that has forgotten its votes must not use the same consensus key again, because it
-//! could contradict them. The command therefore creates a new key and asks the ledger to seat it.
-//! See `docs/operate/recover.md`.
+//! could contradict them. The command therefore creates a new key and asks the ledger to use it in
+//! the next committee. See `docs/operate/recover.md`.
 //!
 //! Invariants:
 //! - Data is moved aside only after the ledger has shown that it can continue without the old key.
@@ -43,14 +43,14 @@ pub(crate) struct RejoinArgs {
     pub(crate) root: Root,
 }
 
-/// Replaces the consensus key if necessary, requests a seat for it, and with `--start` runs the
-/// member.
+/// Replaces the consensus key if necessary, and asks the ledger to use the new key in the next
+/// committee. With `--start`, it then runs the member.
 pub(crate) fn run(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
     let code = on_runtime(ask(common, args))?;
     if !args.start {
         return Ok(code);
     }
-    // The pin has already been saved in member.toml.
+    // Any `--pin` option has already been saved in member.toml.
     let start = StartArgs {
         pin: None,
         until_input_ends: false,
@@ -78,8 +78,9 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
         "note: from now on, start this member with `consortium start --dir {}`",
         word(&folder)
     );
-    // With `--start`, a member that needs no seat just starts. Otherwise the request is sent
-    // anyway, so that the ledger explains why it is rejected.
+    // An observer or a former member cannot rejoin the committee. With `--start`, it just starts.
+    // Without it, the request is sent anyway, so that the user sees the ledger's reason for
+    // rejecting it.
     let code = match needless(&targets, &folder, &key.key).await? {
         Some((why, is_done)) if is_done || args.start => {
             say(format!("note: no request was needed, because {why}"));
@@ -93,9 +94,9 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
     Ok(code)
 }
 
-/// Makes sure that the member in `folder` will listen where the ledger lists it. If `member.toml`
-/// was lost with the disk, this writes a new one. An existing one is never changed, because a
-/// different port may be intended, for example behind address translation.
+/// Checks that the member in `folder` will listen at the address that the ledger lists for it. If
+/// `member.toml` was lost with the disk, this writes a new one. An existing file is never changed,
+/// because a different port may be intended, for example behind NAT.
 async fn restore_settings(targets: &Targets, folder: &Path) -> Result<(), Failure> {
     let me = MemberId::of(&node_access::identity(folder)?.public());
     let found = membership(targets, false).await?;
@@ -127,8 +128,8 @@ async fn restore_settings(targets: &Targets, folder: &Path) -> Result<(), Failur
     Ok(())
 }
 
-/// Returns why the member needs no request for `key`, and whether that is because an earlier one
-/// succeeded.
+/// Returns the reason why no rejoin request is needed for `key`, or `None` if one is needed. The
+/// flag is true if the reason is that an earlier request succeeded.
 async fn needless(
     targets: &Targets,
     folder: &Path,
@@ -149,8 +150,8 @@ async fn needless(
     })
 }
 
-/// Moves the data in `folder` aside and returns its lock. Data that an earlier attempt started with
-/// the current key is kept, unless `moves_all` is set.
+/// Moves the data in `folder` aside and returns its lock. If an earlier `rejoin` already started a
+/// new download with the current key, that data is kept unless `moves_all` is set.
 async fn replace(
     targets: &Targets,
     folder: &Path,
@@ -184,7 +185,8 @@ async fn replace(
     Ok(Some(data))
 }
 
-/// Fails if the ledger cannot commit the request, or would lose its quorum without the key of `me`.
+/// Fails if the ledger cannot commit a rejoin request now, or would lose its quorum once the member
+/// `me` discards its consensus key.
 fn check_spared(order: &Order, views: &ViewStatus, me: MemberId) -> Result<(), Failure> {
     if views.condition != Condition::Live {
         let reason = views.reason.as_deref().unwrap_or("no quorum");

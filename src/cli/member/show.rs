@@ -13,7 +13,7 @@ use crate::committee::{Height, MemberId};
 pub(super) struct Log {
     /// The height of the state that was read.
     pub(super) height: Height,
-    /// Oldest first.
+    /// The entries of the audit log, oldest first.
     pub(super) history: Vec<HistoryEntry>,
 }
 
@@ -31,7 +31,8 @@ impl Log {
 pub(super) struct Listed {
     #[serde(flatten)]
     pub(super) membership: Membership,
-    /// One member's overlay status, if its overlay does more than broadcast.
+    /// What one member's gossip layer (overlay) knows about the others. It is `None` if the overlay
+    /// only broadcasts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) overlay: Option<OverlayStatus>,
 }

@@ -60,8 +60,8 @@ pub(super) async fn submit_as(
                 }
             }
             Err(refusal) => {
-                // Continue with the others, because this member may have voted already or have no
-                // vote.
+                // Continue with the other members, because this one may have voted already or may
+                // not be entitled to vote.
                 if folders.len() > 1 {
                     say(format!("{}: {refusal}", folder.display()));
                 }

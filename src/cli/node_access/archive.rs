@@ -35,7 +35,7 @@ pub(crate) fn verify(
     look(common, address, (genesis, document), node::archive_group).map(report_with_group)
 }
 
-/// Like [`verify`], but also returns the state that a successor would inherit.
+/// Like [`verify`], but also returns the final state, from which `restore` starts a new ledger.
 pub(crate) fn legacy(
     common: &Common,
     address: &str,

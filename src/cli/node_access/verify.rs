@@ -39,7 +39,7 @@ pub(crate) fn verify_snapshots(
     )
 }
 
-/// Like [`verify_dir`], but also returns the state that a successor would inherit.
+/// Like [`verify_dir`], but also returns the final state, from which `restore` starts a new ledger.
 pub(crate) fn verify_legacy(
     common: &Common,
     dir: &Path,
@@ -106,7 +106,7 @@ fn next_of_look(error: &VerifyError) -> &'static str {
     }
 }
 
-/// Like [`report`], with the results of the group engine.
+/// Like [`report`], but adds the member count and the verified rounds of the finality protocol.
 pub(super) fn report_with_group((verdict, group): (node::Verdict, node::GroupSeen)) -> Report {
     Report {
         members: Some(group.members),

@@ -165,8 +165,9 @@ fn changed(
     folders(common)?.into_iter().map(of).collect()
 }
 
-/// Waits briefly until `is_locked_out` is false for the keys of every other member. If it is not,
-/// fails with `what` followed by the names of those members.
+/// Checks that a keyring change locks out no other member, according to `is_locked_out`. It waits
+/// briefly for the members to report their keys. If some would still be locked out, it fails with
+/// the message `what`, followed by their names.
 async fn spare(
     common: &Common,
     args: &ChangeArgs,

@@ -1,8 +1,9 @@
-//! What every command that reads state does around the client's proved read.
+//! Shared code for the commands that read state with a proof: waiting for a recent state, and
+//! reporting errors and stale results.
 //!
-//! A member certifies a block shortly after executing it. So that `get` sees what `submit` has just
-//! reported, a read first asks how far the members have executed and waits briefly for a proof of
-//! that state.
+//! A member can prove a state only once its block is certified, which is shortly after it executes.
+//! `get` should still see a write that `submit` has just reported. A read therefore first asks how
+//! far the members have executed, and waits briefly for a proof of that state.
 
 use std::time::Duration;
 
@@ -19,9 +20,9 @@ use crate::committee::Height;
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(10);
 
-/// How far the members say that they are.
+/// How far the members report that they have executed the chain.
 pub(crate) struct Progress {
-    /// The number of events that a correct member has executed.
+    /// A number of transactions that at least one correct member has executed.
     executed: u64,
     /// Whether most members responded, and all of those are still at the genesis block.
     pub(super) is_at_genesis: bool,
@@ -47,7 +48,8 @@ impl Progress {
         })
     }
 
-    /// Repeats `read` until it proves a state that contains what the members had executed.
+    /// Repeats `read` until its proof covers all the transactions in `self.executed`. After
+    /// `CERTIFIED_WITHIN`, an older result is accepted.
     pub(crate) async fn read<T: Proved>(
         &self,
         targets: &Targets,
@@ -77,7 +79,7 @@ pub(crate) fn failure(targets: &Targets, error: &AskError) -> Failure {
     }
 }
 
-/// Prints the age of an answer from block `height` that may be out of date.
+/// Prints a warning with the age of block `height` if a result from that block may be out of date.
 pub(crate) fn note_stale(targets: &Targets, height: Height, stale_for: Option<Duration>) {
     let Some(age) = stale_for else {
         return;

@@ -28,7 +28,7 @@ use crate::tables::{Part, row_events};
 
 /// The number of transactions to print without `--from` and `--follow`.
 const LAST: usize = 10;
-/// If a filter matches too few transactions, the search goes back this many times further.
+/// The factor by which the backward search widens each time a filter matches too few transactions.
 const FURTHER: u64 = 8;
 
 #[derive(Debug, Args)]
@@ -83,8 +83,8 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
     }
     let output = Output::new(common);
     let Reach { chain, kept } = match (reach(&targets).await, args.from, args.format) {
-        // Following from a given point can wait for members to come up, unless the output needs the
-        // chain id.
+        // No member responded. With `--from` and `--follow`, the command can still wait for one to
+        // come up, unless `--format` needs the chain id for its output.
         (Err(_), Some(from), None) if args.follow => Reach {
             chain: Digest::ZERO,
             kept: 0..from.saturating_add(1),
@@ -148,7 +148,8 @@ fn beyond(from: u64, end: u64, follows: bool) -> String {
     )
 }
 
-/// Queries all members, so that a single one that lies or lags cannot decide the range.
+/// Returns the chain id and the range of available events. It queries all members, so that a single
+/// one that lies or lags cannot decide the range.
 async fn reach(targets: &Targets) -> Result<Reach, Failure> {
     let answers = targets.every(async |api, _| api.status(QUICK).await);
     let heard = targets.heard(answers.await)?;

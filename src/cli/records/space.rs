@@ -269,10 +269,12 @@ async fn submit(
     Output::new(common).document(&document, |_| show::spaces(&after))
 }
 
-/// Points out new writers and owners whose name no key has, which is usually a typo.
+/// Prints a note for each new writer or owner whose name the ledger does not know, which is usually
+/// a typo.
 ///
-/// The ledger accepts a client name that is not registered yet, and it rejects an unknown member
-/// only once the operation executes, which for a ballot is after the last vote.
+/// The ledger itself would not catch the mistake in time. It accepts client names that are not
+/// registered yet. It rejects an unknown member only when the operation executes, which for a
+/// ballot is after the last vote.
 async fn note_unknown_names(reader: &Reader, operation: &[u8]) {
     let named: Vec<Who> = match Operation::from_bytes(operation) {
         Ok(Operation::CreateSpace(_, rules)) => rules.writers.into_iter().collect(),

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 /// The subdirectory of a member's directory that contains the files.
 pub(super) const FOLDER: &str = "databases";
-/// The age from which a file's process counts as not running.
+/// If a status file has not been updated for this long, its process counts as not running.
 const SILENT_SECONDS: u64 = 10;
 
 /// The state of one process that works on one database.
@@ -21,7 +21,7 @@ pub(crate) struct Standing {
     pub(super) verb: String,
     pub(super) database: String,
     pub(super) running: bool,
-    /// What it is waiting for, or the error that stopped it.
+    /// What the process is waiting for, or the error that stopped it.
     pub(super) trouble: Option<String>,
     pub(super) lag_rows: u64,
     pub(super) lag_bytes: u64,
