@@ -25,7 +25,8 @@ const SHOWN_CHARS_MAX: usize = 80;
 /// The host names under which a member may be reached.
 #[derive(Debug, Default)]
 pub(crate) struct AllowedHosts {
-    /// The `api_hosts` setting. If it is not set, foreign requests are logged but still served.
+    /// The `api_hosts` setting. If it is not set, requests that fail the check are logged but
+    /// served.
     names: Option<Vec<String>>,
     warned: Mutex<BTreeSet<String>>,
 }
@@ -79,7 +80,8 @@ impl AllowedHosts {
         })
     }
 
-    /// An IP address is not enough here, because anybody can serve a page from one.
+    /// Returns whether a page at `origin` may write. Unlike in the `Host` header, an arbitrary IP
+    /// address is not accepted here, because anybody can serve a page from one.
     fn allows_origin(&self, origin: &HeaderValue, host: Option<&HeaderValue>) -> bool {
         let origin = origin.to_str().ok().and_then(|it| it.split_once("://"));
         origin.is_some_and(|(_, authority)| {

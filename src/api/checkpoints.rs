@@ -27,8 +27,8 @@ pub struct Retained {
     pub retained_bytes: u64,
     /// The height of the oldest retained block, or of the next block if none is retained.
     pub first_block: Height,
-    /// The sequence of the oldest executed transaction whose block is retained, or of the next
-    /// transaction if there is none.
+    /// The sequence number of the oldest retained transaction. If no transaction is retained, it is
+    /// the number that the next one will get.
     pub first_sequence: u64,
 }
 
@@ -68,11 +68,11 @@ pub struct CheckpointEntry {
 /// The conditions under which the next snapshot becomes due.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextSnapshot {
-    /// The height after which it is due at the latest, or `None` if the block count does not
-    /// trigger snapshots.
+    /// The height after which the next snapshot is taken at the latest, or `None` if the block
+    /// count does not trigger snapshots.
     pub height: Option<Height>,
-    /// How many more bytes of operations make it due, or `None` if the byte count does not trigger
-    /// snapshots.
+    /// How many more bytes of operations will trigger the next snapshot, or `None` if the byte
+    /// count does not trigger snapshots.
     pub bytes: Option<u64>,
     /// Whether a member has requested a snapshot.
     pub asked: bool,
@@ -94,11 +94,11 @@ pub struct Snapshot {
 
 /// The proof that a quorum certified a snapshot. Every field is a canonical encoding in hex.
 ///
-/// To verify it, a client needs the view that signed the certificate.
+/// To verify it, a client needs the keys of the committee that signed the certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotProof {
-    /// The headers from the checkpoint block to the certified block, in order of height. Those in
-    /// between may be omitted if the certified header refers to the checkpoint directly.
+    /// The chain of headers from the checkpoint block up to the block that `certificate` signs. The
+    /// headers in between may be omitted if the last one refers to the checkpoint directly.
     pub headers: Vec<String>,
     /// The body of the checkpoint block.
     pub body: String,
@@ -123,7 +123,7 @@ pub struct SegmentEntry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SectionName {
-    /// The ledger's position, its views and its members.
+    /// The ledger's own state: its position in the chain, its committees and its members.
     Ledger,
     /// The recent transactions that the ledger remembers in order to detect duplicates.
     Memory,

@@ -21,7 +21,8 @@ pub(crate) struct CloudEvent<'a> {
     time: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     subject: Option<&'a str>,
-    /// Padded with zeros, because the extension requires text that sorts in event order.
+    /// The event's sequence number. It is padded with zeros, because the CloudEvents `sequence`
+    /// extension requires text that sorts in event order.
     sequence: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     signer: Option<&'a str>,

@@ -29,13 +29,14 @@ use crate::crypto::{Digest, PublicKey, SignBytes, Signature, Tag};
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Wait {
-    /// A quorum has signed ACCEPT for its block and all earlier blocks. Its position in the order
-    /// survives even if all members lose power.
+    /// A quorum has voted to commit (ACCEPT) the transaction's block and all earlier blocks. Its
+    /// position in the order survives even if all members lose power.
     Ordered,
-    /// This member has executed it and signs a [`Reply`]. Matching replies from f + 1 members prove
-    /// the result.
+    /// This member has executed the transaction and signs a [`Reply`]. Matching replies from f + 1
+    /// members prove the result.
     Executed,
-    /// A block certificate covers it, so a single member's response can prove the result to anyone.
+    /// A quorum has signed a header that covers the transaction, so a single member's response can
+    /// prove the result to anyone.
     #[default]
     Durable,
 }
@@ -135,20 +136,20 @@ pub struct Submitted {
     /// The number that the client chose to identify the transaction.
     #[serde(flatten, with = "super::exact_numbers::sequence")]
     pub sequence: u64,
-    /// The height of the block that contains it.
+    /// The height of the block that contains the transaction.
     pub height: Height,
     /// Its position among the block's executed transactions, or `None` until it has executed.
     pub index: Option<u32>,
-    /// The digest of the block's header, or `None` until it has executed.
+    /// The digest of the block's header, or `None` until the transaction has executed.
     pub block: Option<Digest>,
-    /// Its result, or `None` until it has executed.
+    /// The transaction's result, or `None` until it has executed.
     pub result: Option<Outcome>,
-    /// The stage that it has reached.
+    /// The stage that the transaction has reached: ordered, executed or durable.
     pub persistence: Wait,
-    /// A certificate for its block or a later one. This is `None` until the transaction is durable,
-    /// and also in the response to a group, where [`Answers::certificate`] covers all transactions.
+    /// A certificate for the transaction's block or a later one, or `None` until it is durable. It
+    /// is also `None` inside [`Answers`], where [`Answers::certificate`] covers all transactions.
     pub certificate: Option<Certificate>,
-    /// The member's signature over the result, or `None` until it has executed.
+    /// The member's signature over the result, or `None` until the transaction has executed.
     pub reply: Option<Reply>,
 }
 
@@ -180,7 +181,7 @@ pub fn reply_statement(
         .digest(outcome)
 }
 
-/// A transaction of a group that was rejected and did not execute.
+/// A submitted transaction that was rejected and did not execute.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Refused {
     /// The key that signed the transaction.
@@ -192,7 +193,7 @@ pub struct Refused {
     pub error: Problem,
 }
 
-/// The response for one transaction of a group.
+/// The response for one of the transactions that were submitted together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Settled {
@@ -202,13 +203,13 @@ pub enum Settled {
     Refused(Refused),
 }
 
-/// The response to a submitted group.
+/// The response to a submitted group, which is a list of transactions under one client signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answers {
-    /// A block certificate that covers all executed transactions of the group, once they are
+    /// A block certificate that covers all executed transactions in this response, once they are
     /// durable.
     pub certificate: Option<Certificate>,
-    /// One entry for each transaction of the group, in order.
+    /// One entry for each submitted transaction, in order.
     pub transactions: Vec<Settled>,
 }
 
@@ -224,16 +225,17 @@ pub struct Status {
     /// Its role in consensus, and the current leader.
     #[serde(flatten)]
     pub order: Order,
-    /// The state of the current view and the progress towards the next one.
+    /// The state of the current view (epoch) and the progress towards the next one.
     pub views: ViewStatus,
     /// The height of the latest checkpoint block.
     pub last_checkpoint: Height,
     /// How much of the ledger it retains.
     #[serde(flatten)]
     pub retained: Retained,
-    /// The number of faults of other members that it has seen since it started.
+    /// The number of protocol violations by other members that this member has seen since it
+    /// started.
     pub faults_seen: u64,
-    /// The reason why it is not taking part in consensus, if it is not.
+    /// The reason why the member is not taking part in consensus, or `None` if it takes part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
     /// The version of the program that it runs.
@@ -256,7 +258,8 @@ pub struct MemberName {
 pub struct Tip {
     /// The height of the newest applied block.
     pub height: Height,
-    /// The newest height that the group engine has confirmed as final.
+    /// The newest height that the whole membership, and not only the committee, has confirmed as
+    /// final.
     pub group_height: Height,
     /// The digest of the header at `height`.
     pub digest: Digest,
@@ -272,13 +275,14 @@ pub struct Tip {
 pub struct Order {
     /// Whether the member leads, follows or observes.
     pub role: Role,
-    /// The state of its normal-operation state machine, for example `follower` or `synchronising`.
+    /// The state of the member's consensus state machine, for example `follower` or
+    /// `synchronising`.
     pub state: String,
     /// The current view (epoch).
     pub view: ViewId,
-    /// The installed regency (the leader's term).
+    /// The number of the current leader term.
     pub regency: Regency,
-    /// The leader of that regency.
+    /// The leader of the current term.
     pub leader: Option<MemberId>,
     /// The number of signatures that a decision needs.
     pub quorum: u64,
@@ -286,7 +290,7 @@ pub struct Order {
     pub faults_tolerated: u64,
 }
 
-/// The state of the current view and the progress towards the next one.
+/// The state of the current view (epoch) and the progress towards the next one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewStatus {
     /// The state of the view state machine: `forming`, `serving`, `assembling`, `ready`, `ending`
@@ -294,7 +298,8 @@ pub struct ViewStatus {
     pub state: String,
     /// The number of blocks until the scheduled view change, or `None` if none is scheduled.
     pub rotation_in: Option<u64>,
-    /// Whether a view change is due, either on schedule or because the membership changed.
+    /// Whether a new view (epoch) should start now, either on schedule or because the membership
+    /// changed.
     pub due: bool,
     /// The number of new consensus keys that this member has received for the next view.
     pub keys: u32,
@@ -302,11 +307,12 @@ pub struct ViewStatus {
     pub keys_named: u32,
     /// Whether this member is on the committee.
     pub seated: bool,
-    /// Whether this member has the consensus key for its seat.
+    /// Whether this member has the consensus key that it needs to vote on the current committee.
     pub has_key: bool,
-    /// The number of seats that have a key and are reachable, including this member's own.
+    /// The number of committee members that have a consensus key and are reachable, including this
+    /// member.
     pub reachable: u32,
-    /// The members of the committee, in seat order.
+    /// The members of the committee, ordered by their index in it.
     pub committee: Vec<SeatEntry>,
     /// Whether the view can order blocks, as far as this member knows.
     pub condition: Condition,
@@ -315,27 +321,29 @@ pub struct ViewStatus {
     pub reason: Option<String>,
 }
 
-/// A seat on the current committee.
+/// A member of the current committee.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeatEntry {
-    /// The member that has the seat.
+    /// The member's ID.
     pub id: MemberId,
-    /// That member's display name.
+    /// The member's display name.
     pub name: String,
-    /// Whether the seat's consensus key is known to be lost.
+    /// Whether the member's consensus key is known to be lost.
     pub lost: bool,
 }
 
-/// Whether a view can order blocks.
+/// Whether the current committee can order blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Condition {
     /// No problem is known.
     #[default]
     Live,
-    /// Too few seats have been reachable for some time. Ordering resumes if they return.
+    /// Too few committee members have been reachable for some time. Ordering resumes if they
+    /// return.
     Stalled,
-    /// Fewer than a quorum of consensus keys remain, or more than f seats are proved faulty.
+    /// The committee can never order blocks again, because fewer than a quorum of its consensus
+    /// keys remain, or more than f of its members are proved faulty.
     Dead,
 }
 
@@ -347,7 +355,7 @@ pub enum Role {
     Leader,
     /// Votes on the leader's proposals.
     Follower,
-    /// Follows the chain without a seat on the committee.
+    /// Follows the chain without being on the committee.
     Observer,
 }
 
@@ -438,7 +446,8 @@ pub struct Value {
     pub encoding: Encoding,
     /// The height of the state that was read.
     pub height: Height,
-    /// The root of the Merkle map at that height, if the height is sealed.
+    /// The root of the state's Merkle tree at that height. It is `None` unless the read is
+    /// certified.
     pub state_root: Option<Digest>,
     /// Whether the response includes a proof of the value.
     pub certified: bool,
@@ -453,7 +462,7 @@ pub struct Event {
     /// Its position among all executed transactions. Sequences start at 0 and have no gaps.
     #[serde(flatten, with = "super::exact_numbers::sequence")]
     pub sequence: u64,
-    /// The height of the block that contains it.
+    /// The height of the block that contains the transaction.
     pub height: Height,
     /// Its position among the block's executed transactions.
     pub index: u32,
@@ -488,16 +497,17 @@ pub struct FaultEntry {
     pub kind: FaultKind,
     /// The height at which it happened.
     pub height: Height,
-    /// The regency in which it happened.
+    /// The leader term in which the violation happened.
     pub regency: Regency,
     /// The canonical encoding of the evidence, in hex. `consortium verify --evidence` verifies it.
     pub evidence: String,
 }
 
-/// The maximum number of views in one page of the view chain.
+/// The maximum number of views (epochs) in one response to `GET /v1/views`.
 pub const PAGE_VIEWS_MAX: u32 = 100;
 
-/// One page of the view chain, which leads from the genesis file to the current view.
+/// One page of the history of views (epochs), which leads from the genesis file to the current
+/// committee.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Views {
     /// The newest view that the member can prove.
@@ -506,7 +516,7 @@ pub struct Views {
     pub views: Vec<ViewEntry>,
 }
 
-/// A view, with a proof that can be verified against the previous view.
+/// A view (epoch), with a proof that can be verified with the previous view's committee keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewEntry {
     /// The number of the view.
@@ -515,13 +525,13 @@ pub struct ViewEntry {
     pub height: Height,
     /// The digest of that block's header.
     pub digest: Digest,
-    /// The members of the committee, in seat order.
+    /// The members of the committee, ordered by their index in it.
     pub committee: Vec<MemberId>,
     /// The reconfiguration block and its certificate. In JSON, they are canonical encodings in hex.
     pub step: Step,
 }
 
-/// The membership list, with the open ballots and the rules for views.
+/// The membership list, with the open ballots and the rules for choosing committees.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     /// The height of the state that was read.
@@ -532,11 +542,11 @@ pub struct Membership {
     pub voters: u32,
     /// The number of approvals that a ballot needs to pass.
     pub votes_needed: u32,
-    /// Whether a view change is due.
+    /// Whether the members, their keys or the rules have changed, so that a new view must start.
     pub changed: bool,
-    /// The rules that apply from the next view on.
+    /// The rules for choosing and rotating committees, which apply from the next view on.
     pub parameters: ViewRules,
-    /// The number of listed clients, or `None` if any client may submit.
+    /// The number of client keys that are allowed to submit, or `None` if any client may submit.
     pub clients_count: Option<u32>,
     /// The members, in ascending order of ID.
     pub members: Vec<MemberEntry>,

@@ -1,7 +1,8 @@
-//! A response to a group whose long results are loaded one at a time while it is sent.
+//! A response to a submission whose long results are loaded one at a time while it is sent.
 //!
-//! A group of 256 short reads can have 32 MiB of results, and several times as much as JSON. If the
-//! response were built at once, each connection of a slow client would hold all of that in memory.
+//! One request can contain 256 small read operations whose results total 32 MiB, and several times
+//! as much as JSON. If the response were built at once, each connection of a slow client would hold
+//! all of that in memory.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ const IS_JSON: &str = "a response of strings and numbers has a JSON form";
 /// [`ProvedAnswers`] in which some results have not been loaded yet.
 pub struct DeferredAnswers {
     pub(crate) answers: ProvedAnswers,
-    /// Futures that load the missing results, by position in the group.
+    /// Futures that load the missing results, by the transaction's position in the request.
     pub(crate) results: BTreeMap<usize, Answer<'static, Outcome>>,
 }
 

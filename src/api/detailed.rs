@@ -27,10 +27,10 @@ pub struct DetailedEvent {
     /// The time of its block in ISO 8601 format (UTC). Members of earlier releases omit it.
     pub time: Option<String>,
     /// The name that the signing key had at that height, such as `alice` or `alice/billing`, or
-    /// `None` if no member had listed the key.
+    /// `None` if no member had registered a name for the key.
     pub signer: Option<String>,
-    /// The key or prefix that the operation concerns, if there is exactly one and it is a line of
-    /// printable text.
+    /// The key or key prefix that the operation concerns. It is `None` if the operation concerns
+    /// several keys, or if the key is not a line of printable text.
     pub subject: Option<String>,
 }
 
@@ -168,8 +168,8 @@ impl Chosen {
         }
     }
 
-    /// Returns an error message if this item cannot come next in a stream that expects the sequence
-    /// `due`.
+    /// Returns an error message if this item is out of order. `due` is the sequence number that the
+    /// stream expects next.
     pub(crate) fn misplaced(&self, due: u64) -> Option<String> {
         let got = self.last();
         let is_due = match self {

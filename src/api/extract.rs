@@ -20,7 +20,8 @@ use super::problem::Problem;
 use crate::blocks::SignedGroup;
 use crate::crypto::{Digest, PublicKey, Signature};
 
-/// The bytes that an encoded group adds to its transactions: the key, a length and the signature.
+/// The bytes that an encoded `SignedGroup` adds to its transactions: the client's key, a length and
+/// the signature.
 pub(super) const GROUP_FRAME_BYTES: usize = 32 + 8 + 64;
 
 /// Extracts the query parameters.
@@ -68,7 +69,7 @@ pub(super) fn switch<'de, D: Deserializer<'de>>(deserializer: D) -> Result<bool,
 /// The content type of a request body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Media {
-    /// `application/octet-stream`, used for an encoded group.
+    /// `application/octet-stream`, used for transactions that the client has signed.
     Octets,
     /// `application/json`, used for an operation that the member signs.
     Json,

@@ -1,8 +1,8 @@
-//! `PUT` and `GET /v1/forgettable`: uploads and downloads the values of forgettable spaces.
+//! `PUT` and `GET /v1/forgettable`: uploads and downloads values that can be erased later.
 //!
-//! The ledger stores only a *stand-in* for such a value, which is a salted digest. The value itself
-//! is uploaded separately so that it can be erased later. An upload needs no signature, because a
-//! member accepts only bytes that match a stand-in in its state.
+//! The ledger stores only a salted digest of such a value, which the code calls its *stand-in*. The
+//! value itself is uploaded separately and stays outside the blocks. An upload needs no signature,
+//! because a member accepts only bytes that match a digest in its state.
 
 use axum::Json;
 use axum::extract::{Request, State};
@@ -21,31 +21,31 @@ use crate::crypto::Digest;
 const KEY_BYTES_MAX: usize = 1024;
 const VALUE_BYTES_MAX: usize = 128 << 10;
 
-/// The part of a member that stores forgettable values.
+/// The part of a member that stores forgettable (erasable) values outside the blocks.
 pub trait ForgettableHost: Send + Sync {
-    /// Stores `value` durably if a version of `key` has the matching stand-in, and returns the
-    /// stand-in's digest.
+    /// Stores `value` durably and returns its salted digest, provided that the ledger has that
+    /// digest in some version of `key`.
     fn keep(&self, key: Bytes, salt: [u8; 32], value: Bytes) -> Answer<'_, Holding<Digest>>;
 
-    /// Returns the salt and value for the stand-in with `digest` under `key`.
+    /// Returns the salt and value whose salted `digest` the ledger stores under `key`.
     fn give(&self, key: Bytes, digest: Digest) -> Answer<'_, Holding<ForgettableValue>>;
 }
 
-/// The result of looking up a stand-in on a member.
+/// The result of looking up a forgettable value on a member by its salted digest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Holding<T> {
     /// The member has the value.
     Held(T),
-    /// The stand-in exists, but the member has not received the value yet.
+    /// The ledger has the salted digest, but the member has not received the value yet.
     Lacking,
-    /// The stand-in exists, but the space's owner has had the value erased.
+    /// The ledger has the salted digest, but the value was erased at its owner's request.
     Forgotten,
-    /// No retained version of the key has this stand-in.
+    /// No retained version of the key has this salted digest.
     Absent,
 }
 
-/// A forgettable value with its salt, from which a client can recompute the stand-in.
+/// A forgettable value with its salt, from which a client can recompute the digest on the ledger.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForgettableValue {
     /// The salt, 32 bytes in hex.
@@ -115,7 +115,8 @@ pub(super) async fn get(
     let (key, host) = (key(&query.key, query.encoding)?, host(&door)?);
     let digest = query.digest.parse();
     let digest = digest.map_err(|why| Problem::malformed(format!("digest: {why}")))?;
-    // A member that lags may still have a value that has since been forgotten.
+    // Wait for the member to catch up, so that it does not serve a value that has since been
+    // erased.
     level(&door).await?;
     held(within(door.limits.read, host.give(key, digest)).await?).map(Json)
 }

@@ -40,8 +40,8 @@ pub type Events = Pin<Box<dyn Stream<Item = Result<Event, Refusal>> + Send>>;
 
 /// Like [`Events`], but filtered, and with the time and signer of each event.
 ///
-/// Skipped events are reported as [`Chosen::Passed`], at least once for each bounded batch that the
-/// host reads, so that the client sees progress even if nothing matches.
+/// Skipped events are reported as [`Chosen::Passed`]. This happens at least once for each batch of
+/// events that the member reads, so that the client sees progress even if nothing matches.
 pub type ChosenEvents = Pin<Box<dyn Stream<Item = Result<Chosen, Refusal>> + Send>>;
 
 /// The operations that the HTTP server needs from a running member.
@@ -52,16 +52,16 @@ pub trait Host: Send + Sync + 'static {
     /// Returns the facts that do not change while the member runs.
     fn about(&self) -> About;
 
-    /// Returns the genesis file, if the host publishes it.
+    /// Returns the genesis file, if this member publishes it.
     fn genesis(&self) -> Option<&Genesis> {
         None
     }
 
-    /// Submits a client's group, and completes when each transaction has reached the stage `wait`
-    /// or has been rejected.
+    /// Submits a group of transactions under one client signature. Completes when each transaction
+    /// has reached the stage `wait` or has been rejected.
     ///
-    /// The server has checked only the framing. The host must validate the group's contents, limits
-    /// and signature.
+    /// The server has checked only the framing. The implementation must validate the group's
+    /// contents, limits and signature.
     ///
     /// # Errors
     ///
@@ -69,7 +69,7 @@ pub trait Host: Send + Sync + 'static {
     /// its entry of [`Answers`].
     fn submit(&self, group: SignedGroup, wait: Wait) -> Answer<'_, Answers>;
 
-    /// Like [`Host::submit`], but adds a Merkle proof of the results if the host can provide one.
+    /// Like [`Host::submit`], but adds a Merkle proof of the results if the member can provide one.
     fn submit_proved(&self, group: SignedGroup, wait: Wait) -> Answer<'_, ProvedAnswers> {
         let answer = self.submit(group, wait);
         Box::pin(async move { answer.await.map(ProvedAnswers::from) })
@@ -81,7 +81,7 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(async move { answer.await.map(DeferredAnswers::from) })
     }
 
-    /// Signs `operation` with the member's own client key and submits it as a group of one.
+    /// Signs `operation` with the member's own client key and submits it as a single transaction.
     ///
     /// The server calls this only if [`About::signs_operations`] is true.
     fn submit_operation(&self, operation: Operation, wait: Wait) -> Answer<'_, Answers>;
@@ -113,7 +113,7 @@ pub trait Host: Send + Sync + 'static {
     /// [`Refusal::Pruned`] if the block was pruned.
     fn block(&self, height: Height, page: Page) -> Answer<'_, Block>;
 
-    /// Like [`Host::block`], but adds the time, and the signers' names if the host knows them.
+    /// Like [`Host::block`], but adds the time, and the signers' names if the member knows them.
     fn detailed_block(&self, height: Height, page: Page) -> Answer<'_, DetailedBlock> {
         let block = self.block(height, page);
         Box::pin(async move { Ok(DetailedBlock::new(block.await?, |_| None)) })
@@ -154,7 +154,7 @@ pub trait Host: Send + Sync + 'static {
         })
     }
 
-    /// Returns the keys that applications know by name.
+    /// Returns the names and public keys of the members and of their registered clients.
     fn signers(&self) -> Answer<'_, super::Signers> {
         let what = "a list of signers".into();
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
@@ -194,7 +194,7 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::Invalid { reason })))
     }
 
-    /// Returns the store of forgettable values, if the host has one.
+    /// Returns the store of forgettable (erasable) values, if this member has one.
     fn forgettable(&self) -> Option<&dyn super::ForgettableHost> {
         None
     }
@@ -233,7 +233,8 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
-    /// Proves a non-empty prefix of the events with the given sequences, which ascend.
+    /// Returns one proof for the events with the given sequence numbers, which must be in ascending
+    /// order. The proof may cover only the first events, but covers at least one.
     ///
     /// # Errors
     ///
@@ -247,8 +248,8 @@ pub trait Host: Send + Sync + 'static {
     /// Returns the membership list, with the audit trail if `history` is set.
     fn membership(&self, history: bool) -> Answer<'_, Membership>;
 
-    /// Returns up to `limit` steps of the view chain, starting at the view `from`. The page may be
-    /// shorter, but it must not be empty if steps remain.
+    /// Returns up to `limit` views (epochs) with their proofs, starting at the view `from`. The
+    /// page may be shorter, but it must not be empty if views remain.
     fn views(&self, from: ViewId, limit: u32) -> Answer<'_, Views>;
 
     /// Returns the member's snapshots and how much of the ledger it retains.

@@ -21,7 +21,7 @@ use crate::crypto::Signature;
 /// character is escaped.
 const ORDER_BYTES_MAX: usize = 4096;
 
-/// One member's view of the gossip overlay.
+/// What one member knows about its peers through the gossip overlay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct OverlayStatus {

@@ -16,7 +16,7 @@ const ASK_OR_SEND_AGAIN: &str = "Check GET /v1/transactions/{client}/{sequence},
     same signed bytes to any member, which cannot execute them twice. For a JSON operation, resend \
     it with the same id to the same member.";
 
-/// The reason why a host rejected a request or could not complete it.
+/// The reason why a member rejected a request or could not complete it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// The request cannot be decoded. Nothing was submitted.
@@ -28,8 +28,8 @@ pub enum Refusal {
     /// The client's signature is invalid. Nothing was submitted.
     #[error("the client's signature is invalid")]
     BadSignature,
-    /// The ledger accepts only listed clients, and this client is not listed. Nothing was
-    /// submitted.
+    /// The ledger accepts transactions only from an allowlist of clients, and this client is not on
+    /// it. Nothing was submitted.
     #[error("this client is not listed")]
     NotListed,
     /// The member does not have the requested item.
@@ -38,8 +38,8 @@ pub enum Refusal {
         /// A description of the item.
         what: String,
     },
-    /// The client has already used this sequence or id for a different operation, which is not
-    /// affected.
+    /// The client has already used this sequence number or id for a different operation. That
+    /// earlier operation is not affected.
     #[error("this sequence or id was already used for another operation")]
     Conflict,
     /// The transaction's expiry height has passed or is too far ahead, so it is not accepted.

@@ -19,7 +19,8 @@ use crate::committee::Certificate;
 /// The maximum number of keys in one request.
 pub const PROOFS_KEYS_MAX: usize = 256;
 
-/// Proofs of several keys in the same state, which share a header, a certificate and a view chain.
+/// Proofs of several keys in the same state. They share a header, its certificate, and the history
+/// of committees that is needed to verify the certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StateProofs {
@@ -27,7 +28,8 @@ pub struct StateProofs {
     pub header: Header,
     /// The certificate of that header.
     pub certificate: Certificate,
-    /// The steps of the view chain that lead to the certifying view, as in [`StateProof`].
+    /// The committee changes from the genesis file to the committee that signed `certificate`, as
+    /// in [`StateProof`].
     pub views: Vec<Step>,
     /// The Merkle path ([`StateProof::map`]) of each key that the response covers.
     maps: Vec<Hex>,

@@ -1,4 +1,4 @@
-//! The response to a submitted group, extended with a Merkle proof of the results.
+//! The response to submitted transactions, extended with a Merkle proof of their results.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,10 +11,10 @@ use crate::committee::Certificate;
 /// In JSON the proof is the only additional field, so a client can also parse this as [`Answers`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProvedAnswers {
-    /// A block certificate that covers all executed transactions of the group, once they are
+    /// A block certificate that covers all executed transactions in this response, once they are
     /// durable.
     pub certificate: Option<Certificate>,
-    /// One entry for each transaction of the group, in order.
+    /// One entry for each submitted transaction, in order.
     pub transactions: Vec<Settled>,
     /// The proof of the results, if there is a certificate and the member can provide one.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,6 +1,6 @@
 //! Handlers for the basic read routes, such as status, blocks, values, health checks and metrics.
 //!
-//! Each handler passes its request to the host, and responds with 504 if the host takes too long.
+//! Each handler passes its request to the member, and responds with 504 if that takes too long.
 
 use std::time::Duration;
 
@@ -35,7 +35,7 @@ const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 /// How long a read waits for the member to catch up. This avoids errors from a member that is only
 /// slightly behind, for example just after it has started.
 const LEVEL_WAIT: Duration = Duration::from_millis(500);
-/// The polling interval during that wait.
+/// How often a waiting read checks whether the member has caught up.
 const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Deserialize)]

@@ -1,8 +1,9 @@
-//! `GET /v1/receipts`: proves a batch of events against the receipt log.
+//! `GET /v1/receipts`: proves a batch of events against the receipt log, which is the Merkle tree
+//! of all executed transactions.
 //!
 //! An event stream carries no proofs, because it sends an event before the event's block is
-//! certified. A follower collects events and asks here for one proof of all of them, so that they
-//! share a certificate and most of a Merkle path.
+//! certified. A client that reads the stream collects events and asks here for one proof of all of
+//! them, so that they share a certificate and most of a Merkle path.
 
 use axum::Json;
 use axum::extract::State;
@@ -21,7 +22,8 @@ use crate::crypto::Digest;
 /// The most sequences that one request may name.
 pub(crate) const RECEIPTS_MAX: usize = 1024;
 
-/// Binds events to a certified header. It covers a non-empty prefix of the requested sequences.
+/// A proof that links events to a certified header. It may cover only the first of the requested
+/// events, but covers at least one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct EventProof {
@@ -34,12 +36,13 @@ pub struct EventProof {
     pub(crate) receipts: Vec<Hex>,
     /// One path for all receipts, see [`verify_several`](crate::blocks::receipts::verify_several).
     pub path: Vec<Digest>,
-    /// The signed bytes of each group that a receipt names. They contain the operations.
+    /// The signed transactions that the receipts refer to, as their clients encoded them. They
+    /// contain the operations.
     pub(crate) groups: Vec<Hex>,
 }
 
 impl EventProof {
-    /// Assembles a proof from encoded receipts and the signed bytes of their groups.
+    /// Assembles a proof from encoded receipts and from the signed transactions that they refer to.
     pub fn new(
         headers: Vec<Header>,
         certificate: Certificate,

@@ -21,14 +21,15 @@ use super::slots::Caller;
 
 /// The most bytes that all large responses hold together.
 const BUDGET_BYTES: u64 = 64 << 20;
-/// The total up to which a caller may have more than one large response.
+/// A caller gets a second large response only while all callers together stay within this size.
 const SHARED_BYTES: u64 = BUDGET_BYTES / 2;
 /// Responses up to this size are not counted. The number of connections bounds their memory.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
 /// The size of the pieces that are handed to the connection, which may copy them.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// The budget of one server: the bytes that each caller holds. Callers without any are not listed.
+/// The memory budget for one server's large responses. It maps each caller to the size of its
+/// unsent responses, and omits callers that have none.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ResponseBudget(Arc<Mutex<BTreeMap<Caller, u64>>>);
 
@@ -56,7 +57,8 @@ impl ResponseBudget {
     }
 
     fn reserve(&self, caller: Caller, size: u64) -> Option<Reservation> {
-        // The charge is capped, so that any response can be sent and none takes the whole budget.
+        // Count at most half of the budget for one response. A larger response can then still be
+        // sent, and it leaves room for other callers.
         let bytes = size.min(SHARED_BYTES);
         let mut held = self.held();
         let limit = if held.contains_key(&caller) {

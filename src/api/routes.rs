@@ -24,8 +24,9 @@ use crate::blocks::WithChance;
 /// Limits on the connections and the time that clients can use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The most connections at once. When all are in use, a new one replaces a connection of the
-    /// address that has the most. If its own address already has a fair share, it gets a 503.
+    /// The maximum number of open connections. At the limit, a new connection replaces one from the
+    /// IP address that has the most. If the new connection's own address already has a fair share,
+    /// it gets a 503 instead.
     pub connections_max: usize,
     /// The most event streams at once. They are shared between addresses like connections, and a
     /// stream beyond the caller's share gets a 429.
@@ -37,7 +38,7 @@ pub struct Limits {
     pub body_read: Duration,
     /// How long a client may accept no bytes of a pending response before its connection is closed.
     pub write_stall: Duration,
-    /// How long the host may take to respond to a read.
+    /// How long the member may take to respond to a read.
     pub read: Duration,
     /// How long a submission waits if the request has no `timeout_ms`.
     pub wait: Duration,
@@ -170,7 +171,7 @@ const fn route(path: &'static str, handler: fn() -> MethodRouter<Door>) -> Route
     Route { path, handler }
 }
 
-/// Middleware that reports the status of each response to the host, for its metrics.
+/// Middleware that reports the HTTP status of each response to the member's metrics.
 async fn count(State(door): State<Door>, request: Request, next: Next) -> Response {
     let response = next.run(request).await;
     door.host.answered(response.status().as_u16());

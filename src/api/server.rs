@@ -44,7 +44,7 @@ const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// The maximum number of excess connections that are being sent an error at once. Further
 /// connections are closed without a response.
 const TURNED_AWAY_MAX: usize = 32;
-/// The time allowed for sending that error.
+/// The time allowed for sending the "too many connections" error to an excess connection.
 const TURN_AWAY: Duration = Duration::from_secs(1);
 /// The pause after `accept` fails. The usual cause is a lack of file descriptors, so retrying at
 /// once would spin.
@@ -170,7 +170,7 @@ fn undelayed(stream: TcpStream) -> TcpStream {
     stream
 }
 
-/// What every request passes through, both while the member starts and once it runs.
+/// The checks and the router that every request passes through, during and after startup.
 #[derive(Clone)]
 struct Handler {
     router: Router,

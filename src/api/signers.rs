@@ -11,7 +11,7 @@ use super::routes::Door;
 use crate::committee::Height;
 use crate::crypto::PublicKey;
 
-/// The voting members and the clients that they have listed.
+/// The voting members, and the client keys that they have registered under a name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signers {
     /// The height of the state that was read.

@@ -69,7 +69,8 @@ impl Slots {
         if state.count() == self.capacity {
             let own = state.held.get(&caller).map_or(0, BTreeMap::len);
             let largest = state.held.values_mut().max_by_key(|slots| slots.len())?;
-            // With a difference of one, two callers would take the same slot from each other.
+            // Take a slot only from a caller that has at least two more. Otherwise two callers
+            // would keep taking the same slot from each other.
             if largest.len() <= own + 1 {
                 return None;
             }

@@ -90,7 +90,7 @@ pub enum BootstrapStage {
     /// Opening and checking the files, and reading the log.
     #[default]
     Open,
-    /// Fetching and verifying the view chain.
+    /// Fetching and verifying the history of committees.
     Walk,
     /// Asking the newest committee to sign a recent block.
     Anchor,
@@ -183,7 +183,7 @@ pub struct Entrance {
 }
 
 impl Entrance {
-    /// Creates an entrance that uses `startup` until [`Entrance::open`] is called.
+    /// Creates a request router that uses `startup` until [`Entrance::open`] is called.
     pub fn new(startup: Arc<dyn StartupHost>) -> Self {
         Self::for_hosts(startup, AllowedHosts::default())
     }
@@ -213,8 +213,8 @@ struct Passage {
     behind: Arc<OnceLock<Router>>,
 }
 
-/// Builds a router that serves the startup routes until `entrance` has a host, and all routes
-/// afterwards.
+/// Builds a router that serves the startup routes until [`Entrance::open`] is called, and all
+/// routes afterwards.
 pub(super) fn passage(
     entrance: Arc<Entrance>,
     limits: Limits,

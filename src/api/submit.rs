@@ -1,7 +1,8 @@
 //! `POST /v1/transactions`: submits transactions and waits for their results.
 //!
-//! The body is normally a signed group in binary, which reaches the host without being copied. A
-//! development member also accepts one operation as JSON and signs it with its own client key.
+//! The body is normally a binary list of transactions under one client signature (a group), which
+//! is passed on without being copied. A development member also accepts one operation as JSON and
+//! signs it with its own client key.
 
 use std::time::Duration;
 
@@ -92,8 +93,8 @@ fn may_sign(door: &Door, headers: &HeaderMap) -> Result<(), Problem> {
         let message = "this member does not sign operations for its callers";
         return Err(Problem::not_allowed(message));
     }
-    // Otherwise any web page could use a visitor's browser to sign with the key of a member on the
-    // loopback address.
+    // Reject requests from browsers. Otherwise any web page could make a visitor's local member
+    // sign transactions with its key.
     if headers.contains_key(ORIGIN) {
         let message = "this member does not sign operations for a page in a browser";
         return Err(Problem::not_allowed(message));
@@ -110,13 +111,13 @@ fn check_id(operation: &Operation) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Awaits the host's response, and fails if the time runs out or the server shuts down.
+/// Awaits the result of a submission, and fails if the time runs out or the server shuts down.
 async fn wait<T>(door: &Door, limit: Duration, answer: Answer<'_, T>) -> Result<T, Problem> {
     let mut closing = door.closing.clone();
     let leaving = async {
         closed(&mut closing).await;
-        // Give the submission half of the drain period to finish, and keep the other half for
-        // sending the error.
+        // The server is shutting down. Give the submission half of the grace period to finish, and
+        // keep the other half for sending an error.
         sleep(door.limits.drain / 2).await;
     };
     tokio::select! {
@@ -128,8 +129,8 @@ async fn wait<T>(door: &Door, limit: Duration, answer: Answer<'_, T>) -> Result<
     }
 }
 
-/// Builds the response to a group. The status is 200 unless every transaction was rejected, in
-/// which case it is the status of the first rejection.
+/// Builds the response to a list of submitted transactions. The status is 200 unless every
+/// transaction was rejected, in which case it is the status of the first rejection.
 fn list(door: &Door, answers: &ProvedAnswers) -> Response {
     let is_done = |settled: &Settled| matches!(settled, Settled::Done(_));
     let transactions = answers.transactions.as_slice();
@@ -146,7 +147,7 @@ fn list(door: &Door, answers: &ProvedAnswers) -> Response {
     }
 }
 
-/// Converts the response to a group of one into a single transaction with its certificate.
+/// Extracts the result of the only transaction in `answers`, and attaches the certificate to it.
 fn one(mut answers: Answers) -> Result<Submitted, Problem> {
     match answers.transactions.pop() {
         Some(Settled::Done(mut submitted)) => {

@@ -4,9 +4,9 @@
 //! doubles after each expiry until a response arrives. It stays between [`TIMEOUT_MS_MIN`] and
 //! [`TIMEOUT_MS_MAX`].
 //!
-//! If the whole ledger is slow, copies only add load, so they are rationed by a token bucket. Each
-//! new group earns a tenth of a copy. A copy that gets a response before the original earns two
-//! more, because it shows that only one member was slow.
+//! If the whole ledger is slow, copies only add load, so they are rationed by a token bucket. The
+//! client may send one copy for every ten new submissions. If a copy gets a response before the
+//! original, two more copies are allowed, because that shows that only one member was slow.
 
 use std::time::Duration;
 
@@ -20,17 +20,18 @@ pub const TIMEOUT_MS_MAX: u64 = 10_000;
 const TIMEOUT_MS_FIRST: u64 = 1_000;
 /// The bounds on the delay before a silent member's liveness is probed, in milliseconds.
 const LOOK_MS: (u64, u64) = (100, 2_000);
-/// The capacity of the token bucket, in tenths of a copy. It allows a burst of 32 copies.
+/// The capacity of the token bucket that limits resends to other members. A resend costs ten
+/// tokens, so this allows a burst of 32.
 const TENTHS_MAX: u32 = 320;
 
-/// The response time estimate and the budget for copies.
+/// The response time estimate, and the budget for resending submissions to other members.
 #[derive(Clone, Debug)]
 pub(crate) struct Backoff {
     /// The smoothed response time and its mean deviation, in milliseconds.
     measured: Option<(f64, f64)>,
     /// The number of timeouts since the last response.
     doublings: u32,
-    /// The tokens in the bucket. A copy costs ten.
+    /// The tokens in the bucket. Resending a submission to another member costs ten.
     tenths: u32,
 }
 
@@ -58,27 +59,29 @@ impl Backoff {
         });
     }
 
-    /// Doubles the timeout after `waited` has passed without a response. Groups that waited
-    /// concurrently double it only once, because their wait is shorter than the new timeout.
+    /// Doubles the timeout after `waited` has passed without a response. If several requests time
+    /// out together, only the first doubles it, because the others waited less than the new
+    /// timeout.
     pub(crate) fn silent(&mut self, waited: Duration) {
         if waited >= self.timeout() {
             self.doublings = (self.doublings + 1).min(8);
         }
     }
 
-    /// Records that a new group is sent, which earns a tenth of a copy.
+    /// Records a new submission. It adds one token, so ten submissions pay for one resend.
     pub(crate) fn sent(&mut self) {
         self.tenths = (self.tenths + 1).min(TENTHS_MAX);
     }
 
-    /// Takes the tokens for one copy, and returns whether there were enough.
+    /// Takes the tokens for one resend to another member, and returns whether there were enough.
     pub(crate) fn may_repeat(&mut self) -> bool {
         let rest = self.tenths.checked_sub(10);
         self.tenths = rest.unwrap_or(self.tenths);
         rest.is_some()
     }
 
-    /// Records that a copy got a response before the original, which earns two more copies.
+    /// Records that a resent submission got a response before the original. This adds the tokens
+    /// for two more resends.
     pub(crate) fn gained(&mut self) {
         self.tenths = (self.tenths + 20).min(TENTHS_MAX);
     }

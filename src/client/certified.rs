@@ -31,9 +31,9 @@ pub struct CertifiedValue {
     pub state_root: Digest,
     /// The proof, which anyone who has the genesis file can verify offline with [`check_proof`].
     pub proof: Proof,
-    /// The age of the value's block if the value may be out of date. That is the case if fewer than
-    /// f + 1 members answered although more were listed, or if the only member has lost contact
-    /// with a quorum.
+    /// The age of the block that was read, or `None` if the value is known to be current. A value
+    /// may be out of date if several members were listed but fewer than f + 1 answered, or if the
+    /// only listed member has lost contact with a quorum.
     pub stale_for: Option<Duration>,
 }
 
@@ -50,7 +50,7 @@ impl Proved for CertifiedValue {
     }
 }
 
-/// Values of one state. There is at least one.
+/// The values of several keys, all read from the same state. The list is never empty.
 struct Several(Vec<CertifiedValue>);
 
 impl Proved for Several {
@@ -94,8 +94,8 @@ impl CertifiedValue {
 }
 
 impl Members {
-    /// Returns the value of `key` in the ledger of `genesis`: the newest one that f + 1 members
-    /// prove. See [`CertifiedValue::stale_for`] for what happens if fewer answer.
+    /// Returns the value of `key` in the ledger of `genesis`. It collects proofs from f + 1 members
+    /// and uses the newest. See [`CertifiedValue::stale_for`] for what happens if fewer answer.
     ///
     /// # Errors
     ///
@@ -114,7 +114,7 @@ impl Members {
         self.read(faults, State::Newest(Height(0)), prove).await
     }
 
-    /// Applies the freshness rule to what the members `prove`.
+    /// Calls `prove` for several members, and returns the newest verified answer (see `freshness`).
     pub(super) async fn read<T: Proved, F>(
         &self,
         faults: usize,
@@ -149,8 +149,9 @@ impl Shared {
 }
 
 impl Client {
-    /// Returns the value of `key`, proved from the genesis document: the newest one that f + 1
-    /// members prove. See [`CertifiedValue::stale_for`] for what happens if fewer answer.
+    /// Returns the value of `key`, verified against the genesis file. It collects proofs from f + 1
+    /// members and uses the newest. See [`CertifiedValue::stale_for`] for what happens if fewer
+    /// answer.
     ///
     /// If that state is older than one that this client has seen, all members are asked. A write
     /// that [`Client::submit`] has just reported may still be missing for a moment.
@@ -158,8 +159,8 @@ impl Client {
     /// # Errors
     ///
     /// Returns [`ClientError::Unproved`] if the client's [`Rules`](super::Rules) have no genesis
-    /// document or no proof is valid, [`ClientError::Refused`] if f + 1 members reject the request,
-    /// and otherwise [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
+    /// file or no proof is valid, [`ClientError::Refused`] if f + 1 members reject the request, and
+    /// otherwise [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
     pub async fn get(&self, key: &[u8]) -> Result<CertifiedValue, ClientError> {
         let Shared {
             transport, rules, ..
@@ -215,7 +216,7 @@ impl Client {
         State::Newest(self.shared.present())
     }
 
-    /// Applies the freshness rule to what the members `prove`.
+    /// Calls `prove` for several members, and returns the newest verified answer (see `freshness`).
     pub(super) async fn read_from<T: Proved, F>(
         &self,
         state: State,

@@ -34,7 +34,8 @@ use super::transport::AskError;
 
 /// The timeout for connecting. It is short because another member can be tried instead.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an idle connection is reused. Members of every release keep one open for longer.
+/// How long an idle connection is reused. This is shorter than the server's idle timeout in every
+/// release, so that the client does not reuse a connection that the member is closing.
 const IDLE: Duration = Duration::from_secs(4);
 
 /// The maximum number of redirects that one request follows.
@@ -169,17 +170,18 @@ fn is_one_site(one: &str, other: &str) -> bool {
     origin(one) == origin(other)
 }
 
-/// Returns the URL to request after `place` has redirected to `led`, or `None` if the user should
-/// decide.
+/// Returns the URL to request after `place` has redirected to `led`, or `None` if the redirect
+/// should be reported to the user instead of followed.
 ///
-/// Another host may belong to another organisation. A change of scheme is not followed either,
-/// because the request would be sent unencrypted before or after the redirect.
+/// A redirect to another host is not followed, because that host may belong to another
+/// organisation. A change of scheme is not followed either, because the request would be sent
+/// unencrypted before or after the redirect.
 fn redirected(place: &str, led: &str, method: &Method, status: StatusCode) -> Option<String> {
     let place = Url::parse(place).ok()?;
     let next = place.join(led).ok().filter(|_| !led.is_empty())?;
     let is_near = next.scheme() == place.scheme() && next.host() == place.host();
-    // Repeating a POST is safe, because a signed group executes only once. However, 303 asks for a
-    // GET instead, which would not submit the group.
+    // Repeating a POST is safe, because a signed transaction executes only once. However, 303 asks
+    // for a GET instead, which would not submit anything.
     let is_same_request = match status {
         StatusCode::MOVED_PERMANENTLY
         | StatusCode::FOUND

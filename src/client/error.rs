@@ -32,7 +32,8 @@ pub enum ClientError {
         #[source]
         problem: Problem,
     },
-    /// The id or sequence was already used for a different operation, which is not affected.
+    /// The id or sequence number was already used for a different operation. That earlier operation
+    /// is not affected.
     #[error("another operation has this id")]
     Conflict,
     /// A response failed verification. Either the member is faulty, or the genesis file belongs to
@@ -55,7 +56,7 @@ pub enum ClientError {
     /// The operation or the id is empty or too long. Nothing was sent.
     #[error("{what} has {bytes} bytes, but must have 1 to {most}")]
     TooLong {
-        /// Which of the two has the wrong length.
+        /// What has the wrong length: the operation or the id.
         what: &'static str,
         /// Its length in bytes.
         bytes: usize,

@@ -1,8 +1,11 @@
-//! Checks what a member claims about events against the receipt log, without any I/O.
+//! Checks the events that a member streams against the receipt log, without any I/O.
 //!
-//! A receipt binds an event's sequence, height, client key and result, and names the signed group
-//! that contains its operation. The headers that lead to the certificate bind the time and the
-//! index in the block. Checking has two steps, because a different member may be at fault in each:
+//! The receipt log is a Merkle tree with one receipt for each executed transaction. A receipt
+//! proves an event's sequence, height, client key and result, and has the digest of the signed
+//! transactions that contain its operation. The headers that lead to the certificate prove the time
+//! and the index in the block.
+//!
+//! The event (the claim) and its proof may come from different members, so checking has two steps:
 //! [`EventChecker::facts`] verifies a proof, and [`EventChecker::compare`] checks a claim.
 //!
 //! No header commits to the name of a signer, so the caller has to confirm that in another way.
@@ -29,24 +32,26 @@ pub(crate) struct Fact {
     pub(super) operation: Bytes,
     /// The header of the event's block.
     pub(super) header: Header,
-    /// The first sequence in that block, or `None` if the header before it is not available.
+    /// The sequence number of the first event in the same block, or `None` if the previous header
+    /// is not available.
     pub(super) first_sequence: Option<u64>,
 }
 
-/// A claim that matches the ledger.
+/// An event from a member that has been checked against the ledger.
 #[derive(Clone, Debug)]
 pub(crate) struct CheckedEvent {
-    /// The event in its canonical form. Its `signer` is still as claimed.
+    /// The event in its canonical form. Its `signer` field has not been verified yet.
     pub(crate) event: DetailedEvent,
     /// The header of its block.
     pub(super) header: Header,
-    /// The keys that it names, or `None` if this program does not contain the application.
+    /// The keys that its operation concerns, or `None` if this program lacks the ledger's
+    /// application.
     pub(super) keys: Option<Vec<Bytes>>,
     /// Whether the index and the JSON form of the operation are proved too.
     pub(super) is_complete: bool,
 }
 
-/// Verifies events of the ledger that its rules describe.
+/// Verifies events against one ledger's genesis file.
 pub(crate) struct EventChecker {
     rules: Rules,
     /// The ledger's application, if this program contains it.
@@ -64,8 +69,9 @@ impl EventChecker {
         Self { rules, application }
     }
 
-    /// Returns what `proof` shows about a non-empty prefix of `sequences`. The rules must already
-    /// have learned the view of its certificate.
+    /// Verifies `proof` and returns the proved facts about the events in `sequences`. The proof may
+    /// cover only the first events. The committee that signed its certificate must already have
+    /// been verified and added to the [`Rules`].
     pub(crate) fn facts(
         &self,
         proof: &EventProof,
@@ -95,7 +101,7 @@ impl EventChecker {
         let mut groups: BTreeMap<Digest, Vec<Transaction>> =
             receipts.iter().map(|it| (it.group, Vec::new())).collect();
         for group in &proof.groups {
-            // Only groups that a certified receipt names are decoded.
+            // Decode only the signed transactions that a verified receipt refers to.
             if let Some(named) = groups.get_mut(&Digest::of(Domain::Group, &group.0)) {
                 *named = codec::decode(&group.0, codec::ENCODED_BYTES_MAX).map_err(unproved)?;
             }
@@ -118,7 +124,8 @@ impl EventChecker {
         facts.ok_or_else(|| unproved("it lacks the group or the header of an event"))
     }
 
-    /// Compares `claim` with `fact`. The error names the first field that differs.
+    /// Compares the event that a member sent (`claim`) with the proved `fact`. The error names the
+    /// first field that differs.
     pub(crate) fn compare(
         &self,
         claim: &DetailedEvent,
@@ -175,7 +182,8 @@ impl EventChecker {
         })
     }
 
-    /// Completes a claim on whose other fields f + 1 members agree with its time and subject.
+    /// Accepts an event without a proof, because f + 1 members agree on it. Its time and subject
+    /// are derived from `header` and from the operation.
     pub(super) fn agreed(&self, claim: &DetailedEvent, header: Header) -> CheckedEvent {
         let operation = self.operation_bytes(&claim.event.operation);
         self.describe(claim.event.clone(), claim, operation.as_deref(), header)

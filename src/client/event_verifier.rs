@@ -1,14 +1,15 @@
-//! Fetches the evidence that turns the claims of a stream into verified events.
+//! Fetches the evidence to verify the events that a member streams. Until then, an event is only
+//! that member's *claim*.
 //!
 //! The evidence is, in order of preference:
 //!
 //! 1. one proof for the whole batch from `GET /v1/receipts`, from any member;
 //! 2. the same block from f + 1 members;
-//! 3. the offline proof of each transaction, which members give until it expires.
+//! 3. the offline proof of each transaction, which members give until the transaction expires.
 //!
 //! The last two work with members of earlier releases. There is no unverified mode, so a member
-//! gains nothing by pretending to be one of those. What a proof does not cover (see `event_check`)
-//! is compared with other members, and is accepted if none of them contradicts it.
+//! gains nothing by pretending to run an earlier release. Fields that a proof does not cover (see
+//! `event_check`) are compared with other members, and accepted if none of them disagrees.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -27,20 +28,21 @@ use crate::crypto::PublicKey;
 
 /// The timeout of one request for evidence. A member waits up to 5 s for a certificate.
 const EVIDENCE_LIMIT: Duration = Duration::from_secs(10);
-/// How long other members have to confirm or contradict something that is accepted without them.
+/// How long to wait for other members to confirm or contradict a field that no proof covers. If
+/// none of them responds in time, the field is accepted.
 const CONFIRM_LIMIT: Duration = Duration::from_secs(2);
-/// How long a confirmed name is reused, in block time. A filtered stream does not show the
-/// operations that change names, so this bounds how long a member can keep showing an old one.
+/// How long a confirmed signer name is cached, measured by block timestamps. A filtered stream
+/// hides the operations that change names, so this bounds how long an outdated name is accepted.
 const NAME_LIFETIME_US: u64 = 60_000_000;
-/// The most confirmed names that are remembered. When it is reached, all are forgotten.
+/// The maximum number of cached signer names. At this limit, the cache is cleared.
 const NAMES_MAX: usize = 4096;
 
-/// Why claims were not verified.
+/// Why the events that a member streamed could not be verified.
 #[derive(Clone, Debug)]
 pub(super) enum Rejected {
-    /// They contradict the ledger, so their member is faulty.
+    /// The events contradict the ledger, so the member that sent them is faulty.
     False(String),
-    /// There is no evidence for them at the moment.
+    /// No evidence for the events is available at the moment.
     Unsupported(String),
 }
 
@@ -71,8 +73,8 @@ struct Memory {
     names: BTreeMap<PublicKey, Name>,
     /// The ledger is known to have at least this many events.
     events_count: u64,
-    /// Verified headers from the block of the next event upwards, for offline proofs. They span at
-    /// most the lifetime of a transaction.
+    /// Verified headers, starting at the block of the next event. They link an event to the later
+    /// header in its offline proof, so they span at most the lifetime of a transaction.
     headers: BTreeMap<u64, Header>,
 }
 
@@ -92,8 +94,8 @@ impl EventVerifier {
         }
     }
 
-    /// Verifies a non-empty prefix of the steps that `member` streamed, and removes it from
-    /// `claims`.
+    /// Verifies the first items that `member` streamed, removes them from `claims` and returns
+    /// them. At least one item is verified, and the rest stay in `claims` for the next call.
     pub(super) async fn verify(
         &self,
         member: usize,
@@ -122,7 +124,8 @@ impl EventVerifier {
         Ok(verified)
     }
 
-    /// Verifies a non-empty prefix of `claims`, which ascend.
+    /// Verifies the events in `claims`, which are in ascending order. The result may cover only the
+    /// first events, but covers at least one.
     async fn events(
         &self,
         member: usize,
@@ -180,8 +183,8 @@ impl EventVerifier {
         Ok(self.hedge.first(EVIDENCE_LIMIT, prove).await?.1)
     }
 
-    /// Returns the claims of the first block if enough members have that block, and `None` if too
-    /// few are listed or answer.
+    /// Verifies the events in the first block of `claims` by fetching that block from f + 1
+    /// members. Returns `None` if too few members are listed or respond.
     async fn agreement(
         &self,
         claims: &[&DetailedEvent],
@@ -193,7 +196,7 @@ impl EventVerifier {
         let height = claims[0].event.height;
         let count = claims.iter().take_while(|it| it.event.height == height);
         let claims = &claims[..count.count()];
-        // Members also have to agree on the header, so each one votes for its own.
+        // The members must also agree on the header, so collect the header that each one returns.
         let headers = &Mutex::new(Vec::new());
         let vote = |member: usize| async move {
             let block = self.doors.0[member].whole_block(height.0, EVIDENCE_LIMIT);
@@ -297,7 +300,7 @@ impl EventVerifier {
         Ok(())
     }
 
-    /// Returns whether the claimed name is in the genesis document or was confirmed recently.
+    /// Returns whether the event's signer name matches the genesis file or was confirmed recently.
     fn is_named(&self, CheckedEvent { event, header, .. }: &CheckedEvent) -> bool {
         let (client, signer) = (&event.event.client, &event.signer);
         let mut founders = self.rules.genesis().into_iter().flat_map(|it| &it.founders);
@@ -307,7 +310,8 @@ impl EventVerifier {
             || founders.any(|it| it.identity == *client && Some(&it.name) == signer.as_ref())
     }
 
-    /// Checks that a filtered stream does not move the position beyond the end of the ledger.
+    /// Checks that the event `last` exists, after `member` reported that its filter skipped up to
+    /// it. Otherwise a faulty member could move the reader's position beyond the end of the ledger.
     async fn confirm_passed(&self, member: usize, last: u64) -> Result<(), Rejected> {
         if last < lock(&self.memory).events_count {
             return Ok(());
@@ -326,8 +330,9 @@ impl EventVerifier {
         let Err(refusal) = self.batch_proof(&[last]).await else {
             return Ok(());
         };
-        // Members of earlier releases have no batch proofs, and some applications have no state
-        // proofs either, so such a member is believed unless another one lacks the event.
+        // A member of an earlier release may be unable to prove that the event exists: it has no
+        // batch proofs, and its application may have no state proofs. Such a member is believed
+        // unless another member lacks the event.
         let is_undisputed = is_unknown_path(&refusal) && tally.lag == 0;
         if is_undisputed || self.certified_events_count(member).await > Some(last) {
             return Ok(());
@@ -347,8 +352,8 @@ impl EventVerifier {
         }
     }
 
-    /// Verifies the events of a block from `member`, and compares the rest with other members.
-    /// Returns whether that covered the header and every transaction.
+    /// Verifies the events in a block from `member`, and compares the unproved fields with other
+    /// members. Returns whether the header and every transaction were proved or confirmed.
     async fn block(&self, member: usize, block: &DetailedBlock) -> Result<bool, Rejected> {
         let (height, events) = (block.header.height.0, events_of(block));
         let claims: Vec<&DetailedEvent> = events.iter().collect();
@@ -386,7 +391,8 @@ impl EventVerifier {
         poll(others, self.faults(), CONFIRM_LIMIT, vote).await
     }
 
-    /// Blames the member only if a correct one must be among those that contradict it.
+    /// Returns the error for a block that other members contradict. Its sender counts as faulty
+    /// only if more than f members contradict it, because one of those must be correct.
     fn disputed(&self, height: u64, tally: Tally) -> Rejected {
         if tally.contradict > self.faults() {
             return contradicted(height);
@@ -394,7 +400,8 @@ impl EventVerifier {
         Rejected::Unsupported(format!("the members disagree about block {height}"))
     }
 
-    /// Returns f, and at least 1, because a member can hide that the committee has grown.
+    /// Returns the fault threshold f. It is at least 1, because a faulty member could hide that the
+    /// committee has grown and make f appear to be 0.
     pub(super) fn faults(&self) -> usize {
         let listed = Sizes::of(self.doors.0.len().max(1)).f;
         self.rules.faults().max(listed).max(1)
@@ -413,7 +420,7 @@ impl Memory {
     }
 }
 
-/// A block that nothing contradicts.
+/// A block that no proof and no other member contradicts.
 pub(crate) struct CheckedBlock {
     pub(crate) block: DetailedBlock,
     /// Whether proofs or other members confirm its header and all its transactions.
@@ -421,8 +428,8 @@ pub(crate) struct CheckedBlock {
 }
 
 impl Members {
-    /// Returns the block at `height`, verified as far as events can be. `rules` must come from a
-    /// genesis document.
+    /// Returns the block at `height`, after verifying its transactions in the same way as streamed
+    /// events. `rules` must come from a genesis file.
     pub(crate) async fn verified_block(
         &self,
         height: u64,
@@ -441,7 +448,7 @@ impl Members {
     }
 }
 
-/// Skips a genuine event that the follower did not ask for.
+/// Turns a verified event into a skipped one if it does not match the reader's `filter`.
 fn filtered(CheckedEvent { event, keys, .. }: CheckedEvent, filter: &EventFilter) -> Chosen {
     let keys = keys.unwrap_or_else(|| vec![filter.prefix.clone()]);
     if filter.takes(&keys, &event.event.client, event.signer.as_deref()) {
@@ -451,7 +458,7 @@ fn filtered(CheckedEvent { event, keys, .. }: CheckedEvent, filter: &EventFilter
     Chosen::Passed { last }
 }
 
-/// Explains why neither the batch proof nor the offline proof of `claim` was of use.
+/// Returns the error for an event that neither a batch proof nor an offline proof could verify.
 fn unsupported(claim: &DetailedEvent, batch: AskError, offline: AskError) -> Rejected {
     let sequence = claim.event.sequence;
     match (batch, offline) {

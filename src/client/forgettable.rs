@@ -1,13 +1,13 @@
 //! Writes, reads and erases forgettable values (see `docs/use/forgetting.md`).
 //!
-//! The ledger stores only a *stand-in* for such a value, which is a salted digest. A write first
-//! commits the stand-in, and then uploads the value to the members. A read downloads the value and
-//! checks it against the stand-in.
+//! The ledger stores only a salted digest of such a value, which the code calls its *stand-in*. A
+//! write first commits the digest, and then uploads the value to the members. A read downloads the
+//! value and checks it against the digest.
 //!
 //! Invariants:
 //! - A write succeeds only after f + 1 members, or all listed members if there are fewer, have
 //!   stored the value, unless the ledger no longer needs it.
-//! - A read never returns bytes that do not match the stand-in.
+//! - A read never returns bytes that do not match the digest.
 
 use std::time::Duration;
 
@@ -36,26 +36,26 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_
 /// miss it fetch it from the others later.
 const GRACE: Duration = Duration::from_millis(200);
 
-/// The result of reading a key in a forgettable space.
+/// The result of reading a key in a forgettable space, which is a prefix with erasable values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Forgettable {
-    /// The value, which matches the stand-in on the ledger.
+    /// The value, which matches the salted digest on the ledger.
     Value(Bytes),
-    /// The key has a stand-in, but the space's owner has had the value erased.
+    /// The ledger still has the salted digest, but the value was erased at its owner's request.
     Forgotten,
     /// The key does not exist.
     Absent,
 }
 
 impl Members {
-    /// Downloads the value for the stand-in `held`, which a page or an event shows under `key`.
-    /// Returns `None` if the members report that the value was forgotten.
+    /// Downloads the forgettable value of `key`. `held` is the salted digest that the ledger stores
+    /// in its place, as a query or an event shows it. Returns `None` if the value was erased.
     ///
     /// # Errors
     ///
-    /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if `held` is not a stand-in or
-    /// the members return bytes that do not match it.
+    /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if `held` is not a salted
+    /// digest or the members return bytes that do not match it.
     pub async fn forgettable(&self, key: &[u8], held: &[u8]) -> Result<Option<Bytes>, AskError> {
         let bad = |reason: &str| AskError::Malformed(reason.to_owned());
         let digest = digest_in(held).ok_or_else(|| bad("the value is not a stand-in"))?;
@@ -75,8 +75,8 @@ impl Members {
         }
     }
 
-    /// Returns the forgettable spaces that overlap `prefix`, at the height `known` or later. A
-    /// ledger of another application has none.
+    /// Returns the forgettable spaces (prefixes with erasable values) that overlap `prefix`, at the
+    /// height `known` or later. The list is empty unless the ledger runs the `records` application.
     pub(crate) async fn forgettable_spaces(
         &self,
         (prefix, known): (Bytes, Height),
@@ -106,12 +106,13 @@ impl Members {
         Ok(spaces)
     }
 
-    /// Returns whether the ledger is still empty. Asking for a proof of that would make a member
-    /// create a block.
+    /// Returns whether the ledger is still empty, according to the members' status. No proof is
+    /// requested, because a member would have to create a block for it.
     async fn is_bare(&self, rules: &Rules) -> bool {
         let told = self.ask_all(|api, limit| async move { api.status(limit).await });
         let heights: Vec<_> = told.await.into_iter().flatten().collect();
-        // One member's word is not enough, because the caller would then sign a plain value.
+        // Require f + 1 responses. If one lying member could claim that the ledger is empty, the
+        // caller would miss a forgettable space and write a value into a block permanently.
         let needed = self.doors.len().clamp(1, rules.faults() + 1);
         if heights.len() < needed || heights.iter().any(|told| told.tip.height > Height(0)) {
             return false;
@@ -128,13 +129,13 @@ impl Members {
 }
 
 impl Client {
-    /// Writes `value` under `key` in a forgettable space, by committing its stand-in and then
-    /// uploading the value.
+    /// Writes `value` under `key` in a forgettable space, so that it can be erased later. It first
+    /// commits a salted digest of the value, and then uploads the value itself.
     ///
     /// If the result code is 0, f + 1 members have stored the value durably, or all listed members
     /// if there are fewer.
     ///
-    /// If the process stops between the two steps, the ledger has a stand-in without a value. Call
+    /// If the process stops between the two steps, the ledger has a digest without a value. Call
     /// this method again to repair that. In a write-once space the second write is rejected, but
     /// the value is still uploaded.
     ///
@@ -169,8 +170,8 @@ impl Client {
         self.put_salted(Some((keystore, id)), key, value).await
     }
 
-    /// Reads `key` in a forgettable space. The stand-in is verified as in [`Client::get`], and the
-    /// value is checked against the stand-in.
+    /// Reads `key` in a forgettable space. The salted digest on the ledger is verified as in
+    /// [`Client::get`], and the downloaded value is checked against that digest.
     ///
     /// # Errors
     ///
@@ -214,8 +215,9 @@ impl Client {
         spaces.await.map_err(|heard| self.failed(heard))
     }
 
-    /// Fails if `operation` contains a plain value for a forgettable space. The ledger would reject
-    /// it too, but only after storing it in a block.
+    /// Fails if `operation` would write a value to a forgettable space directly, instead of its
+    /// salted digest. The ledger would reject it too, but only after storing it in a block
+    /// permanently.
     pub(super) async fn keep_out_plain_values(&self, operation: &[u8]) -> Result<(), ClientError> {
         let keys = plain_keys(operation);
         let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else {
@@ -263,7 +265,8 @@ impl Client {
         let submitted = self.submit_as(named, operation, Wait::Durable).await?;
         let is_done = submitted.result.as_ref().is_none_or(|it| it.code == 0);
         for salted in values {
-            // A rejected write to a write-once key may be the retry of an interrupted upload.
+            // A write to a write-once key is rejected if an earlier attempt already committed the
+            // digest. That attempt may have stopped before its upload, so upload the value anyway.
             if is_done || salted.is_once && self.is_wanted(salted, submitted.height).await? {
                 self.deliver(salted, submitted.height).await?;
             }
@@ -293,8 +296,8 @@ impl Client {
                 }
             }
         };
-        // Meanwhile, a later write may remove the version from the history, or the owner may have
-        // it forgotten. Members would then reject the upload forever.
+        // During the upload, a later write may push this version out of the key's history, or the
+        // owner may erase the value. Members would then reject the upload forever, so stop trying.
         let unwanted = async {
             let mut pause = GRACE;
             loop {
@@ -323,8 +326,8 @@ impl Client {
         })
     }
 
-    /// Returns whether the ledger may still need the value, because a retained version that is not
-    /// forgotten has its stand-in. If the history is incomplete, assumes that it does.
+    /// Returns whether the value still has to be uploaded. That is the case if the key's history
+    /// has a version with its salted digest that was not erased, or if the history is incomplete.
     async fn is_wanted(&self, salted: &Salted, height: Height) -> Result<bool, ClientError> {
         let (versions, is_whole) = self.versions(&salted.key, height).await?;
         let mut versions = versions.iter();
@@ -332,8 +335,8 @@ impl Client {
         Ok(found.map_or(!is_whole, |version| !version.is_forgotten))
     }
 
-    /// Returns the newest versions of `key`, and whether they are its whole history in a state at
-    /// the height `known` or later.
+    /// Returns the newest versions of `key`. The flag is true if they are the key's whole history
+    /// and were read at the height `known` or later.
     pub(super) async fn versions(
         &self,
         key: &Bytes,

@@ -1,9 +1,10 @@
-//! The rule by which a read chooses among proved answers.
+//! Chooses the newest among several members' answers to a read, each of which has a valid proof.
 //!
 //! A proof shows that a value was once in the ledger, but not that it is current: a member that is
 //! cut off or dishonest can prove an old state. A read therefore takes the newest of f + 1 answers,
 //! at least one of which comes from a correct member. If fewer members answer, the read still
-//! succeeds, and the result says how old it is unless its member is in contact with a quorum.
+//! succeeds, but the result is marked as possibly stale. The exception is a client that lists too
+//! few members to compare, and whose member reports that it is in contact with a quorum.
 //!
 //! [`Freshest`] is the rule without I/O, and [`read`] applies it to members.
 
@@ -43,9 +44,10 @@ pub(crate) trait Proved {
 /// How much a read needs another answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
-    /// At least one listed member that has not answered must be correct.
+    /// The read should wait, because at least one of the members that have not answered is correct.
     Required,
-    /// Another answer could be newer, but every member that has not answered may be faulty.
+    /// Another answer could be newer, but it may never come, because all remaining members may be
+    /// faulty.
     Desired,
     /// The read is complete.
     Nothing,
@@ -55,7 +57,8 @@ pub(crate) enum Need {
 #[derive(Debug)]
 pub(crate) struct Freshest<T> {
     listed: usize,
-    /// The faults that the committee tolerates, in the view of the newest answer if there is one.
+    /// The committee's fault threshold f. Once there is an answer, f is taken from the committee
+    /// that certified the newest one.
     view_faults: usize,
     known: Height,
     answers: usize,
@@ -139,7 +142,7 @@ impl<T: Proved> Freshest<T> {
 pub(super) struct Read<'a> {
     pub(super) hedge: &'a Hedge,
     pub(super) limit: Duration,
-    /// The faults that the newest proved view tolerates.
+    /// The fault threshold f of the newest verified committee.
     pub(super) faults: usize,
     pub(super) state: State,
 }
@@ -153,8 +156,9 @@ pub(super) enum State {
     Pinned,
 }
 
-/// Returns the newest answer that members `prove`. If too few members are listed to confirm it,
-/// `is_in_contact` asks its member whether it is in contact with a quorum.
+/// Calls `prove` for several members and returns the newest verified answer. If too few members are
+/// listed to confirm it, `is_in_contact` asks the member that gave the answer whether it is in
+/// contact with a quorum.
 ///
 /// If no member proves anything, returns the members' errors, with failed proofs first and
 /// rejections next.

@@ -20,9 +20,10 @@ use super::transport::AskError;
 /// The delay before a second member is asked, until a response time has been measured. The delay
 /// doubles for each further member.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
-/// The lower bound on that delay, so that jitter on a fast network does not cause extra requests.
+/// The minimum delay before a second member is asked, so that jitter on a fast network does not
+/// cause extra requests.
 const WAIT_LEAST: Duration = Duration::from_millis(50);
-/// The upper bound on that delay.
+/// The maximum delay before a second member is asked.
 const WAIT_MOST: Duration = Duration::from_secs(1);
 /// The minimum time from the start of a request until we stop waiting for silent members.
 const OTHERS_LEAST: Duration = Duration::from_millis(350);
@@ -46,7 +47,7 @@ pub(super) struct Hedge {
 }
 
 impl Hedge {
-    /// Creates a hedge that starts with member 0.
+    /// Creates the state for hedged requests to `count` members. Member 0 is asked first.
     pub(super) fn new(count: usize) -> Self {
         Self {
             count,
@@ -228,7 +229,7 @@ impl Round {
         }
     }
 
-    /// Returns the next member to ask, if one is due.
+    /// Returns the next member to ask, if it is time to ask another one.
     fn next(&mut self, now: Instant) -> Option<usize> {
         let is_denied = self.heard.as_ref().is_some_and(is_no);
         if now < self.next_at && !is_denied {
@@ -241,7 +242,7 @@ impl Round {
     }
 
     /// Records an error that arrived after `took`, in a request that began at `start`. The next
-    /// member is then asked at once. After a rejection, all remaining members are.
+    /// member is then asked at once. If the error is a rejection, all remaining members are asked.
     fn hear(&mut self, error: AskError, start: Instant, took: Duration) {
         self.next_at = Instant::now();
         if is_no(&error) && self.ends_at == self.deadline {

@@ -1,11 +1,12 @@
-//! The client's home directory, which stores its keys and the transactions that have an id.
+//! The client's home directory, which stores its keys and the transactions that have an idempotency
+//! id.
 //!
 //! A transaction with an id must be resent byte for byte, even by another process, so its signed
-//! group is saved before it is first sent. See `docs/use/write-a-client.md`.
+//! bytes are saved before it is first sent. See `docs/use/write-a-client.md`.
 //!
 //! Invariants:
 //! - Key files have mode 0600 in a directory with mode 0700. Wider permissions are an error.
-//! - All processes that share the directory send the same group for one chain, client and id.
+//! - All processes that share the directory send the same bytes for one chain, client and id.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -50,7 +51,7 @@ pub struct Kept {
     pub expiry: Height,
     /// The digest of the operation, used to detect that the id is reused for a different one.
     pub operation: Digest,
-    /// The signed group that every attempt sends.
+    /// The signed transaction, which every attempt sends unchanged.
     pub group: SignedGroup,
 }
 
@@ -190,7 +191,8 @@ impl Keystore {
             let kept: Option<Kept> = fs::read_to_string(&path)
                 .ok()
                 .and_then(|text| serde_json::from_str(&text).ok());
-            // The ledger forgets a transaction when it expires, and an unreadable file is useless.
+            // Delete the file if its transaction has expired, because the ledger then no longer
+            // detects a retry anyway. Also delete files that cannot be read.
             if kept.is_none_or(|kept| kept.expiry < present) {
                 fs::remove_file(&path).map_err(failed(&path))?;
                 freed = true;

@@ -41,7 +41,8 @@ impl Shared {
             self.known.liveness().note(member, start, &status);
             let status = status?;
             if self.rules.is_behind(status.order.view) {
-                // If the member cannot prove its view, we keep the views that we have.
+                // Catch up on the committee changes. If the member cannot prove them, carry on with
+                // the committee that we have already verified.
                 let _unproved = views::follow(&self.rules, &**transport, member).await;
             }
             Ok::<_, AskError>((member, status))

@@ -5,8 +5,8 @@
 //! failed while another member has responded. The client therefore does not switch members when all
 //! of them are slow.
 //!
-//! All groups in flight share the probes, and the interval between probes doubles while a member
-//! keeps responding.
+//! All submissions in flight share the probes, and the interval between probes doubles while a
+//! member keeps responding.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -25,8 +25,8 @@ const TIMES: u32 = 4;
 /// The bounds on the time after which a probe is overdue.
 const PATIENCE_LEAST: Duration = Duration::from_millis(50);
 const PATIENCE_MOST: Duration = Duration::from_millis(500);
-/// How long an overlay's suspicion is used, and the minimum interval between requests for
-/// suspicions.
+/// The client asks a member which peers its failure detector suspects. This is how long the answer
+/// is used, and the minimum interval between such requests.
 const HEARSAY: Duration = Duration::from_secs(2);
 
 /// The probe results for all members. Clones share them.
@@ -41,7 +41,7 @@ struct Sights {
     members: Vec<Sight>,
     /// The moving average of the probes' response times.
     usual: Duration,
-    /// When a member was last asked whom its overlay suspects.
+    /// When a member was last asked which peers its failure detector suspects.
     consulted: Option<Instant>,
 }
 
@@ -58,7 +58,7 @@ struct Sight {
     is_away: bool,
     /// The ID that the member reported.
     id: Option<MemberId>,
-    /// When another member's overlay last suspected it.
+    /// When another member's failure detector last suspected this member.
     suspected: Option<Instant>,
 }
 
@@ -72,7 +72,7 @@ impl Sights {
 }
 
 impl Sight {
-    /// Returns whether the member is due for a probe.
+    /// Returns whether it is time to probe the member again.
     fn is_due(&self, now: Instant) -> bool {
         !self.is_open && self.asked.is_none_or(|asked| now >= asked + self.pause)
     }
@@ -102,7 +102,7 @@ impl Liveness {
         }
     }
 
-    /// Probes those `members` that are due, and `other` for comparison.
+    /// Probes each of `members` whose probe interval has passed, and `other` for comparison.
     pub(crate) fn look(&self, members: &[usize], other: Option<usize>) {
         let now = Instant::now();
         let mut sights = self.sights();
@@ -127,8 +127,8 @@ impl Liveness {
         }
     }
 
-    /// Asks which members the overlay of `member` suspects, if a probe is still pending. This helps
-    /// to choose a replacement that is alive.
+    /// If some probe is still unanswered, asks `member` which peers its failure detector suspects.
+    /// This helps to choose a replacement that is alive.
     async fn consult(&self, member: usize) {
         if self.silent().is_empty() {
             sleep(self.patience() / 2).await;

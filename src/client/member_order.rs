@@ -53,7 +53,7 @@ impl MemberOrder {
         self.members.len()
     }
 
-    /// Returns the first member that is neither resting nor in `busy`.
+    /// Returns the first member that is neither backing off after a failure nor in `busy`.
     pub(crate) fn pick(&self, now: Instant, busy: &[usize]) -> Option<usize> {
         let count = self.members.len();
         let order = (0..count).map(|step| (self.preferred + step) % count);
@@ -62,7 +62,7 @@ impl MemberOrder {
             .find(|member| self.members[*member].rests_until.is_none_or(|t| t <= now))
     }
 
-    /// Returns the earliest time at which a member that is not in `busy` ends its rest.
+    /// Returns the earliest time at which the backoff of a member that is not in `busy` ends.
     pub(crate) fn next_rested(&self, busy: &[usize]) -> Option<Instant> {
         let members = self.members.iter().enumerate();
         let rests = members.filter(|(member, _)| !busy.contains(member));
@@ -101,7 +101,7 @@ impl MemberOrder {
         self.pass_over(member);
     }
 
-    /// Prefers another member, without making `member` rest.
+    /// Prefers another member, without starting a backoff for `member`.
     pub(crate) fn pass_over(&mut self, member: usize) {
         if self.preferred == member {
             self.preferred = (member + 1) % self.members.len();

@@ -42,7 +42,8 @@ impl Members {
     /// Creates a client for the members' APIs in `doors`, which are tried in that order at first. A
     /// request fails if no member responds within `limit`.
     pub fn new(doors: impl IntoIterator<Item = Api>, limit: Duration) -> Self {
-        // An address that is listed twice must not confirm its own responses.
+        // Remove duplicate addresses, so that one member is not counted twice when responses are
+        // compared.
         let mut seen = BTreeSet::new();
         let is_new = |api: &Api| seen.insert(api.base().to_owned());
         let doors: Arc<[Api]> = doors.into_iter().filter(is_new).collect();

@@ -1,8 +1,8 @@
 //! Fetches the proofs of single transactions that a submission's response did not prove.
 //!
-//! A response normally has one proof for the whole group, but it may leave out some transactions,
-//! and members of earlier releases send none. Looking up a transaction submits nothing, so it is
-//! safe to repeat.
+//! A response normally has one proof for all submitted transactions, but the proof may leave some
+//! out, and members of earlier releases send none. Looking up a transaction submits nothing, so it
+//! is safe to repeat.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,13 +20,14 @@ use crate::crypto::PublicKey;
 /// The number of concurrent proof requests to one member.
 const AT_ONCE: usize = 8;
 /// The maximum number of transactions that are looked up one by one. For more, it is cheaper to
-/// send the group to further members until f + 1 of them agree.
+/// resend them all to further members until f + 1 members agree on the results.
 pub(crate) const RECALLED_MAX: usize = 8;
 /// The number of retries, and the pause between them, for a member that may be a block behind.
 const TRIES: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// One member's response, with separate proofs by position in the group.
+/// One member's response to a submission, and any proofs that were fetched separately. Those are
+/// indexed by the transaction's position in the submission.
 #[derive(Debug)]
 pub(crate) struct AnswersWithProofs {
     pub(crate) answers: ProvedAnswers,
@@ -49,8 +50,8 @@ impl Source<'_> {
         self.transport.transaction(self.member, name, left).await
     }
 
-    /// Fetches proofs for the certified results that `answers` does not prove. A result for which
-    /// the member gives no proof remains only its claim.
+    /// Fetches the missing proofs for results that `answers` reports as certified. If the member
+    /// gives no proof for a result, other members have to confirm that result.
     pub(crate) async fn complete(
         &self,
         rules: &Rules,

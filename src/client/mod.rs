@@ -100,8 +100,9 @@ const HEIGHT_AGE: Duration = Duration::from_secs(2);
 pub struct Options {
     /// The maximum number of transactions under one signature. The default is the ledger's limit.
     pub group_transactions_max: usize,
-    /// The maximum number of groups in flight. The default of 1 keeps submissions in order. A
-    /// higher value increases throughput, but groups may then overtake each other.
+    /// The maximum number of submission requests in flight, each with a signed group of
+    /// transactions. The default of 1 keeps submissions in order. A higher value increases
+    /// throughput, but requests may then overtake each other.
     pub groups_under_way_max: usize,
     /// The timeout of a submission or a read. The default is 30 seconds.
     pub limit: Duration,
@@ -163,8 +164,8 @@ impl Client {
         mut options: Options,
     ) -> Self {
         let pace = (options.expiry_blocks == EXPIRY_BLOCKS).then(Default::default);
-        // Leave a margin of a tenth, because the member that admits the transaction may be behind
-        // the one that reported the height.
+        // Stay 10% below the ledger's maximum expiry. The member that accepts the transaction may
+        // lag behind the one that reported the height, and would find the expiry too far ahead.
         let ahead_max = u64::from(parameters.expiry_blocks_max);
         options.expiry_blocks = options.expiry_blocks.min(ahead_max - ahead_max / 10).max(1);
         // Derive the first member from the key, to spread clients over the members.
@@ -210,7 +211,7 @@ impl Client {
         Ok(*submitted)
     }
 
-    /// Queues `operation`, and returns a receiver for its result. With one group in flight,
+    /// Queues `operation`, and returns a receiver for its result. If `groups_under_way_max` is 1,
     /// operations execute in queue order unless one of them times out.
     pub(crate) async fn enqueue(
         &self,
@@ -343,7 +344,8 @@ impl Shared {
         })
     }
 
-    /// Sends `group`, and returns one result for each transaction. The timeout counts from `start`.
+    /// Sends the signed transactions in `group`, and returns one result for each. The timeout
+    /// counts from `start`.
     async fn send(
         &self,
         group: &SignedGroup,

@@ -6,7 +6,7 @@ use super::transport::{Api, AskError};
 use crate::api::{OverlayStatus, UserEventOrder, UserEvents};
 
 impl Api {
-    /// Returns the member's view of the overlay (`GET /v1/overlay`).
+    /// Returns what the member knows about its peers through gossip (`GET /v1/overlay`).
     pub async fn overlay(&self, limit: Duration) -> Result<OverlayStatus, AskError> {
         self.get("/v1/overlay", limit).await
     }

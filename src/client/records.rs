@@ -85,8 +85,9 @@ impl Page {
         is_asked.then_some(page).ok_or_else(other)
     }
 
-    /// Returns two requests for the next page. The first reads the same state. The second, for when
-    /// no member retains that state, reads a newer state's history at this height.
+    /// Returns two alternative requests for the next page. The first reads the same state as this
+    /// page. The second is a fallback if no member retains that state: it reads a newer state, and
+    /// asks for the versions that were current at this page's height.
     fn after(&self) -> Option<[Ask; 2]> {
         let query = self.query.after(&self.answer)?;
         let mut later = query.clone();
@@ -137,7 +138,7 @@ impl Ask {
 }
 
 impl Members {
-    /// Runs `query` on the newest state that f + 1 members prove.
+    /// Runs `query` on f + 1 members, and returns the verified page with the newest state.
     ///
     /// # Errors
     ///
@@ -146,7 +147,8 @@ impl Members {
         self.query_since(Height(0), query, rules).await
     }
 
-    /// Like [`Members::query`], but asks all members if that state is below the height `known`.
+    /// Like [`Members::query`], but asks all members if the newest answer is below the height
+    /// `known`.
     pub(crate) async fn query_since(
         &self,
         known: Height,

@@ -1,9 +1,10 @@
-//! Collects members' responses about one group until each transaction's outcome can be trusted.
+//! Collects members' responses to one signed group of transactions until each outcome can be
+//! trusted.
 //!
 //! A single member may lie, so the client accepts:
 //! - a result if a Merkle path links it to a valid certificate, or if f + 1 members report it;
 //! - a rejection if f + 1 members reject the transaction, or all listed members if there are fewer;
-//! - the stage `ordered` from a single member, but without any result.
+//! - a single member's report that the transaction is ordered, but without any result.
 
 use std::collections::BTreeSet;
 
@@ -31,11 +32,11 @@ pub(crate) enum Heard {
     Lies(ClientError),
 }
 
-/// The responses collected for one group.
+/// The members' responses so far to one signed group of transactions.
 pub(crate) struct ResultQuorum<'a> {
     rules: &'a Rules,
     parcel: &'a Parcel,
-    /// The group's digest, which its receipts refer to.
+    /// The digest of the signed transactions, which their receipts on the ledger refer to.
     group: Digest,
     members_count: usize,
     open: Vec<Open>,
@@ -62,7 +63,7 @@ struct Answer<'b> {
     door: usize,
     submitted: &'b Submitted,
     certificate: Option<&'b Certificate>,
-    /// Whether the proof for the whole group covers this result.
+    /// Whether the response's shared Merkle proof covers this result.
     is_bound: bool,
     /// A separate proof of this transaction.
     proof: Option<&'b TransactionProof>,
@@ -90,8 +91,8 @@ impl<'a> ResultQuorum<'a> {
         }
     }
 
-    /// Returns the stage to request from members. If fewer than f + 1 are listed, their replies
-    /// cannot prove a result, so we wait for a certificate instead.
+    /// Returns the stage to request from members. If fewer than f + 1 members are listed, their
+    /// signed replies cannot prove a result, so we wait for a certificate instead.
     pub(crate) fn wait(&self) -> Wait {
         let are_few = self.members_count < self.faults_and_one();
         match self.parcel.wait {
@@ -128,8 +129,9 @@ impl<'a> ResultQuorum<'a> {
         self.open.iter().all(|open| open.told.is_some())
     }
 
-    /// Returns the group's sequences if some member has claimed a result for every undecided
-    /// transaction. Other members can then be asked to look them up.
+    /// Returns the sequence numbers of all submitted transactions, provided that each unconfirmed
+    /// one has a result from some member. They have then probably executed, so other members can
+    /// look them up instead of being sent them again.
     pub(crate) fn known(&self) -> Option<Vec<u64>> {
         let mut open = self.open.iter().filter(|open| open.told.is_none());
         let is_known = open.all(|open| !open.words.is_empty());
@@ -183,8 +185,8 @@ impl<'a> ResultQuorum<'a> {
         heard
     }
 
-    /// Verifies the response's group proof, if it has one, and returns the positions of the results
-    /// that it proves.
+    /// Verifies the Merkle proof that the response's results share, if it has one. Returns the
+    /// positions of the results that it proves.
     fn bound(&self, answers: &ProvedAnswers) -> Result<BTreeSet<usize>, ClientError> {
         let (Some(proof), Some(certificate)) = (&answers.proof, &answers.certificate) else {
             return Ok(BTreeSet::new());
@@ -232,7 +234,7 @@ impl<'a> ResultQuorum<'a> {
         Ok(stated.iter().map(|one| one.place as usize).collect())
     }
 
-    /// Counts a rejection of the whole group.
+    /// Counts a rejection that applies to all of the submitted transactions.
     pub(crate) fn hear_problem(&mut self, door: usize, problem: &Problem) -> Heard {
         let mut heard = Heard::Helps;
         for index in 0..self.open.len() {
@@ -341,7 +343,7 @@ impl<'a> ResultQuorum<'a> {
             certificate: certificate.cloned(),
             submitted: answer.submitted.clone(),
         });
-        // A member that has lost its seat in the meantime no longer counts.
+        // Do not count the reply of a member that has left the committee in the meantime.
         let counts = |word: &&Word| {
             word.voice.says == voice.says && (!word.voice.is_signed || rules.sits(&word.voice.who))
         };
@@ -356,8 +358,9 @@ impl<'a> ResultQuorum<'a> {
     }
 }
 
-/// Returns the result that `need` of the claims support. All `words` must have the same position
-/// and result digest. One certificate makes the result durable if it was verified (`is_checked`).
+/// Returns the result if at least `need` members claim it. All claims in `words` must have the same
+/// position and result digest. If certificates are verified (`is_checked`), one certificate is
+/// enough to report the result as durable.
 fn agreed(words: &[&Word], need: usize, is_checked: bool) -> Option<Submitted> {
     if words.len() < need {
         return None;
@@ -366,8 +369,8 @@ fn agreed(words: &[&Word], need: usize, is_checked: bool) -> Option<Submitted> {
         let saying = words.iter().filter(|word| says(&word.submitted));
         saying.count() >= need
     };
-    // A long result may be truncated and then does not match its digest, so enough members must
-    // agree on its text too.
+    // Members may truncate a long result, which then cannot be checked against its digest. In that
+    // case `need` members must also agree on its text.
     let is_told =
         |word: &&&Word| word.voice.is_whole || say(&|other| other.result == word.submitted.result);
     let best = words.iter().find(is_told)?;

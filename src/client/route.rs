@@ -1,4 +1,4 @@
-//! Sends one signed group to members until every transaction has an outcome.
+//! Sends one signed group of transactions to members until every transaction has an outcome.
 //!
 //! The group goes to as few members as possible. Another member is added if one fails, hangs or
 //! exceeds the timeout, as in Dean and Barroso, "The Tail at Scale" (2013). If a member has claimed
@@ -33,10 +33,11 @@ use crate::blocks::{Bounds, SignedGroup};
 const AGAIN: Duration = Duration::from_millis(50);
 /// The interval between checks for members that hang.
 const GLANCE: Duration = Duration::from_millis(50);
-/// After this many timeouts of one group, a copy is sent even if the budget for copies is empty.
+/// After this many timeouts, a submission is resent to another member even if the budget for
+/// resends (see `backoff`) is used up.
 const SILENCES_MAX: u32 = 3;
 
-/// What the client knows about the members, shared by all groups in flight.
+/// What the client knows about the members, shared by all submissions in flight.
 #[derive(Debug)]
 pub(crate) struct Known {
     member_order: Mutex<MemberOrder>,
@@ -68,11 +69,11 @@ impl Known {
     }
 }
 
-/// A group to send, with the stage to wait for and the timeout.
+/// A signed group of transactions to send, with the stage to wait for and the timeout.
 #[derive(Clone, Debug)]
 pub(crate) struct Parcel {
     pub(crate) group: SignedGroup,
-    /// The encoded group.
+    /// The signed transactions, encoded as the request body.
     pub(crate) bytes: Bytes,
     pub(crate) bounds: Bounds,
     pub(crate) wait: Wait,
@@ -82,7 +83,8 @@ pub(crate) struct Parcel {
 /// A request to one member.
 struct MemberRequest {
     member: usize,
-    /// The sequences to look up first, because they have probably executed already.
+    /// The sequence numbers of transactions to look up before submitting, because they have
+    /// probably executed already.
     known: Option<Vec<u64>>,
     wait: Wait,
 }
@@ -179,8 +181,8 @@ struct Routing<'a> {
     allowed: usize,
     /// The members with a request in flight.
     busy: Vec<usize>,
-    /// The members that have just failed or rejected the group. They are skipped until the next
-    /// round.
+    /// The members that have just failed or rejected the submission. They are skipped until the
+    /// next round of retries.
     spent: Vec<usize>,
     /// The members whose response was counted in this round.
     helped: Vec<usize>,
@@ -227,7 +229,8 @@ impl<'a> Routing<'a> {
         let known = self.result_quorum.known();
         Some(MemberRequest {
             member,
-            // The claims so far were not enough, so wait for a certificate.
+            // A member has already claimed the results without proving them, so ask this one to
+            // wait for a certificate.
             wait: match known.is_some() {
                 true => self.result_quorum.wait().max(Wait::Durable),
                 false => self.result_quorum.wait(),
@@ -285,8 +288,8 @@ impl<'a> Routing<'a> {
             Heard::Helps => {
                 member_order.answered(member);
                 drop(member_order);
-                // Every member that we asked has responded without settling the group, so ask one
-                // more.
+                // Every member that we asked has responded, but some outcome is still unconfirmed,
+                // so ask one more member.
                 if self.busy.is_empty() && self.helped.len() >= self.allowed {
                     self.allowed = self.helped.len() + 1;
                 }
@@ -312,7 +315,7 @@ impl<'a> Routing<'a> {
         let mut backoff = self.known.backoff();
         backoff.silent(waited);
         self.silences += 1;
-        // If all members are slow, copies would only make them slower.
+        // Limit resends, because if all members are slow, resending only makes them slower.
         if !backoff.may_repeat() && self.silences < SILENCES_MAX {
             return;
         }
@@ -322,7 +325,8 @@ impl<'a> Routing<'a> {
         } else if let [oldest, rest @ ..] = self.busy.as_slice()
             && !rest.is_empty()
         {
-            // We are at the limit and all requests are silent, so replace the oldest.
+            // The maximum number of requests is in flight and none has been answered, so stop
+            // waiting for the oldest to make room for another.
             self.leave(*oldest);
         }
         let mut member_order = self.known.member_order();
@@ -349,7 +353,8 @@ impl<'a> Routing<'a> {
         }
     }
 
-    /// Frees the place of `member` for another request. A late response from it is still accepted.
+    /// Stops waiting for `member`, so that another member can be asked. A late response is still
+    /// accepted.
     fn leave(&mut self, member: usize) {
         self.busy.retain(|other| *other != member);
         self.left.push(member);
@@ -359,7 +364,8 @@ impl<'a> Routing<'a> {
     fn otherwise(&self, limit: Duration) -> ClientError {
         match &self.last {
             Some(ClientError::TimedOut { last, .. }) => timed_out(limit, last.clone()),
-            // Other members were reached and may still execute the group.
+            // Report a timeout, because other members were reached and may still execute the
+            // transactions.
             Some(ClientError::Unreachable { reason }) if !self.busy.is_empty() => {
                 timed_out(limit, reason.clone())
             }

@@ -1,8 +1,9 @@
 //! Verifies certificates, signed replies and proofs against the client's root of trust.
 //!
-//! With a genesis file, the client accepts only what follows from it through the view chain, and
-//! counts signed replies only from members of the newest proved view. Without one, it can only
-//! compare the responses of f + 1 members. The formats are in `docs/reference/formats.md`.
+//! With a genesis file, the client verifies each change of committee (each view) from the previous
+//! one. It accepts certificates only from those committees, and signed replies only from members of
+//! the newest one. Without a genesis file, it can only compare the responses of f + 1 members. The
+//! formats are in `docs/reference/formats.md`.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -20,7 +21,8 @@ use crate::committee::{Certificate, Height, Kind, MemberId, Sizes, ViewId};
 use crate::consortium::OUTCOME_BYTES_MAX;
 use crate::crypto::{Digest, Domain, Verifier};
 
-/// A client's root of trust: the genesis file, and the views that have been verified from it.
+/// A client's root of trust: the genesis file, and the later committees (views) that have been
+/// verified from it.
 ///
 /// Clones share the verified views.
 #[derive(Clone, Debug)]
@@ -99,8 +101,8 @@ impl Rules {
         }
     }
 
-    /// Adopts `walked` if it reaches a newer view. It must be an extension of a chain that
-    /// [`Rules::proved`] returned.
+    /// Replaces the verified history of committees with `walked`, if that reaches a newer view.
+    /// `walked` must extend a history that [`Rules::proved`] returned.
     pub(crate) fn learn(&self, walked: ViewChain) {
         if let Trust::Proved(views) = &self.trust {
             let mut views = locked(views);
@@ -118,7 +120,7 @@ impl Rules {
         }
     }
 
-    /// Returns whether `member` has a seat in the newest proved view, so that its replies count.
+    /// Returns whether `member` is on the newest verified committee, so that its replies count.
     pub(super) fn sits(&self, member: &MemberId) -> bool {
         match &self.trust {
             Trust::Proved(views) => locked(views).newest().view.seat_of(member).is_some(),
@@ -177,8 +179,8 @@ impl Rules {
         certified_root(proof, genesis, &self.checked)
     }
 
-    /// Checks that `proof` is for the transaction of `parcel` that `told` describes, and returns
-    /// `told` with the proved result.
+    /// Checks that `proof` is for a transaction that this client sent in `parcel`, and that it
+    /// matches the member's response `told`. Returns `told` with the proved result.
     pub(crate) fn shows(
         &self,
         proof: &TransactionProof,
@@ -205,8 +207,8 @@ impl Rules {
             .map_err(unproved)?;
         let index = usize::try_from(receipt.index).unwrap_or(usize::MAX);
         let ours = ours.iter().find(|one| one.sequence == told.sequence);
-        // The transaction may have executed in an earlier group with a different expiry, so compare
-        // only the sequence and the operation.
+        // The transaction may have executed from an earlier submission with a different expiry, so
+        // compare only the sequence and the operation.
         let is_ours = theirs.get(index).zip(ours).is_some_and(|(theirs, ours)| {
             theirs.sequence == ours.sequence && theirs.operation == ours.operation
         });
@@ -232,11 +234,12 @@ impl Rules {
         })
     }
 
-    /// Verifies the reply in `submitted`, and returns who claims what.
+    /// Verifies the signed reply in `submitted`, and returns the member and the result that it
+    /// claims.
     ///
     /// The member is identified by its signature. If a certificate covers the result
-    /// (`is_covered`), members may omit the signature, and the index `door` of the address
-    /// identifies it instead.
+    /// (`is_covered`), members may omit the signature. The member is then identified by `door`, its
+    /// index in the client's list of addresses.
     pub(crate) fn replier(
         &self,
         submitted: &Submitted,
@@ -292,7 +295,8 @@ impl Rules {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Voice {
     pub(crate) who: MemberId,
-    /// Whether `who` signed the claim. If not, `who` is derived from the index of the address.
+    /// Whether `who` signed the claim. If not, `who` is a placeholder that is derived from the
+    /// member's index in the client's list of addresses.
     pub(crate) is_signed: bool,
     /// The claimed height, index and result digest.
     pub(crate) says: (Height, u32, Digest),
@@ -307,8 +311,8 @@ pub(crate) fn shown_digest(outcome: &Outcome) -> Option<Digest> {
     Some(outcome_digest(outcome.code, &bytes))
 }
 
-/// Returns whether the result has the length to which members truncate the results that they
-/// remember.
+/// Returns whether the result may have been truncated. Members store at most `OUTCOME_BYTES_MAX`
+/// bytes of a result, so any result of exactly that length may be incomplete.
 fn is_cut(outcome: &Outcome) -> bool {
     let bytes = outcome.encoding.read(&outcome.value);
     bytes.is_some_and(|bytes| bytes.len() == OUTCOME_BYTES_MAX)

@@ -1,4 +1,5 @@
-//! Replaces the forgettable values in an operation with their stand-ins before it is signed.
+//! Replaces the forgettable (erasable) values in an operation with their salted digests before it
+//! is signed. The code calls such a digest a *stand-in*.
 //!
 //! A signed operation is stored in a block, where it cannot be erased. A forgettable value must
 //! therefore never be signed, not even as the expected value of a condition. The salt is random
@@ -17,7 +18,7 @@ use crate::application::records::wanted::plain_keys;
 use crate::application::records::{Condition, Mode, Operation, Space, digest_in, stand_in};
 use crate::crypto::{Domain, Hasher};
 
-/// A value with its salt and its stand-in.
+/// A forgettable value, its salt, and the salted digest that the ledger stores in its place.
 pub(super) struct Salted {
     pub(super) key: Bytes,
     pub(super) salt: [u8; 32],
@@ -37,7 +38,7 @@ struct Salting<'a> {
 
 impl Client {
     /// Submits `operation`, with an id if `named` has one. Values in the forgettable `spaces` are
-    /// replaced with stand-ins, and uploaded after the operation is durable.
+    /// replaced with salted digests, and uploaded after the operation is durable.
     pub(crate) async fn submit_salting(
         &self,
         (spaces, named): (&[Space], Option<(&Keystore, &str)>),
@@ -74,10 +75,11 @@ impl Client {
         }
     }
 
-    /// Chooses a salt for `value` and computes its stand-in.
+    /// Chooses a salt for `value` and computes the salted digest.
     ///
-    /// With an id or in a write-once space, a retry cannot commit a new stand-in. The salt is then
-    /// derived from the secret key, so that the retry can still upload the value for the first one.
+    /// With an idempotency id or in a write-once space, a retry cannot commit a different digest.
+    /// The salt is then derived from the secret key, so that a retry computes the same digest and
+    /// can still upload the value.
     pub(super) fn salt(
         &self,
         (space, id): (&Space, Option<&str>),
@@ -161,8 +163,9 @@ impl<'a> Salting<'a> {
         Ok(stand_in)
     }
 
-    /// Returns the bytes to sign for the condition that `key` has `value`. This is the ledger's
-    /// current stand-in if it matches `value`, and otherwise a stand-in that matches nothing.
+    /// Returns the bytes to sign for the condition that `key` has `value`. If the condition holds,
+    /// this is the salted digest that the ledger currently stores. Otherwise it is a digest that
+    /// matches nothing, so that the condition fails without revealing `value`.
     async fn expected(&self, key: &[u8], value: &[u8]) -> Result<Bytes, ClientError> {
         let (client, key) = (self.client, Bytes::copy_from_slice(key));
         let Some(space) = self.space(&key, value) else {
@@ -185,7 +188,7 @@ impl<'a> Salting<'a> {
         Ok(client.salt((space, self.id), &other, value)?.stand_in)
     }
 
-    /// Returns the forgettable space of `key`, unless `value` is already a stand-in.
+    /// Returns the forgettable space of `key`, unless `value` is already a salted digest.
     fn space(&self, key: &[u8], value: &[u8]) -> Option<&'a Space> {
         space_of(self.spaces, key).filter(|_| digest_in(value).is_none())
     }

@@ -1,4 +1,4 @@
-//! The client's background task, which batches submissions into signed groups.
+//! The client's background task, which batches submissions into groups that share one signature.
 //!
 //! A submission is sent at once if fewer than the maximum number of groups are in flight. Otherwise
 //! it waits, and is later sent together with the others that have arrived, in order. A group stays
@@ -31,15 +31,15 @@ pub(crate) struct Job {
     pub(crate) tell: oneshot::Sender<Told>,
 }
 
-/// The size limits of a group.
+/// The size limits of a group of transactions that share one signature.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupBounds {
     pub(crate) transactions_max: usize,
     pub(crate) bytes_max: usize,
 }
 
-/// Removes the jobs for the next group from the front of `waiting`. Takes at least one job if there
-/// is any.
+/// Removes the jobs that will be signed and sent together from the front of `waiting`. Takes at
+/// least one job if there is any.
 pub(crate) fn take_group(waiting: &mut VecDeque<Job>, bounds: GroupBounds) -> Vec<Job> {
     let Some(wait) = waiting.front().map(|job| job.wait) else {
         return Vec::new();
@@ -103,7 +103,8 @@ impl Session {
         }
     }
 
-    /// Moves the jobs that are already in the channel to `waiting`, so that they can share a group.
+    /// Moves the jobs that are already in the channel to `waiting`, so that they can share a
+    /// signature.
     fn take_waiting(&mut self) {
         while self.waiting.len() < QUEUE_MAX
             && let Ok(job) = self.jobs.try_recv()
@@ -113,7 +114,7 @@ impl Session {
     }
 }
 
-/// Signs and sends one group, and passes each job its result.
+/// Signs `jobs` as one group, sends it, and passes each job its result.
 async fn settle(shared: Arc<Shared>, jobs: Vec<Job>) {
     let start = Instant::now();
     let told = match sign(&shared, &jobs).await {

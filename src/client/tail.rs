@@ -27,17 +27,18 @@ use crate::api::{BOOTSTRAPPING, Chosen, Event, EventFilter, Problem, RECEIPTS_MA
 use crate::committee::Sizes;
 use crate::crypto::Digest;
 
-/// After this long without an event, another member is asked whether it has one.
+/// After this long without an event, a member is asked whether it has newer events, in case the
+/// current stream is stuck.
 const SILENCE_FIRST: Duration = Duration::from_millis(250);
-/// That interval doubles up to this value on an idle ledger.
+/// On an idle ledger, the interval between checks for newer events doubles up to this value.
 const SILENCE_MOST: Duration = Duration::from_secs(2);
-/// How long that member may take to respond.
+/// How long a member may take to respond to a check for newer events.
 const LOOK: Duration = Duration::from_millis(400);
 /// Members send a keep-alive every 10 s, so a stream that misses two of them is dead.
 const LIFE: Duration = Duration::from_secs(25);
 /// The pause after every member has failed once.
 const ROUND: Duration = Duration::from_millis(250);
-/// A batch ends when no further claim arrives within this time.
+/// A batch of events is verified as soon as no further event arrives within this time.
 const LINGER: Duration = Duration::from_millis(1);
 /// A batch also ends after this time, which bounds the delay that batching adds.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
@@ -68,22 +69,24 @@ pub struct Tail {
     hedge: Arc<Hedge>,
     limit: Duration,
     filter: EventFilter,
-    /// The chain of the rules, or else of the first stream.
+    /// The chain ID that every member must report. It comes from the genesis file, or else from the
+    /// first stream that was opened.
     chain: Option<Digest>,
     verifier: Option<Arc<EventVerifier>>,
     next: u64,
-    /// Steps that are ready to be delivered.
+    /// Events and reports of skipped events that are ready to be delivered.
     ready: VecDeque<Chosen>,
     current: Option<Current>,
-    /// The members that made a false claim, each with the error. They are not used again.
+    /// For each member, the verification error if it sent a false event. Such members are not used
+    /// again.
     liars: Vec<Option<AskError>>,
     /// The member that was last asked whether it has more events.
     looked: usize,
     /// The time since which no stream has made progress.
     stuck: Option<Instant>,
-    /// The number of streams that failed since then.
+    /// The number of streams that have failed since the last progress.
     failures: usize,
-    /// The error of the last of them.
+    /// The error of the last stream that failed.
     trouble: Option<AskError>,
     has_begun: bool,
 }
@@ -93,14 +96,14 @@ struct Current {
     member: usize,
     stream: EventStream,
     opened: Instant,
-    /// Whether it replaced a working stream because its member claimed to be ahead.
+    /// Whether this stream replaced a working one because its member claimed to have newer events.
     is_replacement: bool,
     batch: Batch,
-    /// The error that ended the stream. It is handled after the claims before it.
+    /// The error that ended the stream. It is handled after the events that arrived before it.
     ended: Option<AskError>,
 }
 
-/// The claims of the current stream that are not verified yet.
+/// The events of the current stream that are not verified yet.
 enum Batch {
     Empty,
     Gathering {
@@ -115,7 +118,7 @@ enum Batch {
 
 struct Verified {
     steps: VecDeque<Chosen>,
-    /// The claims that the evidence did not cover.
+    /// The remaining events of the batch, which the proof did not cover.
     rest: VecDeque<Chosen>,
 }
 
@@ -123,7 +126,7 @@ struct Verified {
 enum Met {
     Step(Chosen),
     Failed(AskError),
-    /// The stream is silent, and this member says that it has more.
+    /// The stream is silent, but the member with this index reports that it has newer events.
     Ahead(usize),
 }
 
@@ -229,7 +232,7 @@ impl Tail {
         }
     }
 
-    /// Opens a stream, reads from it, or verifies what was read, whichever is due.
+    /// Does the next piece of work: opens a stream, reads from it, or verifies what was read.
     async fn advance(&mut self) -> Result<(), AskError> {
         let Some(current) = &mut self.current else {
             return self.open().await;
@@ -283,7 +286,8 @@ impl Tail {
             }
             Err(error) => error,
         };
-        // One member must not end the stream by rejecting faster than the others respond.
+        // A rejection is final only if enough members agree on it. Otherwise one faulty member
+        // could end the stream by rejecting the request faster than the others respond.
         let is_final = if is_no(&error) {
             let listed = self.hedge.count();
             let faults = self.verifier.as_ref().map_or(1, |it| it.faults());
@@ -309,7 +313,8 @@ impl Tail {
             let has_worked = current.is_replacement || current.opened.elapsed() > ROUND * 4;
             since = has_worked.then(Instant::now);
         }
-        // A member that is starting will be back, even if that takes longer than the limit.
+        // Do not time out while a member is starting, because it will be back even if that takes
+        // long.
         let stuck = since.or(self.stuck.filter(|_| !is_starting(&error)));
         let stuck = stuck.unwrap_or_else(Instant::now);
         self.stuck = Some(stuck);
@@ -392,7 +397,7 @@ impl Current {
         }
     }
 
-    /// Starts a batch with `claims`.
+    /// Starts collecting a batch of events to verify, beginning with `claims`.
     fn gather(&mut self, claims: VecDeque<Chosen>) {
         self.batch = Batch::Gathering {
             claims,
@@ -402,7 +407,8 @@ impl Current {
         };
     }
 
-    /// Completes the batch and returns its verified prefix, or `None` if there are no claims.
+    /// Finishes collecting the current batch and verifies it. Returns the verified events, which
+    /// may be only the first ones, or `None` if there is no batch.
     async fn verify(
         &mut self,
         verifier: &Arc<EventVerifier>,
@@ -458,7 +464,7 @@ impl Batch {
     }
 }
 
-/// Reads a stream while asking the members whether they have more.
+/// Reads a stream while asking the members in turn whether they have newer events.
 struct Watched<'a> {
     source: &'a dyn Source,
     liars: &'a [Option<AskError>],
@@ -479,7 +485,8 @@ impl Watched<'_> {
         }
         let mut silence = SILENCE_FIRST;
         loop {
-            // The streaming member takes its turn too, because its stream alone may be cut off.
+            // Also ask the member that we stream from, because it may be healthy while only the
+            // stream's connection is broken.
             let look = async {
                 sleep(silence).await;
                 *looked = (*looked + 1) % liars.len();

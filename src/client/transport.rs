@@ -64,8 +64,8 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns the number of members that can be reached.
     fn members_count(&self) -> usize;
 
-    /// Sends the encoded `group` to one member, which responds when it has reached the stage `wait`
-    /// or `limit` has passed.
+    /// Sends the signed transactions in `group` to one member, which responds when they have
+    /// reached the stage `wait` or `limit` has passed.
     fn submit(
         &self,
         member: usize,
@@ -145,8 +145,8 @@ pub trait Transport: Send + Sync + 'static {
         &[]
     }
 
-    /// Returns the members that the overlay of one member considers suspect, dead or departed. The
-    /// default returns none.
+    /// Returns the members that one member's failure detector considers suspect, dead or departed.
+    /// The default returns none.
     fn suspects(&self, _member: usize) -> Asked<'_, Vec<MemberId>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
@@ -154,7 +154,7 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns the status of one member, which includes its height.
     fn status(&self, member: usize) -> Asked<'_, Status>;
 
-    /// Returns one page of the view chain, starting at the view `from`.
+    /// Returns one page of the history of committees, starting at the view (epoch) `from`.
     fn views(&self, member: usize, from: ViewId) -> Asked<'_, Views>;
 }
 
@@ -230,7 +230,8 @@ impl Api {
             Ok(served) => Ok(Standing::Serving(Box::new(served))),
             Err(error) => match read(status, &body) {
                 Ok(starting) => Ok(Standing::Starting(Box::new(starting))),
-                // Neither form matches, so report the error for the usual one.
+                // The response is neither a running nor a starting member's status. Report the
+                // error from parsing it as a running member's, which is the usual case.
                 Err(_) => Err(error),
             },
         }
@@ -269,7 +270,8 @@ impl Api {
         self.get("/v1/signers", limit).await
     }
 
-    /// Returns one page of the view chain, starting at the view `from` (`GET /v1/views`).
+    /// Returns one page of the history of committees, starting at the view (epoch) `from`
+    /// (`GET /v1/views`).
     pub async fn views(&self, from: ViewId, limit: Duration) -> Result<Views, AskError> {
         self.get(&format!("/v1/views?from={from}"), limit).await
     }
@@ -432,7 +434,8 @@ impl Api {
         })
     }
 
-    /// Submits an encoded signed group, and waits for the stage `wait` (`POST /v1/transactions`).
+    /// Submits an encoded group of signed transactions, and waits for the stage `wait`
+    /// (`POST /v1/transactions`).
     pub async fn submit(
         &self,
         group: Bytes,
@@ -524,7 +527,7 @@ async fn within<T>(
         .unwrap_or(Err(AskError::Silent))
 }
 
-/// The error response to a group in which every transaction was rejected.
+/// The error response to a submission in which every transaction was rejected.
 #[derive(serde::Deserialize)]
 struct AllRefused {
     transactions: Vec<Refused>,

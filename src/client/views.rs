@@ -1,4 +1,5 @@
-//! Extends the client's view chain when a member refers to a view that it has not verified yet.
+//! Extends the client's verified history of committees (the view chain) when a member refers to a
+//! newer committee.
 //!
 //! Each page of the chain is verified before the next one is requested, so a member that lies can
 //! waste only one page.
@@ -9,12 +10,12 @@ use crate::api::{ProvedAnswers, Settled};
 use crate::blocks::{Step, ViewChain};
 use crate::crypto::Verifier;
 
-/// Extends `chain` to the newest view that `member` can prove.
+/// Extends `chain`, the verified history of committees, to the newest one that `member` can prove.
 ///
 /// # Errors
 ///
-/// Fails if a request fails or a step is invalid. `chain` keeps the views that were verified before
-/// the error.
+/// Fails if a request fails or a committee change is invalid. `chain` keeps the changes that were
+/// verified before the error.
 pub async fn walk_views(
     chain: &mut ViewChain,
     transport: &dyn Transport,

@@ -16,11 +16,12 @@ use crate::api::{DetailedBlock, DetailedEvent, Event};
 
 /// The pause before a member that lags is asked again.
 const RETRY: Duration = Duration::from_millis(20);
-/// The most JSON that is collected after the first page of a block, because the number of pages is
-/// only the member's claim. It is twice what a block can contain with the default parameters.
+/// The maximum size of a block's pages after the first, in bytes of JSON. A limit is needed because
+/// a faulty member could send pages forever. It is twice what a block can contain with the default
+/// parameters.
 const LATER_PAGES_BYTES_MAX: usize = 512 << 20;
 
-/// What one member says about a claim.
+/// Whether one member confirms the data that another member sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Vote {
     Agrees,
@@ -73,7 +74,7 @@ pub(super) async fn poll<F: Future<Output = Vote>>(
         }
         last
     };
-    // With twice as many requests as needed, f silent members hold up nothing.
+    // Ask up to `2 * needed + 1` members at once, so that f silent members do not delay the result.
     let votes = stream::iter(members).map(final_vote);
     let mut votes = pin!(votes.buffer_unordered(2 * needed + 1));
     let mut tally = Tally::default();
@@ -122,7 +123,8 @@ impl Api {
     }
 }
 
-/// Returns the events of a whole block. A group that occurs twice in a block executes only once.
+/// Returns the events of a whole block. A transaction that occurs twice in a block executes only
+/// once, so it yields one event.
 pub(super) fn events_of(block: &DetailedBlock) -> Vec<DetailedEvent> {
     let (header, mut seen, mut events) = (&block.header, BTreeSet::new(), Vec::new());
     for detailed in &block.transactions {

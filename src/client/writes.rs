@@ -1,7 +1,9 @@
-//! Writes of a single key that first check whether it is in a forgettable space.
+//! Writes of a single key that first check whether it is in a forgettable space (a key prefix whose
+//! values must stay erasable).
 //!
-//! The ledger rejects a plain value for such a space only after storing it in a block, from which
-//! it can never be erased. [`Client::submit`] does not check, because the check costs a request.
+//! Such a space accepts only salted digests. The ledger rejects any other value, but only after
+//! storing it in a block, from which it can never be erased. [`Client::submit`] does not check,
+//! because the check costs a request.
 
 use super::forgettable::invalid;
 use super::{Client, ClientError};
