@@ -17,7 +17,7 @@ use super::problem::Refusal;
 use super::proved::ProvedAnswers;
 use crate::blocks::{Chance, WithChance};
 
-const IS_JSON: &str = "a response of strings and numbers has a JSON form";
+const IS_JSON: &str = "a response should serialize to JSON";
 
 /// [`ProvedAnswers`] in which some results have not been loaded yet.
 pub struct DeferredAnswers {

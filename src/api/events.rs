@@ -138,7 +138,7 @@ pub(super) fn come_again(problem: &Problem) -> String {
 /// Formats an `error` event. It has no ID, so a client that reconnects resumes where it was.
 fn ending(problem: &Problem) -> String {
     let json = serde_json::to_string(problem);
-    let json = json.expect("a problem of strings and numbers has a JSON form");
+    let json = json.expect("an error response should serialize to JSON");
     format!("event: error\ndata: {json}\n\n")
 }
 
@@ -238,7 +238,7 @@ impl Reader {
                 serde_json::to_string(&CloudEvent::new(&self.chain, event, chance))
             }
         };
-        json.expect("an event of strings and numbers has a JSON form")
+        json.expect("an event should serialize to JSON")
     }
 
     /// Marks the stream as ended and returns its last chunk.

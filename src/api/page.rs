@@ -46,7 +46,7 @@ const FILES: &[(&str, &str)] = files! {
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let script = INDEX.split_once("<script type=\"module\">");
     let script = script.and_then(|(_, rest)| rest.split_once("</script>"));
-    let (script, _) = script.expect("the page has a script");
+    let (script, _) = script.expect("index.html must contain an inline module script");
     // A browser normalises line endings before hashing, and a checkout may have CRLF.
     let digest = sha256(&[script.replace("\r\n", "\n").as_bytes()]);
     format!(

@@ -91,7 +91,7 @@ impl ResponseBudget {
         let reservation = reservation.ok_or_else(Problem::too_many_large_responses)?;
         let (mut parts, body) = response.into_parts();
         let bytes = to_bytes(body, usize::MAX).await;
-        let mut rest = bytes.expect("a body of known size is in memory");
+        let mut rest = bytes.expect("a body of known size should already be in memory");
         parts.headers.insert(CONTENT_LENGTH, size.into());
         let pieces = std::iter::from_fn(move || {
             let _held_by_the_body = &reservation;

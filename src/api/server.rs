@@ -267,7 +267,7 @@ fn farewell(problem: &Problem, request: &[u8]) -> String {
         true => ("200 OK", events::MEDIA, events::come_again(problem)),
         false => {
             let body = serde_json::to_string(problem);
-            let body = body.expect("a problem of strings and numbers has a JSON form");
+            let body = body.expect("an error response should serialize to JSON");
             ("503 Service Unavailable", "application/json", body)
         }
     };

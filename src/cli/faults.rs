@@ -351,7 +351,7 @@ fn collect(document: &Value, wanted: &str, take: &mut impl FnMut(&Value)) {
 /// committee changes. Also returns the first verification error, if any.
 fn proved(genesis: &Genesis, lists: Vec<Value>) -> (ViewChain, Option<String>) {
     let chain = ViewChain::of(genesis);
-    let mut chain = chain.expect("a validated genesis file defines the first view");
+    let mut chain = chain.expect("a validated genesis file must define the first committee");
     let mut broken = None;
     for list in lists {
         let known = usize::try_from(chain.newest().view.id().0).unwrap_or(usize::MAX);

@@ -58,7 +58,7 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> 
     };
     // The public file is JSON regardless of `--output`, because `init` reads it.
     let text = serde_json::to_string_pretty(&founder);
-    let text = text.expect("a founder of strings and keys has a JSON form");
+    let text = text.expect("a founder's public file should serialize to JSON");
     Output::new(common).lines(&text)?;
     Ok(ExitCode::SUCCESS)
 }
@@ -116,7 +116,9 @@ pub(crate) fn furnish(
 pub(crate) fn listen_at(address: &str, dir: &Path) -> Result<(SocketAddr, SocketAddr), Failure> {
     let free = || {
         let pairs = ports::free_pairs(1, &node_access::ports_beside(dir))?;
-        Ok(*pairs.first().expect("one pair was requested"))
+        Ok(*pairs
+            .first()
+            .expect("`free_pairs` must return the one requested pair of addresses"))
     };
     if address.is_empty() {
         return free();

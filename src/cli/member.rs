@@ -290,7 +290,7 @@ async fn operation(
         | MembersVerb::Identity { .. }
         | MembersVerb::Approve { .. }
         | MembersVerb::Convict { .. } => {
-            unreachable!("`run` handles these commands itself")
+            unreachable!("`run` must handle these commands without calling `operation`")
         }
         MembersVerb::Invite { identity } => Operation::Move(Motion::Invite(*identity)),
         MembersVerb::Join {

@@ -356,7 +356,7 @@ pub(crate) fn settings(dir: Option<&Path>) -> Result<Settings, Failure> {
     });
     Ok(Settings {
         as_toml: hosts.and(&door.and(&overlay.and(&config.explained()))),
-        as_json: as_json.expect("settings of strings and numbers have a JSON form"),
+        as_json: as_json.expect("the settings should serialize to JSON"),
     })
 }
 

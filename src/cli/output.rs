@@ -98,7 +98,7 @@ fn json<T: Serialize>(value: &T, is_pretty: bool) -> String {
     } else {
         serde_json::to_string(value)
     };
-    text.expect("what is printed is strings, numbers and lists of them")
+    text.expect("a command's output should serialize to JSON")
 }
 
 /// Prints an escaped message on standard error.

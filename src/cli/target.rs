@@ -86,7 +86,7 @@ impl Cluster {
     /// Replaces the file in `folder` atomically.
     pub(crate) fn write(&self, folder: &Path) -> Result<(), Failure> {
         let text = serde_json::to_string_pretty(self);
-        let text = text.expect("addresses and names have a JSON form") + "\n";
+        let text = text.expect("the list of members should serialize to JSON") + "\n";
         let path = folder.join(CLUSTER_FILE);
         // The process id keeps concurrent writers from sharing a temporary file.
         let draft = folder.join(format!("{CLUSTER_FILE}.{}", std::process::id()));

@@ -33,7 +33,7 @@ pub(crate) async fn verify(
 pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Report, Failure> {
     let start = Instant::now();
     let chain = ViewChain::of(genesis);
-    let mut chain = chain.expect("a validated genesis file defines the first view");
+    let mut chain = chain.expect("a validated genesis file must define the first committee");
     let mut report = Report {
         finality: "certificate".into(),
         ..Report::default()

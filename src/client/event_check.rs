@@ -61,7 +61,10 @@ pub(crate) struct EventChecker {
 impl EventChecker {
     /// Creates a checker. `rules` must come from a genesis document.
     pub(crate) fn new(rules: Rules) -> Self {
-        assert!(rules.is_checked(), "proofs need a genesis document");
+        assert!(
+            rules.is_checked(),
+            "verifying events requires rules that have a genesis file"
+        );
         let application = rules.genesis().and_then(|genesis| {
             let registry = Registry::standard().ok()?;
             Some((registry.get(&genesis.parameters.application).ok()?.make)())

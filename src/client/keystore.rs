@@ -162,11 +162,13 @@ impl Keystore {
     ) -> Result<Kept, ClientError> {
         make_private(&self.folder)?;
         let path = self.id_path(chain, client, &fresh.id);
-        let folder = path.parent().expect("an id's path has a parent");
+        let folder = path
+            .parent()
+            .expect("the path of a saved id must have a parent directory");
         make_private(folder)?;
         self.make_room(folder, present)?;
         let text = serde_json::to_string_pretty(&fresh);
-        let text = text.expect("a group of digests and hex has a JSON form") + "\n";
+        let text = text.expect("a saved transaction should serialize to JSON") + "\n";
         place(&path, text.as_bytes()).map_err(failed(&path))?;
         let kept = self.kept(chain, client, &fresh.id)?;
         Ok(kept.unwrap_or(fresh))
@@ -216,7 +218,7 @@ impl Keystore {
 pub fn sequence_of(client: &PublicKey, id: &str) -> u64 {
     let digest = id_digest(client, id);
     let (first, _) = digest.as_bytes().split_at(8);
-    u64::from_le_bytes(first.try_into().expect("eight bytes were split off"))
+    u64::from_le_bytes(first.try_into().expect("the slice must have eight bytes"))
 }
 
 fn id_digest(client: &PublicKey, id: &str) -> Digest {

@@ -206,7 +206,7 @@ impl Liveness {
     }
 
     fn sights(&self) -> MutexGuard<'_, Sights> {
-        self.sights.lock().expect("no holder of this lock panics")
+        self.sights.lock().expect("the lock should not be poisoned")
     }
 }
 

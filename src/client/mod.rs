@@ -301,7 +301,7 @@ impl Shared {
         let now = Instant::now();
         *self.height_at() = Some(now);
         if let Some(pace) = &self.pace {
-            let mut pace = pace.lock().expect("no holder of this lock panics");
+            let mut pace = pace.lock().expect("the lock should not be poisoned");
             pace.saw(self.present(), now);
         }
     }
@@ -310,7 +310,7 @@ impl Shared {
     fn expiry_blocks(&self) -> u64 {
         let most = self.options.expiry_blocks;
         self.pace.as_ref().map_or(most, |pace| {
-            let pace = pace.lock().expect("no holder of this lock panics");
+            let pace = pace.lock().expect("the lock should not be poisoned");
             pace.expiry_blocks(most)
         })
     }
@@ -318,7 +318,7 @@ impl Shared {
     fn height_at(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
         self.height_at
             .lock()
-            .expect("no holder of this lock panics")
+            .expect("the lock should not be poisoned")
     }
 
     /// Asks the members for the height, unless the known height is recent.

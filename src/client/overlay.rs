@@ -24,7 +24,7 @@ impl Api {
         order: &UserEventOrder,
         limit: Duration,
     ) -> Result<(), AskError> {
-        let body = serde_json::to_vec(order).expect("an order has a JSON form");
+        let body = serde_json::to_vec(order).expect("a user event should serialize to JSON");
         self.post("/v1/overlay/events", body.into(), limit).await
     }
 }

@@ -75,7 +75,7 @@ impl Roots {
     pub(super) fn config(&self) -> ClientConfig {
         ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
-            .expect("the ring provider has suites of TLS 1.3")
+            .expect("the ring crypto provider should support TLS 1.3")
             .with_root_certificates(self.trusted.clone())
             .with_no_client_auth()
     }

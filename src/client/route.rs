@@ -57,11 +57,13 @@ impl Known {
     pub(crate) fn member_order(&self) -> MutexGuard<'_, MemberOrder> {
         self.member_order
             .lock()
-            .expect("no holder of this lock panics")
+            .expect("the lock should not be poisoned")
     }
 
     pub(crate) fn backoff(&self) -> MutexGuard<'_, Backoff> {
-        self.backoff.lock().expect("no holder of this lock panics")
+        self.backoff
+            .lock()
+            .expect("the lock should not be poisoned")
     }
 
     pub(crate) fn liveness(&self) -> &Liveness {

@@ -319,7 +319,7 @@ fn is_cut(outcome: &Outcome) -> bool {
 }
 
 fn locked(views: &Mutex<ViewChain>) -> MutexGuard<'_, ViewChain> {
-    views.lock().expect("no holder of this lock panics")
+    views.lock().expect("the lock should not be poisoned")
 }
 
 pub(crate) fn unproved(reason: impl ToString) -> ClientError {

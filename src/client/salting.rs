@@ -57,7 +57,7 @@ impl Client {
         let salted = salting.operation(&operation).await?;
         assert!(
             !needs_salt(spaces, &salted),
-            "a forgettable value is never signed"
+            "forgettable values must be replaced with salted digests before signing"
         );
         self.submit_with(named, salted.into(), &salting.values)
             .await

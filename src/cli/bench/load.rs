@@ -134,7 +134,7 @@ pub(crate) async fn drive<S: Service>(
             sleep_until(due).await;
         }
         let place = Arc::clone(&places).acquire_owned().await;
-        let place = place.expect("the semaphore is never closed");
+        let place = place.expect("the semaphore should never be closed");
         let due = if rate.is_some() { due } else { Instant::now() };
         if Instant::now() >= end {
             break;

@@ -171,7 +171,7 @@ async fn replace(
         let heard = targets.every(async |api, limit| api.status(limit).await);
         let heard = targets.heard(heard.await)?;
         // A single member may be partitioned and misjudge the ledger's condition.
-        let status = voice(heard.iter()).expect("`heard` returns at least one response");
+        let status = voice(heard.iter()).expect("`heard` must return at least one response");
         node_access::check_ledger(folder, &status.member.chain)?;
         let me = MemberId::of(&node_access::identity(folder)?.public());
         check_spared(&status.order, &status.views, me)?;

@@ -116,7 +116,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
         }
         (Some(Form::Cloudevents), None) => {
             let json = serde_json::to_string(&CloudEvent::new(&chain, &event, chance));
-            output.lines(&json.expect("an event of strings and numbers has a JSON form"))
+            output.lines(&json.expect("an event should serialize to JSON"))
         }
     };
     if let Some(from) = args.from.filter(|from| *from >= kept.end) {

@@ -185,6 +185,6 @@ fn metrics(standing: &Standing) -> String {
         registry.register(name, help, gauge);
     }
     let mut text = String::new();
-    encode(&mut text, &registry).expect("gauges can be written to a string");
+    encode(&mut text, &registry).expect("encoding the metrics as text should not fail");
     text
 }
