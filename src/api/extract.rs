@@ -143,7 +143,7 @@ pub(super) async fn read_body(
 /// The layout is the one in `blocks::codec`. Every field has a fixed position, so a group has only
 /// one valid encoding.
 pub(super) fn read_group(body: &Bytes) -> Result<SignedGroup, Problem> {
-    let bad = |why: &str| Problem::malformed(format!("not an encoded group: {why}"));
+    let bad = |why: &str| Problem::malformed(format!("invalid signed transactions: {why}"));
     let Some(operations) = body.len().checked_sub(GROUP_FRAME_BYTES) else {
         return Err(bad("shorter than a key, a length and a signature"));
     };

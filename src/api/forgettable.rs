@@ -139,19 +139,18 @@ fn held<T>(holding: Holding<T>) -> Result<T, Problem> {
     Err(match holding {
         Holding::Held(held) => return Ok(held),
         Holding::Lacking => {
-            let what = "the value of this stand-in".into();
+            let what = "the value with this salted digest".into();
             Refusal::NotFound { what }.into()
         }
         Holding::Forgotten => {
-            let help =
-                "The value was erased permanently. Its stand-in can still be read and proved.";
+            let help = "The value was erased permanently. Its salted digest stays on the ledger.";
             Problem::new(410, "forgotten", "this value was forgotten", help)
         }
         Holding::Absent => {
             let message =
-                "this key has no retained version with this stand-in in a forgettable space";
-            let help =
-                "Write the stand-in to the key first. If you have just done so, retry shortly.";
+                "this key has no retained version with this salted digest in a forgettable space";
+            let help = "First submit a transaction that sets the key to the value's salted \
+                        digest. If you have just done so, retry shortly.";
             Problem::new(404, "absent", message, help)
         }
     })

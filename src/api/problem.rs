@@ -154,8 +154,8 @@ impl Problem {
     }
 
     pub(super) fn media_type() -> Self {
-        let help = "Send a signed group as application/octet-stream. A member that signs for its \
-                    callers, as in `consortium dev`, also accepts an operation as \
+        let help = "Send signed transactions as application/octet-stream. A member that signs for \
+                    its callers, as in `consortium dev`, also accepts an operation as \
                     application/json.";
         Self::new(415, "media_type", "unsupported content type", help)
     }

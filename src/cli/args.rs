@@ -192,7 +192,7 @@ pub(crate) enum MemberVerb {
     /// Copy a member's certified blocks to a directory or an object store.
     #[command(after_help = ARCHIVE_HELP)]
     Archive(ArchiveArgs),
-    /// Create a successor for a ledger that has permanently stopped.
+    /// Create a new ledger from the state of one that has permanently stopped.
     #[command(after_help = RESTORE_HELP)]
     Restore(RestoreArgs),
     /// Create, show or rotate a member's keys.
@@ -397,7 +397,7 @@ pub(crate) struct ViewsOfGenesis {
     /// Start a new view (epoch) every N blocks. N is at least 8, or 0 to disable this.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) rotation_blocks: u32,
-    /// Use a random sample as the committee from N eligible members upwards (at most 256).
+    /// Draw the committee at random if there are N or more eligible members (N is at most 256).
     #[arg(long, value_name = "N", default_value_t = 100)]
     pub(crate) everyone_below: u32,
 }
@@ -501,16 +501,16 @@ pub(crate) struct VerifyArgs {
     /// Verify this archive.
     #[arg(long, value_name = "URL")]
     pub(crate) archive: Option<String>,
-    /// Fetch the chain of views from the members and verify it.
+    /// Fetch the history of committees from the members and verify it.
     #[arg(long)]
     pub(crate) views: bool,
-    /// Also check that this ledger succeeds the ledger with this genesis file.
+    /// Also check that this ledger was restored from the ledger with this genesis file.
     #[arg(long, value_name = "FILE")]
     pub(crate) predecessor: Option<PathBuf>,
-    /// Replay the predecessor from this member directory, up to the point of succession.
+    /// Replay the predecessor from this member directory, up to the block that was restored.
     #[arg(long, value_name = "DIR", requires = "predecessor")]
     pub(crate) predecessor_dir: Option<PathBuf>,
-    /// Replay the predecessor from this archive, up to the point of succession.
+    /// Replay the predecessor from this archive, up to the block that was restored.
     #[arg(
         long,
         value_name = "URL",
@@ -537,7 +537,7 @@ pub(crate) struct BenchArgs {
     /// Size of each operation in bytes.
     #[arg(long, default_value_t = 512)]
     pub(crate) size: usize,
-    /// Guarantees to measure with. Only R is supported.
+    /// Durability and signing mode. Only R, the mode of a real ledger, is supported.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) mode: BenchMode,
     /// Maximum number of transactions that share one signature.

@@ -28,7 +28,7 @@ pub(crate) enum LabVerb {
     /// Predict the throughput and latency of ledgers of several sizes with a cost model.
     #[command(after_help = scale::HELP)]
     Scale(scale::ScaleArgs),
-    /// Compare the cost per block of the group engines, by ledger size and message loss.
+    /// Compare the cost per block of the finality protocols, by ledger size and message loss.
     #[command(after_help = engines::HELP)]
     Engines(engines::EnginesArgs),
     /// Count Snowball's wrong decisions under forks and Byzantine members.

@@ -109,7 +109,7 @@ pub(crate) enum MembersVerb {
     Weight {
         /// The member's id.
         id: MemberId,
-        /// The new weight, from 0 (never seated) to 256.
+        /// The new weight, from 0 (never on the committee) to 256.
         weight: u32,
     },
     /// Leave the ledger when the next view starts.
@@ -129,7 +129,7 @@ pub(crate) enum MembersVerb {
     #[command(
         after_help = "Example:  consortium member identity alpha-2 --dir alpha\n\
         Keys and settings are created in NEW_DIR if needed. Start it, and stop the old member\nn\
-        once `consortium member list` shows that the new one is seated."
+        once `consortium member list` shows that the new one is on the committee."
     )]
     Identity {
         /// The directory for the new identity.
@@ -169,7 +169,7 @@ pub(crate) enum MembersVerb {
 /// The option that pins a root of trust that is later than the genesis file.
 #[derive(Debug, Args)]
 pub(crate) struct Root {
-    /// Follow only the chain in which this block started this view. Saved as `pin` in member.toml.
+    /// Trust only a chain in which view (epoch) VIEW starts at block DIGEST. Saved in member.toml.
     #[arg(long, value_name = "VIEW:DIGEST")]
     pub(crate) pin: Option<Pin>,
 }
@@ -199,13 +199,13 @@ pub(crate) struct ParametersArgs {
     /// Number of blocks within which the next committee must announce its keys.
     #[arg(long, value_name = "N")]
     assemble_blocks: Option<u32>,
-    /// Use a random sample as the committee from N eligible members upwards.
+    /// Draw the committee at random if there are N or more eligible members.
     #[arg(long, value_name = "N")]
     everyone_below: Option<u32>,
-    /// Share of Byzantine members that a sample must tolerate, in parts per million.
+    /// Share of Byzantine members that a random committee must tolerate, in parts per million.
     #[arg(long, value_name = "PPM")]
     byzantine_ppm: Option<u32>,
-    /// Share of crashed members that a sample must tolerate, in parts per million.
+    /// Share of crashed members that a random committee must tolerate, in parts per million.
     #[arg(long, value_name = "PPM")]
     crashed_ppm: Option<u32>,
     /// Accepted risk: one sampled committee in N may have too many faulty members.
@@ -399,8 +399,8 @@ async fn identity(
     Output::new(common).document(&told, Told::table)?;
     let heir = word(heir);
     say(format!(
-        "next: run `consortium start --dir {heir}`. It takes over the seat in the next view, and \
-         you can then stop the old member"
+        "next: run `consortium start --dir {heir}`. It replaces the old member when the next \
+         view (epoch) starts, and you can then stop the old member"
     ));
     Ok(ExitCode::SUCCESS)
 }

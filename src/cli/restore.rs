@@ -31,13 +31,13 @@ use crate::storage::{Access, Objects, without_secrets};
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
-    /// Public files of the successor's founders, from `key generate` in new directories.
+    /// Public files of the new ledger's founders, from `key generate` in new directories.
     #[arg(long, value_name = "FILE", num_args = 1..)]
     founder: Vec<PathBuf>,
     /// Where to write the genesis file. The state is written next to it [default: genesis.json].
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
-    /// Name of the successor [default: the old ledger's name].
+    /// Name of the new ledger [default: the old ledger's name].
     #[arg(long)]
     name: Option<String>,
     /// Read this archive instead of a member. --dir is then the output directory, and without
@@ -70,8 +70,8 @@ impl Source<'_> {
             }
             Source::Archive(..) => {
                 "nothing was created. Restore from another archive or from a member's directory. \
-                 If there is none, move the named object and all later ones (including tails) out \
-                 of the archive, and restore the blocks before them"
+                 If there is none, move the named object and all later ones (including tail files) \
+                 out of the archive, and restore the blocks before them"
             }
         }
     }

@@ -35,10 +35,10 @@ const HUNT_SEEDS: u64 = 200;
 /// The arguments of `simulate`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SimulateArgs {
-    /// Simulate the world with this seed
+    /// Run one simulation with this seed
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
-    /// Simulate this many worlds with consecutive seeds
+    /// Run this many simulations with consecutive seeds
     #[arg(long)]
     pub(crate) seeds: Option<u64>,
     /// The first seed for --seeds
@@ -70,7 +70,7 @@ pub(crate) struct SimulateArgs {
     /// Take a checkpoint and prune after this many blocks (at least 8, or 0 for never)
     #[arg(long, default_value_t = 0, value_name = "N")]
     checkpoint_blocks: u32,
-    /// Start this many newcomers (at most 16) after the first pruning; by default the seed decides
+    /// Add this many new members (at most 16) after the first pruning; by default the seed decides
     #[arg(long, value_name = "N", requires = "checkpoint_blocks",
           value_parser = clap::value_parser!(u32).range(0..=16))]
     joiners: Option<u32>,
@@ -93,13 +93,13 @@ pub(crate) struct SimulateArgs {
     /// The number of machines that follow without being members; by default the seed chooses 0 or 1
     #[arg(long, value_name = "N", conflicts_with = "twins")]
     observers: Option<u32>,
-    /// Instead of a seed, run every scenario in which two machines share one of four seats
+    /// Instead of a seed, run every scenario in which two machines act as one of four members
     #[arg(long, conflicts_with_all = ["seed", "seeds", "faults", "villain"])]
     twins: bool,
     /// The number of rounds in each --twins scenario before the network heals
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=4))]
     rounds: u32,
-    /// Inject this bug, or `all` in turn, and check that it is detected within --seeds worlds
+    /// Inject this bug, or `all` in turn, and check that it is detected within --seeds runs
     #[cfg(feature = "plants")]
     #[arg(long, value_name = "NAME")]
     plant: Option<String>,

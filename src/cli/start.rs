@@ -35,7 +35,7 @@ use crate::storage::Store;
 
 #[derive(Debug, Args)]
 pub(crate) struct StartArgs {
-    /// Follow only the chain in which this block started this view. Overrides `pin` in member.toml.
+    /// Trust only a chain in which view (epoch) VIEW starts at block DIGEST. Overrides member.toml.
     #[arg(long, value_name = "VIEW:DIGEST")]
     pub(crate) pin: Option<Pin>,
     /// Stop when standard input is closed, so that the member exits with its parent.

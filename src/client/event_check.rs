@@ -124,7 +124,7 @@ impl EventChecker {
             })
         };
         let facts: Option<Vec<Fact>> = receipts.into_iter().map(fact).collect();
-        facts.ok_or_else(|| unproved("it lacks the group or the header of an event"))
+        facts.ok_or_else(|| unproved("the proof lacks an event's transaction or block header"))
     }
 
     /// Compares the event that a member sent (`claim`) with the proved `fact`. The error names the

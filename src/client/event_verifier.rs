@@ -337,7 +337,7 @@ impl EventVerifier {
         if is_undisputed || self.certified_events_count(member).await > Some(last) {
             return Ok(());
         }
-        let reason = format!("a member passed over event {last}, which no member can prove");
+        let reason = format!("a member skipped to event {last}, but no member proves it exists");
         Err(Rejected::Unsupported(reason))
     }
 

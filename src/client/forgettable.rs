@@ -58,7 +58,7 @@ impl Members {
     /// digest or the members return bytes that do not match it.
     pub async fn forgettable(&self, key: &[u8], held: &[u8]) -> Result<Option<Bytes>, AskError> {
         let bad = |reason: &str| AskError::Malformed(reason.to_owned());
-        let digest = digest_in(held).ok_or_else(|| bad("the value is not a stand-in"))?;
+        let digest = digest_in(held).ok_or_else(|| bad("the value is not a salted digest"))?;
         let path = &format!("{}&digest={digest}", path(key));
         let asked = self.ask(|api, limit| async move {
             let given: ForgettableValue = api.get(path, limit).await?;
@@ -66,7 +66,7 @@ impl Members {
             let salt: Option<[u8; 32]> = salt.and_then(|salt| salt.try_into().ok());
             let both = salt.zip(given.encoding.read(&given.value));
             let both = both.filter(|(salt, value)| stand_in(key, salt, value) == held);
-            both.ok_or_else(|| bad("the value does not match its stand-in"))
+            both.ok_or_else(|| bad("the value does not match its salted digest"))
         });
         match asked.await {
             Ok((_, value)) => Ok(Some(value.into())),
@@ -320,8 +320,8 @@ impl Client {
         Err(ClientError::TimedOut {
             after_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
             last: format!(
-                "the stand-in is in block {height}, but only {holders} of the required {needed} \
-                 members stored the value ({last}); put it again"
+                "the value's salted digest is in block {height}, but only {holders} of the \
+                 required {needed} members stored the value ({last}); put it again"
             ),
         })
     }

@@ -196,7 +196,7 @@ impl<'a> ResultQuorum<'a> {
         }
         if proof.others.len() > self.open.len() {
             return Err(unproved(
-                "its proof excludes more transactions than the group has",
+                "its proof excludes more transactions than were submitted",
             ));
         }
         let (mut stated, mut blocks) = (Vec::new(), Vec::new());
@@ -308,7 +308,7 @@ impl<'a> ResultQuorum<'a> {
                 *holds = Some(certificate);
             }
             Some(certificate) if certificate.ballot.height < submitted.height => {
-                return Heard::Lies(unproved("its certificate is below the transaction"));
+                return Heard::Lies(unproved("its certificate predates the transaction"));
             }
             None if self.parcel.wait == Wait::Durable => {
                 return Heard::Later(None, "executed, but not certified yet".into());

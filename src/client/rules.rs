@@ -148,7 +148,7 @@ impl Rules {
                 return Err(unproved(format!("view {view} has not been verified")));
             }
             let certifier = views.certifier(ballot.view, ballot.height);
-            let other = || unproved("its certificate is for a height outside its view");
+            let other = || unproved("its certificate is from the wrong committee for its height");
             let view = &certifier.ok_or_else(other)?.view;
             certificate.checks(view).map_err(unproved)?
         };
@@ -277,7 +277,7 @@ impl Rules {
         let identity = {
             let views = locked(views);
             let view = views.newest().view.id();
-            let none = || unproved(format!("its signer has no seat in view {view}"));
+            let none = || unproved(format!("its signer is not a voter in view {view}"));
             let identity = views.newest().identity(&reply.member);
             identity.ok_or_else(none)?
         };

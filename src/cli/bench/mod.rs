@@ -145,12 +145,12 @@ async fn until_signal<T>(
 fn refuse_other_modes(mode: BenchMode) -> Result<(), Failure> {
     let lacks = match mode {
         BenchMode::R => return Ok(()),
-        BenchMode::U => "U, because it always signs transactions and writes votes to disk",
-        BenchMode::D => "D, because it always signs transactions",
-        BenchMode::S => "S, because it always writes a vote to disk before sending it",
+        BenchMode::U => "mode U (unsigned, in memory): the ledger always signs and writes to disk",
+        BenchMode::D => "mode D (unsigned, on disk): the ledger always signs transactions",
+        BenchMode::S => "mode S (signed, in memory): the ledger always writes its votes to disk",
     };
     Err(Failure::refused(
-        format!("this release cannot run in mode {lacks}"),
+        format!("this release cannot run in {lacks}"),
         "use --mode R. To measure weaker guarantees, add --wait ordered or --wait executed",
     ))
 }

@@ -155,12 +155,12 @@ pub(super) fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
                                32 bytes"
             .into(),
         Refusal::NoSeat => next![
-            "a member gets a consensus key when it is seated; see ",
+            "a member gets a consensus key when it joins the committee; see ",
             list
         ],
         Refusal::NoKey => next!["get a new consensus key with ", Piece::Rejoin("--start")],
         Refusal::BadWeight => {
-            "give a weight from 0 to 256. A member with weight 0 is never seated".into()
+            "give a weight from 0 to 256. A member with weight 0 never joins the committee".into()
         }
         Refusal::BadRules => next![
             "the current rules are under 'parameters' in ",
