@@ -145,14 +145,16 @@ pub(super) async fn read_body(
 pub(super) fn read_group(body: &Bytes) -> Result<SignedGroup, Problem> {
     let bad = |why: &str| Problem::malformed(format!("invalid signed transactions: {why}"));
     let Some(operations) = body.len().checked_sub(GROUP_FRAME_BYTES) else {
-        return Err(bad("shorter than a key, a length and a signature"));
+        return Err(bad(
+            "the body is too short for a public key, a length field and a signature",
+        ));
     };
     let mut client = [0; 32];
     client.copy_from_slice(&body[..32]);
     let mut length = [0; 8];
     length.copy_from_slice(&body[32..40]);
     if u64::from_le_bytes(length) != operations as u64 {
-        return Err(bad("its length does not match the body's"));
+        return Err(bad("the length field does not match the size of the body"));
     }
     let mut signature = [0; 64];
     signature.copy_from_slice(&body[40 + operations..]);

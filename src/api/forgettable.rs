@@ -147,8 +147,8 @@ fn held<T>(holding: Holding<T>) -> Result<T, Problem> {
             Problem::new(410, "forgotten", "this value was forgotten", help)
         }
         Holding::Absent => {
-            let message =
-                "this key has no retained version with this salted digest in a forgettable space";
+            let message = "the key is not in a forgettable space (a key prefix whose values can be \
+                           erased), or none of its retained versions has this salted digest";
             let help = "First submit a transaction that sets the key to the value's salted \
                         digest. If you have just done so, retry shortly.";
             Problem::new(404, "absent", message, help)

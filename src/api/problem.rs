@@ -30,7 +30,7 @@ pub enum Refusal {
     BadSignature,
     /// The ledger accepts transactions only from an allowlist of clients, and this client is not on
     /// it. Nothing was submitted.
-    #[error("this client is not listed")]
+    #[error("this client is not listed in the ledger's client allowlist")]
     NotListed,
     /// The member does not have the requested item.
     #[error("{what} was not found on this member")]
@@ -192,7 +192,7 @@ impl Problem {
     }
 
     pub(super) fn too_many_large_responses() -> Self {
-        let message = "too many connections of this member are receiving large responses";
+        let message = "this member is already sending too many large responses";
         let help = "Try again later, request a smaller page, or ask another member.";
         Self::new(503, "too_many_connections", message, help).retry_after(1_000)
     }
@@ -244,8 +244,8 @@ impl From<Refusal> for Problem {
             Refusal::NotListed => (
                 403,
                 "not_listed",
-                "Sign with a listed key (--key), or ask the members to vote for yours with \
-                 `consortium member client admit KEY`.",
+                "Sign with a key that is on the ledger's allowlist (--key), or ask the members \
+                 to add your key by voting with `consortium member client admit KEY`.",
             ),
             Refusal::NotFound { .. } => (
                 404,

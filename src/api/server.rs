@@ -254,7 +254,7 @@ async fn turn_away(mut stream: TcpStream, _place: OwnedSemaphorePermit, most: us
         Ok::<_, std::io::Error>(())
     };
     if !matches!(timeout(TURN_AWAY, told).await, Ok(Ok(()))) {
-        debug!("could not send the error to an excess connection");
+        debug!("could not tell a caller that the connection limit was reached");
     }
 }
 

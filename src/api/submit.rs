@@ -96,7 +96,7 @@ fn may_sign(door: &Door, headers: &HeaderMap) -> Result<(), Problem> {
     // Reject requests from browsers. Otherwise any web page could make a visitor's local member
     // sign transactions with its key.
     if headers.contains_key(ORIGIN) {
-        let message = "this member does not sign operations for a page in a browser";
+        let message = "this member does not sign operations that come from a web page";
         return Err(Problem::not_allowed(message));
     }
     Ok(())

@@ -29,13 +29,13 @@ pub enum CheckpointError {
         votes: usize,
     },
     /// A signer is not on the view's committee, or has no consensus key.
-    #[error("seat {seat} has no key in this view")]
+    #[error("the signer at committee index {seat} has no key in this view")]
     NoSeat {
         /// The signer's index in the committee.
         seat: Seat,
     },
     /// The reserved field for a threshold signature is set.
-    #[error("a checkpoint must not have a compact signature")]
+    #[error("a checkpoint's reserved field for a threshold signature must be empty")]
     Compact,
 }
 

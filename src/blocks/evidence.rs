@@ -88,7 +88,7 @@ pub enum EvidenceError {
     #[error("the messages do not violate any rule")]
     Innocent,
     /// The messages belong to another view or name a signer that is not on the view's committee.
-    #[error("the messages belong to another view or to an unknown seat")]
+    #[error("the messages belong to another view, or their signer is not on the committee")]
     OtherView,
     /// A signature is invalid.
     #[error("a signature is invalid")]

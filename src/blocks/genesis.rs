@@ -283,7 +283,7 @@ pub enum GenesisError {
     },
     /// A founder's consensus key is also some founder's identity key. Identity keys are never
     /// erased, so they must not be used for voting.
-    #[error("founder '{name}': its consensus key is an identity key")]
+    #[error("founder '{name}': its consensus key is also used as a founder's identity key")]
     IdentityVotes {
         /// The founder's name.
         name: String,

@@ -71,10 +71,10 @@ pub enum ProposalError {
     /// The certificate included in the proposal is missing or is for the wrong block. It must
     /// certify a lower height of this view or the block that started the view, and may be absent
     /// only in view 0.
-    #[error("the carried certificate is not a block certificate of an earlier height")]
+    #[error("the proposal does not include the certificate of an earlier block")]
     Carried,
     /// The carried certificate is invalid.
-    #[error("the carried certificate: {0}")]
+    #[error("the certificate in the proposal: {0}")]
     Certificate(#[from] CertificateError),
     /// An inline batch is invalid.
     #[error("an inline batch: {0}")]
@@ -90,7 +90,10 @@ pub enum ProposalError {
     #[error("reconfiguration: {0}")]
     Reconfiguration(#[from] ReconfigurationError),
     /// The proposal's height is too far above that of the block certificate that it includes.
-    #[error("the carried certificate for height {carried} is more than {most} heights old")]
+    #[error(
+        "the proposal is more than {most} blocks ahead of the certificate that it includes, \
+         which is for height {carried}"
+    )]
     TooFarAhead {
         /// The height of the carried certificate.
         carried: Height,

@@ -134,7 +134,7 @@ pub fn empty_root() -> Digest {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReceiptError {
     /// The encoded receipt has the wrong length.
-    #[error("a receipt has 125 bytes, not {got}")]
+    #[error("a receipt must have 125 bytes, not {got}")]
     Length {
         /// The length of the input.
         got: usize,
@@ -147,7 +147,9 @@ pub enum ReceiptError {
     },
     /// A frontier (the right edge of the Merkle tree) has the wrong number of nodes for the tree's
     /// size.
-    #[error("a frontier of {size} leaves must have {need} nodes, not {have}")]
+    #[error(
+        "the right edge of a Merkle tree with {size} leaves must have {need} nodes, not {have}"
+    )]
     Edge {
         /// The stated number of leaves.
         size: u64,
@@ -174,7 +176,10 @@ pub enum ReceiptError {
         index: u64,
     },
     /// Two fetched nodes do not hash to their parent. The sender is faulty.
-    #[error("these are not the children of the node at level {level}, index {index}")]
+    #[error(
+        "the two fetched Merkle nodes do not hash to their parent at level {level}, index \
+         {index}"
+    )]
     Children {
         /// The level of the parent.
         level: u8,

@@ -69,13 +69,13 @@ pub enum ReconfigurationError {
         want: ViewId,
     },
     /// A member of the next committee is not in the block's member list.
-    #[error("member {member} has a seat but is not in the member list")]
+    #[error("member {member} is on the next committee but is not in the member list")]
     Unlisted {
         /// The unlisted member.
         member: MemberId,
     },
     /// There are fewer than n − f fresh keys.
-    #[error("it has {have} fresh keys, but {need} are needed")]
+    #[error("the next committee has {have} new consensus keys, but {need} are needed")]
     TooFewFresh {
         /// The number of fresh keys.
         have: usize,
@@ -83,7 +83,10 @@ pub enum ReconfigurationError {
         need: usize,
     },
     /// Too many members of the outgoing committee keep their old consensus keys.
-    #[error("{carried} members of the ending view carry over keys, but the limit is {most}")]
+    #[error(
+        "{carried} members of the outgoing committee keep their old consensus keys, but at most \
+         {most} may do so"
+    )]
     TooManyCarried {
         /// The number of members that keep their old keys.
         carried: usize,

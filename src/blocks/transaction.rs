@@ -63,7 +63,9 @@ pub enum GroupError {
     #[error("group: {0}")]
     Decode(#[from] DecodeError),
     /// The group is empty or has more than [`GROUP_TRANSACTIONS_MAX`] transactions.
-    #[error("a group must have 1 to {GROUP_TRANSACTIONS_MAX} transactions, not {count}")]
+    #[error(
+        "a transaction group must have 1 to {GROUP_TRANSACTIONS_MAX} transactions, not {count}"
+    )]
     Count {
         /// The number of transactions.
         count: usize,
@@ -85,7 +87,7 @@ pub enum GroupError {
         most: usize,
     },
     /// Two transactions in the group have the same sequence number.
-    #[error("sequence {sequence} appears twice in the group")]
+    #[error("sequence number {sequence} appears twice in the transaction group")]
     Repeated {
         /// The repeated sequence number.
         sequence: u64,

@@ -97,7 +97,7 @@ pub struct ViewChainError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StepError {
     /// More than [`STEPS_MAX`] steps were given at once.
-    #[error("more than {STEPS_MAX} steps at once")]
+    #[error("more than {STEPS_MAX} reconfiguration blocks were given at once")]
     TooMany,
     /// The header has a different chain ID or format version.
     #[error("its block belongs to another chain or format version")]
@@ -127,7 +127,7 @@ pub enum StepError {
     #[error("its body: {0}")]
     Reconfiguration(#[from] ReconfigurationError),
     /// A proof of a fresh key is invalid.
-    #[error("its body: a key proof is invalid")]
+    #[error("its reconfiguration block has an invalid key proof")]
     KeyProof,
 }
 

@@ -108,7 +108,7 @@ pub enum HeldError {
     Steps(#[from] ViewChainError),
     /// The saved reconfiguration blocks contradict the view that the operator pinned. The caller
     /// should discard them and start again.
-    #[error("the view chain on disk starts view {view} with a block that does not match the pin")]
+    #[error("the saved block that starts view {view} does not match the pin set by the operator")]
     OtherRoot {
         /// The pinned view.
         view: ViewId,

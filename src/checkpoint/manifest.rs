@@ -111,7 +111,7 @@ pub enum ManifestError {
         bytes: u32,
     },
     /// The sections are out of order.
-    #[error("segment {index} follows a segment of a later section")]
+    #[error("the snapshot's sections are out of order at segment {index}")]
     Order {
         /// The index of the first misplaced segment.
         index: u32,

@@ -40,7 +40,8 @@ fn for_node(error: &NodeError) -> NextStep {
         }
         NodeError::Key(error) => for_key(error),
         NodeError::Carried(_) => {
-            "copy the .state file that `consortium restore` wrote next to the member's genesis file"
+            "`consortium restore` wrote a .state file; put a copy of it next to this member's \
+             genesis file"
                 .into()
         }
         NodeError::Genesis(_) => {

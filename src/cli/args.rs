@@ -231,8 +231,9 @@ pub(crate) enum MemberVerb {
 }
 
 const RESTORE_HELP: &str = "\
-Use this only if `status` reports that the view is dead, or if more than f members are permanently
-lost. It starts a new chain that refers to the last block of the old one and inherits its state.
+Use this only if `status` reports that the view is dead (its committee cannot continue), or if more
+than f members are permanently lost.
+It starts a new chain that refers to the last block of the old one and inherits its state.
 
 Example, in which each founder first creates keys in a new directory:
   consortium key generate --dir new-0 > new-0.json

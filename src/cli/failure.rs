@@ -17,8 +17,8 @@ use crate::client::ClientError;
 /// Advice that explains the size limit of an operation. A value reaches this limit before it
 /// reaches the maximum length that its encoding allows.
 pub(super) const SIZE_LIMIT: &str = "a whole operation must fit into transaction_bytes_max of the \
-                                     genesis file (131072 bytes by default), where a put takes the \
-                                     key, the value and 9 more bytes";
+                                     genesis file (131072 bytes by default). The size of a put \
+                                     counts the key, the value and 9 more bytes";
 
 /// The exit code of a failed command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -70,8 +70,8 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<ExitCod
     let operation = Operation::Forget(key).to_bytes().unwrap_or_default();
     judge(&client, &operation, &submitted).await?;
     say(
-        "note: running members erase the values now, other members when they return, and an \
-         archive at the next `consortium archive`",
+        "note: running members erase the values now, and offline members erase them when they \
+         return. Archived copies are erased by the next `consortium archive`",
     );
     Ok(ExitCode::SUCCESS)
 }

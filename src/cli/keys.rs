@@ -205,8 +205,8 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
         (None, []) => {
             return Err(Failure::usage(
                 "no founders were given",
-                "list the files that `consortium key generate` printed with --founder FILE…, or \
-                 create a test ledger with --members N --dir DIR",
+                "add --founder FILE…, where each file holds one founder's output of `consortium \
+                 key generate`, or create a test ledger with --members N --dir DIR",
             ));
         }
         (_, files) => {

@@ -128,8 +128,8 @@ pub(crate) enum MembersVerb {
     /// Replace this member's identity key with a new one, from the next view on.
     #[command(
         after_help = "Example:  consortium member identity alpha-2 --dir alpha\n\
-        Keys and settings are created in NEW_DIR if needed. Start it, and stop the old member\nn\
-        once `consortium member list` shows that the new one is on the committee."
+        Keys and settings are created in NEW_DIR if needed. Start the new member.\n\
+        Stop the old one once `consortium member list` shows the new one on the committee."
     )]
     Identity {
         /// The directory for the new identity.
@@ -552,7 +552,7 @@ async fn ballot(targets: &Targets, id: &Digest) -> Result<BallotEntry, Failure> 
     match ballots.as_slice() {
         [one] => Ok(one.clone()),
         [] => Err(Failure::refused(
-            format!("{id} is neither an open ballot nor a member with an open ballot"),
+            format!("no open ballot has the id {id} or is about a member with that id"),
             next!["list the open ballots with ", on_ledger("member list")],
         )),
         _ => Err(Failure::usage(

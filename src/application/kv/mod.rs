@@ -447,7 +447,7 @@ impl Filling {
                 before.value_at(&edit.path, &edit.key).is_some() || !seen.insert(edit.path)
             });
             let place =
-                place.expect("if the map grew too little, an entry must be a duplicate") as u64;
+                place.expect("fewer keys were added than given, so one must be a duplicate") as u64;
             let index = before.len() + place;
             return Err(RestoreError::Order { index });
         }

@@ -50,10 +50,12 @@ pub struct Told {
 pub enum GroupProofError {
     /// There are too few or too many headers, or they do not form a chain that ends at the
     /// certified header.
-    #[error("its headers do not lead to the certified one")]
+    #[error("the proof's block headers do not form a chain that ends at the certified header")]
     Headers,
     /// The headers do not include a block with a transaction at the reported position.
-    #[error("its headers include no block {height} with a transaction at index {index}")]
+    #[error(
+        "the proof's headers do not show that block {height} has a transaction at index {index}"
+    )]
     Place {
         /// The reported height.
         height: Height,

@@ -42,7 +42,7 @@ pub struct Segment {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// The sender is not a connected server, or has been banned.
-    #[error("the sender is not a connected server")]
+    #[error("the sender is not one of the connected peers that serve this snapshot")]
     Unknown,
     /// The response was not requested. The sender is banned only if this happens often.
     #[error("the response was not requested")]
@@ -95,7 +95,7 @@ pub enum Lie {
     #[error("{0}")]
     Page(ManifestError),
     /// The bitmap of held segments does not fit the snapshot.
-    #[error("a bitmap of segments that does not fit this snapshot")]
+    #[error("the peer's bitmap of available segments does not fit this snapshot")]
     Bitmap,
     /// The server has sent too many unsolicited responses.
     #[error("more than {STRAYS_MAX} unsolicited responses")]

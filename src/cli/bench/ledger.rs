@@ -30,7 +30,7 @@ pub(crate) struct Ledger {
 impl Ledger {
     pub(crate) fn new(args: &BenchArgs, targets: &Targets, pace: Pace) -> Result<Self, Failure> {
         let Some(genesis) = &targets.genesis else {
-            let what = "'bench' needs the genesis file to verify the results that it counts";
+            let what = "'bench' needs the genesis file to verify transaction results";
             return Err(Failure::usage(what, "add --genesis FILE"));
         };
         Ok(Self {

@@ -151,7 +151,8 @@ fn refuse_other_modes(mode: BenchMode) -> Result<(), Failure> {
     };
     Err(Failure::refused(
         format!("this release cannot run in {lacks}"),
-        "use --mode R. To measure weaker guarantees, add --wait ordered or --wait executed",
+        "use --mode R (signed, on disk). To measure weaker guarantees, add --wait ordered or \
+         --wait executed",
     ))
 }
 

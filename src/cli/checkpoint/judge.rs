@@ -151,7 +151,7 @@ fn differs(copy: &Held, common: &Held) -> Difference {
     let place = places.find(|at| copy.leaves.get(*at) != common.leaves.get(*at));
     let what = match place.map(|at| (copy.leaves.get(at), common.leaves.get(at))) {
         Some((Some(got), Some(want))) => format!(
-            "it is {} ({} bytes), the others have {} ({} bytes)",
+            "its digest is {} ({} bytes), but the others have {} ({} bytes)",
             got.digest, got.bytes, want.digest, want.bytes
         ),
         Some((None, _)) => "it is missing".into(),

@@ -169,10 +169,11 @@ impl Report {
             link_us,
         } = self.costs;
         format!(
-            "A model: one processor for each member, operations of {OPERATION_BYTES} bytes. \
-             In microseconds:\nsign {sign_us}, check {check_us}, frame {frame_us}, KiB {kib_us}, \
-             sync {sync_us} and {sync_wait_us} of waiting, transaction {transaction_us}, \
-             link {link_us}\n\n{}\n\n\
+            "Simulated with one processor per member and operations of {OPERATION_BYTES} bytes.\n\
+             Processor time in microseconds: {sign_us} to sign, {check_us} to verify, \
+             {frame_us} per network frame,\n\
+             {kib_us} per KiB, {sync_us} per disk sync, {transaction_us} per transaction.\n\
+             Delays in microseconds: {sync_wait_us} per disk sync, {link_us} per link.\n\n{}\n\n\
              For each transaction, all members together\n{}\n\n\
              For each block, all members together\n{}",
             self.table(&SPEED, |ledger| ledger),
@@ -197,7 +198,7 @@ impl Report {
 fn load(text: &str) -> Result<Load, &'static str> {
     let mut loads = Load::ALL.into_iter();
     let named = loads.find(|load| text.parse() == Ok(load.clients));
-    named.ok_or("the loads are 1, 32 and 1024 clients")
+    named.ok_or("the supported numbers of clients are 1, 32 and 1024")
 }
 
 fn seconds(text: &str) -> Result<f64, String> {

@@ -27,13 +27,13 @@ pub(crate) async fn move_application(
     operation: Bytes,
 ) -> Result<ExitCode, Failure> {
     let targets = Targets::find(common)?;
-    check_format(&targets, "ballots on operations of the application")?;
+    check_format(&targets, "ballots on application operations")?;
     let act = Act::MoveApplication(operation);
     let bytes = act.to_bytes();
     let Some(id) = act.ballot().filter(|_| Act::from_bytes(&bytes).is_ok()) else {
         return Err(Failure::usage(
             format!(
-                "a ballot can contain an operation of 1 to {MOVED_BYTES_MAX} bytes that does not \
+                "the operation in a ballot must have 1 to {MOVED_BYTES_MAX} bytes and must not \
                  start with a zero byte"
             ),
             "split the change into smaller ones",
