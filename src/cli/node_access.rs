@@ -154,7 +154,7 @@ pub(crate) fn check_ledger(dir: &Path, chain: &Digest) -> Result<(), Failure> {
             format!(
                 "{place} belongs to chain {own}, but the contacted members serve chain {chain}"
             ),
-            "give --api the addresses of this member's own ledger",
+            "set --api to the addresses of members that are in the same ledger as this one",
         )),
     }
 }

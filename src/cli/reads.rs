@@ -178,8 +178,9 @@ pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<ExitCode,
             Ok(checked) => {
                 if !checked.is_verified {
                     say(
-                        "note: this block is not fully verified: proofs cover only executed \
-                         transactions and their header, and too few other members confirm it",
+                        "note: this block is not fully verified: proofs cover only its executed \
+                         transactions and their block header, and too few other members confirm \
+                         the rest",
                     );
                 }
                 checked.block

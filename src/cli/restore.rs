@@ -140,7 +140,7 @@ fn founders_named(args: &RestoreArgs) -> Result<(), Failure> {
     match args.founder.is_empty() {
         false => Ok(()),
         true => Err(Failure::usage(
-            "no founders were given for the successor",
+            "no founders were given for the successor ledger",
             "each founder creates new keys with `consortium key generate --dir NEW > NEW.json`. \
              Then list those files with --founder",
         )),
@@ -160,8 +160,8 @@ fn free(out: &Path, state: &Path) -> Result<(), Failure> {
         // The genesis file is written last, so a state file without it is from an interrupted run.
         (false, true) => Err(Failure::refused(
             exists(state),
-            "it has no genesis file next to it, so an interrupted restore left it behind. Delete \
-             it and try again",
+            "this state file is left over from an interrupted restore, because no genesis file is \
+             next to it. Delete it and try again",
         )),
         (false, false) => Ok(()),
     }
@@ -172,15 +172,15 @@ fn tell(args: &RestoreArgs, dir: Option<&Path>, source: &Source<'_>, made: &Made
     let height = made.successor_of.height;
     match source {
         Source::Member(_) => say(format!(
-            "note: no vote approves a successor, so every founder must check this chain id. {} \
-             ended at height {height}. If another surviving member has more blocks, restore from \
-             that one instead",
+            "note: the old ledger's members do not vote on the restored ledger, so each of its \
+             founders must check this chain id. {} ended at height {height}. If another surviving \
+             member has more blocks, restore from that one instead",
             source.shown()
         )),
         Source::Archive(..) => say(format!(
-            "note: no vote approves a successor, so every founder must check this chain id. The \
-             archive ended at height {height}, and later transactions are lost unless you restore \
-             from a member's directory that has them"
+            "note: the old ledger's members do not vote on the restored ledger, so each of its \
+             founders must check this chain id. The archive ended at height {height}, and later \
+             transactions are lost unless you restore from a member's directory that has them"
         )),
     }
     match (dir, args.founder.is_empty()) {
@@ -294,9 +294,10 @@ fn carry_forgettable(source: &Source<'_>, legacy: &Legacy, out: &Path) -> Result
     let Carried { written, lacking } = carried.map_err(|error| Failure::file(&folder, &error))?;
     if written > 0 {
         say(format!(
-            "note: {written} forgettable values were written to {}. Move it next to one founder's \
-             genesis.json as genesis.forgettable, and keep no copy. That member imports and \
-             deletes it, and the others fetch the values from there",
+            "note: {written} forgettable values were written to {}. Rename it to \
+             genesis.forgettable, move it next to one founder's genesis.json, and keep no copy. \
+             That founder imports and deletes it, and the other members fetch the values from \
+             that founder",
             word(&folder)
         ));
     }

@@ -201,7 +201,7 @@ fn plant(args: &SimulateArgs) -> Result<Option<Mutant>, Failure> {
 #[cfg(not(feature = "plants"))]
 #[expect(
     clippy::unnecessary_wraps,
-    reason = "it can fail with the feature `plants`"
+    reason = "this function returns errors when the Cargo feature `plants` is enabled"
 )]
 fn plant(_: &SimulateArgs) -> Result<Option<Mutant>, Failure> {
     Ok(None)

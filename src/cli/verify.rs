@@ -327,7 +327,8 @@ fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
             let stated = chance::among(genesis, proof.members_count(genesis));
             if named.is_some() && stated.is_ok_and(|stated| stated != named) {
                 return Err(
-                    "its error probability differs from the one that the ledger's engine guarantees"
+                    "the error probability stated in the proof differs from the one that the \
+                     ledger's consensus engine guarantees"
                         .into(),
                 );
             }
@@ -502,8 +503,8 @@ impl Report {
             ("digest", self.digest.to_string()),
         ];
         if let Some(chance) = self.chance {
-            let shown =
-                "the committee's certificate only, because sampling leaves no signatures to verify";
+            let shown = "the committee's certificate only, because consensus by random sampling \
+                         produces no signatures to verify";
             rows.splice(
                 2..2,
                 [

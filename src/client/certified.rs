@@ -226,7 +226,12 @@ impl Client {
         F: Future<Output = Result<T, AskError>>,
     {
         let (shared, start) = (&self.shared, Instant::now());
-        let none = || unproved("a verified read needs the genesis file; use Rules::of");
+        let none = || {
+            unproved(
+                "a verified read needs the genesis file; create the client's rules \
+            from it with Rules::of",
+            )
+        };
         shared.rules.genesis().ok_or_else(none)?;
         let how = Read {
             hedge: &shared.hedge,

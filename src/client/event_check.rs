@@ -63,7 +63,7 @@ impl EventChecker {
     pub(crate) fn new(rules: Rules) -> Self {
         assert!(
             rules.is_checked(),
-            "verifying events requires rules that have a genesis file"
+            "verifying events requires `Rules` that were created from a genesis file"
         );
         let application = rules.genesis().and_then(|genesis| {
             let registry = Registry::standard().ok()?;
@@ -85,7 +85,10 @@ impl EventChecker {
         let mut links = headers.iter().zip(&headers[1..]);
         let is_linked = links.all(|(parent, header)| header.previous == parent.digest());
         if !is_linked || proof.certificate.ballot.digest != certified.digest() {
-            return Err(unproved("its headers do not lead to the certified one"));
+            return Err(unproved(
+                "its block headers do not form a hash chain to the certified \
+                header",
+            ));
         }
         self.rules.certifies(&proof.certificate, certified.height)?;
 

@@ -253,7 +253,10 @@ impl EventVerifier {
             let path = format!("/v1/blocks/{}?limit=0", header.height.0 - 1);
             let parent: Block = self.doors.0[member].get(&path, EVIDENCE_LIMIT).await?;
             if parent.header.digest() != header.previous {
-                return Err(malformed("a header does not lead to the certified one"));
+                return Err(malformed(
+                    "a block header is not in the hash chain of the certified \
+                    header",
+                ));
             }
             header = parent.header;
             let mut memory = lock(&self.memory);
@@ -464,8 +467,8 @@ fn unsupported(claim: &DetailedEvent, batch: AskError, offline: AskError) -> Rej
     match (batch, offline) {
         (_, AskError::Malformed(reason)) => Rejected::False(format!("event {sequence}: {reason}")),
         (batch, offline) if is_unknown_path(&batch) => Rejected::Unsupported(format!(
-            "event {sequence} cannot be verified ({offline}): a member of an earlier release \
-                 proves only recent events, so list more members or upgrade it"
+            "event {sequence} cannot be verified ({offline}): the member runs an earlier release, \
+             which proves only recent events, so list more members or upgrade it"
         )),
         (batch, _) => Rejected::Unsupported(format!("no member proves event {sequence}: {batch}")),
     }

@@ -321,7 +321,7 @@ impl Client {
             after_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
             last: format!(
                 "the value's salted digest is in block {height}, but only {holders} of the \
-                 required {needed} members stored the value ({last}); put it again"
+                 required {needed} members stored the value ({last}); write the value again"
             ),
         })
     }

@@ -164,7 +164,7 @@ impl Keystore {
         let path = self.id_path(chain, client, &fresh.id);
         let folder = path
             .parent()
-            .expect("the path of a saved id must have a parent directory");
+            .expect("the file of a saved transaction id must have a parent directory");
         make_private(folder)?;
         self.make_room(folder, present)?;
         let text = serde_json::to_string_pretty(&fresh);

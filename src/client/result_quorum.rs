@@ -196,7 +196,7 @@ impl<'a> ResultQuorum<'a> {
         }
         if proof.others.len() > self.open.len() {
             return Err(unproved(
-                "its proof excludes more transactions than were submitted",
+                "its proof lists more results as not covered than there are pending transactions",
             ));
         }
         let (mut stated, mut blocks) = (Vec::new(), Vec::new());

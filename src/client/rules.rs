@@ -167,7 +167,12 @@ impl Rules {
     ///
     /// [`ClientError::Unproved`] if the proof is invalid or these rules have no genesis file.
     pub fn check_proof(&self, proof: &Proof) -> Result<Shown, ClientError> {
-        let none = || unproved("verifying a proof needs the genesis file; use Rules::of");
+        let none = || {
+            unproved(
+                "verifying a proof needs the genesis file; create the client's \
+            rules from it with Rules::of",
+            )
+        };
         shown(proof, self.genesis().ok_or_else(none)?, &self.checked)
     }
 

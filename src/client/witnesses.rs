@@ -111,7 +111,9 @@ impl Api {
             }
             let page = self.detailed_block(height, have, limit).await?;
             if page.transactions.is_empty() {
-                return Err(AskError::Malformed("an empty page of a block".into()));
+                return Err(AskError::Malformed(
+                    "a page of the block's transactions is empty".into(),
+                ));
             }
             later_bytes += serde_json::to_vec(&page.transactions).map_or(0, |json| json.len());
             if later_bytes > LATER_PAGES_BYTES_MAX {

@@ -78,7 +78,9 @@ impl<'de> Deserialize<'de> for SeatSet {
         };
         let set = Self(bytes);
         if !set.is_canonical() {
-            return Err(serde::de::Error::custom("a bitmap that is not canonical"));
+            return Err(serde::de::Error::custom(
+                "the bitmap of signers is not canonical",
+            ));
         }
         Ok(set)
     }
@@ -122,7 +124,7 @@ pub enum CertificateError {
         signatures: usize,
     },
     /// A signer is not on the view's committee, or has no consensus key.
-    #[error("seat {seat} has no key in this view")]
+    #[error("committee seat {seat} has no key in this view")]
     NoSeat {
         /// The signer's index in the committee.
         seat: Seat,

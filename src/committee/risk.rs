@@ -44,8 +44,8 @@ pub enum RiskError {
     },
     /// The required committee would have more than [`SEATS_MAX`] seats.
     #[error(
-        "no committee of up to {SEATS_MAX} seats from {members} members has a failure probability \
-         of at most 1 in {one_in}"
+        "cannot reach a failure probability of 1 in {one_in}: with {members} members, the \
+         committee would need more than {SEATS_MAX} seats"
     )]
     OutOfReach {
         /// The number of eligible members.

@@ -157,7 +157,7 @@ pub enum VoterRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// The request is for a leader term before the current one.
-    #[error("regency {regency} is below the installed regency {installed}")]
+    #[error("leader term {regency} is older than the current term {installed}")]
     OldRegency {
         /// The requested leader term.
         regency: Regency,
@@ -180,7 +180,7 @@ pub enum Refused {
         floor: Height,
     },
     /// The claims fail [`StopData::is_canonical`], which is a bug in the caller.
-    #[error("the claims are not canonical")]
+    #[error("the claims in the leader-change message (STOP-DATA) are not canonical")]
     BadClaims,
     /// The log was rolled back, so the voter does not know what it has promised.
     #[error("the log was rolled back")]

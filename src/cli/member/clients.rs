@@ -204,8 +204,8 @@ fn refused(name: &str, code: u16) -> Failure {
 
 fn ask_for_consent(signer: &str) -> NextStep {
     format!(
-        "on the machine that has the key, run `consortium client consent {} --api URL`, and give \
-         its output as KEY",
+        "on the machine that has the key, run `consortium client consent {} --api URL`, then \
+         repeat this command with the printed line as KEY",
         word(signer.as_ref())
     )
     .into()

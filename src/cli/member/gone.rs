@@ -69,8 +69,8 @@ fn sights(overlays: Vec<OverlayStatus>, id: MemberId) -> Result<Vec<OverlayMembe
     let sights: Vec<OverlayMember> = members.collect();
     if sights.is_empty() {
         return Err(Failure::refused(
-            "there is no evidence, because none of the responding members runs an overlay with \
-             failure detection",
+            "there is no evidence that the member is gone, because none of the responding members \
+             runs an overlay with failure detection",
             format!("set overlay = \"swim\" in member.toml, {WITHOUT}"),
         ));
     }

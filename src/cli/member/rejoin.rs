@@ -162,8 +162,8 @@ async fn replace(
     node_access::check_ledger(folder, chain)?;
     if data.is_begun(folder)? && !moves_all {
         say(
-            "note: data/ belongs to an earlier attempt with the new key, so it is kept. Add \
-             --replace-key to move it aside as well",
+            "note: data/ was kept, because an earlier attempt to rejoin created it with the new \
+             key. To move it aside and start again, add --replace-key",
         );
         return Ok(None);
     }
@@ -171,7 +171,10 @@ async fn replace(
         let heard = targets.every(async |api, limit| api.status(limit).await);
         let heard = targets.heard(heard.await)?;
         // A single member may be partitioned and misjudge the ledger's condition.
-        let status = voice(heard.iter()).expect("`heard` must return at least one response");
+        let status = voice(heard.iter()).expect(
+            "at least one member must have responded to the \
+            status request",
+        );
         node_access::check_ledger(folder, &status.member.chain)?;
         let me = MemberId::of(&node_access::identity(folder)?.public());
         check_spared(&status.order, &status.views, me)?;
@@ -210,7 +213,7 @@ fn check_spared(order: &Order, views: &ViewStatus, me: MemberId) -> Result<(), F
             format!(
                 "nothing was changed, because the ledger would stop permanently without this \
                  member's key: only {others} other seats of view {} have a key, and {quorum} are \
-                 needed",
+                 needed (a seat is a place on the voting committee)",
                 order.view
             ),
             next![

@@ -73,7 +73,7 @@ pub(super) async fn submit_as(
         (Some(told), _) => Ok(told),
         (None, Some(refusal)) => Err(Failure::refused(refusal, next_of(operation, refusal))),
         (None, None) => Err(Failure::usage(
-            "no member was found that could sign",
+            "this command must be signed by a member, but no member was found",
             "add --dir MEMBER_DIR",
         )),
     }
@@ -169,10 +169,9 @@ pub(super) fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
         Refusal::ClientsOpen => "only a ledger that was created with `consortium init --client \
                                  KEY` restricts who may submit"
             .into(),
-        Refusal::BadEvidence => "evidence is valid only during the view in which it arose. To \
-                                 exclude the member anyway, propose `consortium member remove \
-                                 ID`"
-        .into(),
+        Refusal::BadEvidence => "evidence of misbehaviour expires when the view (epoch) in which \
+            it arose ends. To exclude the member anyway, propose `consortium member remove ID`"
+            .into(),
         Refusal::Leaving
         | Refusal::Excluded
         | Refusal::AlreadyListed

@@ -128,8 +128,8 @@ impl From<ArchiveError> for Failure {
         let is_usage = matches!(&error, ArchiveError::Objects(ObjectsError::Address { .. }));
         let next = match &error {
             ArchiveError::Gap { .. } => {
-                "first archive from a member that still has those blocks, then continue with this \
-                 one"
+                "first run `consortium archive` on a member that still has the missing blocks, \
+                 then run it on this member again"
             }
             ArchiveError::Differs { .. } | ArchiveError::Object { .. } => {
                 "nothing was overwritten. Check the archive with `consortium verify --genesis FILE \

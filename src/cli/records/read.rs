@@ -54,7 +54,8 @@ impl Reader {
         if page.query.looks_beyond(page.time_us) {
             let (height, time) = (page.height, time::write(page.time_us));
             say(format!(
-                "note: that point is after the newest block, so this shows block {height} of {time}"
+                "note: the requested point in history is after the newest block, so this shows \
+                 the state at block {height} ({time})"
             ));
         }
         Ok(page)

@@ -271,7 +271,7 @@ fn print(common: &Common, checked: &[Checked]) -> Result<ExitCode, Failure> {
     match checked.iter().all(|it| it.differences_count == 0) {
         true => Ok(ExitCode::SUCCESS),
         false => Err(Failure::violation(
-            "the copies differ from the ledger's certified state",
+            "the tables in this database differ from the ledger's certified state",
             "find out what changed them, then reload them by repeating this command with --again \
              instead of --check",
         )),

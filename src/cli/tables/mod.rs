@@ -68,7 +68,7 @@ pub(crate) fn run(common: &Common, verb: &TablesVerb) -> Result<ExitCode, Failur
 async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Failure> {
     let unnamed = || {
         Failure::usage(
-            "the table name lacks the member that shares it",
+            "the table name must start with the name of the member that shares the table",
             "write it as MEMBER.TABLE",
         )
     };

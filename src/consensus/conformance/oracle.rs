@@ -45,7 +45,10 @@ impl Oracle {
     ) -> Result<(), String> {
         let (from, place) = (agreed.from, agreed.item.place);
         if from != last.place + 1 || place < from {
-            return Err(format!("emits {from} to {place} but was at {}", last.place));
+            return Err(format!(
+                "the engine emits heights {from} to {place} but was at {}",
+                last.place
+            ));
         }
         let branch = self.scenario.branch_of(&agreed.item);
         let Some(branch) = branch.filter(|_| self.submitted.contains(&agreed.item.digest)) else {
@@ -53,11 +56,15 @@ impl Oracle {
         };
         if place > TRUNK && *self.branch.get_or_insert(branch) != branch {
             return Err(format!(
-                "emits {place} of one branch after an item of the other"
+                "emits height {place} of one branch after an item of the other branch of the \
+                 fork"
             ));
         }
         if self.conflicts.get(&by).is_some_and(|dead| place > *dead) {
-            return Err(format!("emits {place} above a conflict that it reported"));
+            return Err(format!(
+                "emits height {place}, although it reported a conflict at a lower \
+                height"
+            ));
         }
         Ok(())
     }

@@ -214,7 +214,10 @@ impl<'a> World<'a> {
         if host.member == 0
             && (engine.name(), engine.finality()) != (plugin.name, (plugin.finality)(roster.len()))
         {
-            return Err("name or finality differ from the registry's".to_owned());
+            return Err(
+                "the engine reports another name or finality than its registered plug-in"
+                    .to_owned(),
+            );
         }
         engine.configure(parameters)?;
         let is_lax = !host.is_correct;

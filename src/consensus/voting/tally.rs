@@ -40,7 +40,7 @@ impl<T> Tally<T> {
             let voters = self
                 .by_item
                 .get_mut(&lowest)
-                .expect("a vote indexed by voter must also be indexed by item");
+                .expect("every vote in the per-voter index must also be in `by_item`");
             voters.remove(&voter);
             if voters.is_empty() {
                 self.by_item.remove(&lowest);
