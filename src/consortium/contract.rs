@@ -75,7 +75,7 @@ pub struct Execution {
 /// A record that the driver must append atomically to the write-ahead log.
 #[expect(
     clippy::large_enum_variant,
-    reason = "a record is made, encoded and dropped"
+    reason = "a record is dropped right after it is encoded, so boxing would not help"
 )]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {

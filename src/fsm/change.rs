@@ -254,7 +254,7 @@ impl RegencyChange {
         let (records, data) = voter
             .expect("a member that takes part in a leader change must have a voting key")
             .stop(regency, base, timeout_us, claims, proofs.clone())
-            .expect("our STOP-DATA must be well formed and for a new leader term");
+            .expect("our leader-change report (STOP-DATA) must be well formed and for a new term");
         context.save(records);
         context.core.enter(regency, false);
         context.core.asked = context.core.asked.max(regency);

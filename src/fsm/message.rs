@@ -139,7 +139,7 @@ pub enum MessageError {
         what: &'static str,
     },
     /// The message names a different committee member than the one that sent it.
-    #[error("a message that names seat {named} came from another member")]
+    #[error("the message claims to be from committee member {named}, but another member sent it")]
     NotSender {
         /// The committee index in the message.
         named: Seat,

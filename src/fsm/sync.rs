@@ -41,7 +41,7 @@ pub(super) enum SyncError {
     #[error("base {0} has no certificate")]
     Base(Height),
     /// The certificate for a decision or a highest lock is missing.
-    #[error("the claim for height {0} has no certificate")]
+    #[error("the decision or lock reported for height {0} has no certificate")]
     Claim(Height),
 }
 
@@ -160,7 +160,7 @@ fn bind(claims: &[&Claim], proofs: &[Certificate]) -> Result<Digest, SyncError> 
             bound = Some(claim);
         }
     }
-    let bound = bound.expect("a height with reported locks or decisions must have a highest one");
+    let bound = bound.expect("at least one member must have reported a lock or decision here");
     Ok(bound.lock.digest)
 }
 

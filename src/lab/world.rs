@@ -233,7 +233,7 @@ impl<O: Overlay> World<O> {
         match output {
             OverlayOutput::Send { to, bytes } => {
                 let to = self.directory.place(to);
-                let to = to.expect("an overlay must send only to listed members");
+                let to = to.expect("an overlay must send only to members in the member list");
                 self.send(member, to as usize, bytes);
             }
             OverlayOutput::Arm { timer, after } => {

@@ -76,7 +76,7 @@ mod pin_text {
 
     use crate::bootstrap::Pin;
 
-    #[expect(clippy::ref_option, reason = "serde hands fields over like this")]
+    #[expect(clippy::ref_option, reason = "serde passes each field by reference")]
     pub(super) fn serialize<S: Serializer>(pin: &Option<Pin>, to: S) -> Result<S::Ok, S::Error> {
         match pin {
             Some(pin) => to.collect_str(pin),

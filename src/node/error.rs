@@ -111,7 +111,10 @@ pub enum RootError {
     },
     /// This member's log does not contain the trusted block in the `pin` setting. Either that
     /// setting is wrong, or the member has followed a forged chain.
-    #[error("this member's log starts view {view} with a block that does not match the pin")]
+    #[error(
+        "this member's log starts view {view} with a block that does not match the trusted block \
+         in the `pin` setting"
+    )]
     OwnLog {
         /// The pinned view.
         view: ViewId,

@@ -201,7 +201,7 @@ fn fits_pin(pin: Option<Pin>, recovered: &Recovered) -> Result<(), NodeError> {
         }
         Ok(Some(_) | None) => Ok(()),
         Err(error) => {
-            let reason = format!("the view chain cannot be read: {error}");
+            let reason = format!("the history of committee changes cannot be read: {error}");
             Err(NodeError::Failed { reason })
         }
     }

@@ -314,7 +314,7 @@ impl SharedStatus {
             Change::EngineRefused(why) => {
                 tracing::error!(
                     target: LOG_TARGET, %why,
-                    "cannot run the group engine in this view"
+                    "cannot run the group engine (the configured consensus protocol) in this view"
                 );
             }
             Change::Reached(member, true) => {
@@ -536,8 +536,8 @@ fn of_block(height: Height, ours: &Header, certified: &Digest) -> String {
 fn of_snapshot(ours: &Taken, certified: &Taken) -> String {
     let what = differing(ours, certified);
     format!(
-        "{what}; to find the segment, run consortium checkpoint verify --api with the URLs of all \
-         members; {REPAIR}"
+        "{what}; to find the snapshot segment that differs, run consortium checkpoint verify --api \
+         with the URLs of all members; {REPAIR}"
     )
 }
 

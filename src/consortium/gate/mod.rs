@@ -284,13 +284,13 @@ impl Consortium {
     fn gate(&self) -> &Gate {
         self.gate
             .as_ref()
-            .expect("this must only be called on a replica that has a finality gate")
+            .expect("this replica must run a second consensus engine to finalize blocks")
     }
 
     pub(crate) fn gate_mut(&mut self) -> &mut Gate {
         self.gate
             .as_mut()
-            .expect("this must only be called on a replica that has a finality gate")
+            .expect("this replica must run a second consensus engine to finalize blocks")
     }
 }
 

@@ -84,7 +84,7 @@ impl Ledger {
         let answers = self.answers(&block.judgement, executed);
         assert!(
             self.memory.len() <= self.parameters.remembered_max as usize,
-            "the number of remembered transactions must stay within its limit"
+            "the table that detects duplicate transactions must stay within its size limit"
         );
         let (block, effect) = self.extend_chain(block, execution.state);
         Ok(Applied {

@@ -108,7 +108,7 @@ impl Memory {
     pub(super) fn remember(&mut self, name: &Name, executed: &Executed) {
         assert!(
             self.number(name).is_none(),
-            "a transaction that is still remembered must not execute again"
+            "a transaction that is recorded as executed must not execute again"
         );
         self.lent.clear();
         let number = self.entries.put(self.common.entry(name, executed));
@@ -130,7 +130,7 @@ impl Memory {
         let before = mem::replace(&mut entry.expiry, expiry);
         self.by_expiry.entry(expiry).or_default().count += 1;
         let ending = self.by_expiry.get_mut(&before);
-        let ending = ending.expect("each transaction must be counted under its expiry height");
+        let ending = ending.expect("the expiry index must have an entry for this height");
         ending.count -= 1;
         if ending.count == 0 && ending.first.is_none() {
             self.by_expiry.remove(&before);
@@ -154,15 +154,14 @@ impl Memory {
                     forgotten.push(self.forget(number));
                 } else {
                     let later = self.by_expiry.get_mut(&entry.expiry);
-                    let later =
-                        later.expect("each transaction must be counted under its expiry height");
+                    let later = later.expect("the expiry index must have an entry for this height");
                     entry.next = later.first.replace(number);
                 }
             }
             assert_eq!(
                 forgotten.len() - start,
                 ending.count,
-                "each transaction must be counted under its expiry height"
+                "the expiry index must have an entry for this height"
             );
             forgotten[start..].sort_unstable();
         }

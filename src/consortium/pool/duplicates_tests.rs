@@ -38,7 +38,11 @@ fn a_group_in_a_batch_of_another_is_not_taken_in_and_that_batch_is_ours_too() {
         assert!(pool.has_work());
     }
     pool.install(&view(1));
-    assert_eq!(own(&pool), [theirs.digest], "in the next view too");
+    assert_eq!(
+        own(&pool),
+        [theirs.digest],
+        "we must still be responsible for the batch after a view change"
+    );
     pool.commit(Height(1), &[theirs.digest]);
     assert!(pool.is_empty() && !pool.has_work());
 }
@@ -77,7 +81,11 @@ fn a_group_inside_an_open_proposal_is_waited_for_and_outlives_the_proposal() {
     assert!(!adopted.expect("it was not ours").is_saved);
     assert!(flush(&mut pool).is_empty());
     pool.unpropose_above(Height(0));
-    assert_eq!(picked(&pool, 1), [rider.digest], "the next leader has it");
+    assert_eq!(
+        picked(&pool, 1),
+        [rider.digest],
+        "the next leader must be able to propose the batch"
+    );
     pool.commit(Height(2), &[rider.digest]);
     assert!(pool.is_empty());
 }
@@ -104,7 +112,11 @@ fn a_group_that_came_in_a_batch_of_another_while_it_waited_needs_none_of_its_own
     pool.add(member(1), theirs.clone(), NOW);
     assert_eq!(flush(&mut pool), [one(1, 2, 10)]);
     assert_eq!(own(&pool).len(), 2);
-    assert_eq!(pool.admitted(), 1, "the other is counted for its origin");
+    assert_eq!(
+        pool.admitted(),
+        1,
+        "a transaction in a peer's batch must count against that peer's quota"
+    );
 }
 
 #[test]
@@ -122,7 +134,7 @@ fn a_leader_passes_over_a_batch_whose_groups_stand_in_open_proposals() {
     pool.unpropose_above(Height(0));
     assert!(
         picked(&pool, 9_999).contains(&copy),
-        "it may be all that is left"
+        "the duplicate batch must be eligible again after the proposals are abandoned"
     );
 }
 
@@ -145,7 +157,10 @@ fn a_batch_whose_groups_executed_in_others_leaves_and_comes_back_for_who_insists
     pool.commit(Height(1), &[done]);
     pool.tidy(&ledger, NOW);
     assert!(pool.is_empty() && !pool.has_work());
-    assert!(!pool.insists(&copy.digest, NOW), "the others are as late");
+    assert!(
+        !pool.insists(&copy.digest, NOW),
+        "a dropped batch must not be restored at once, because its sender may only be lagging"
+    );
     // A member of an earlier release waits for a block that names it.
     let later = NOW + Span::from_ms(150);
     let said = [1, 1, 2].map(|seat| pool.miss(&copy.digest, Seat(seat), later));
@@ -238,7 +253,11 @@ fn a_member_sees_to_no_more_batches_of_others_than_it_may() {
         .iter()
         .map(|batch| batch.groups.len())
         .sum();
-    assert_eq!(copies, 20 - ours, "the rest stands in batches of its own");
+    assert_eq!(
+        copies,
+        20 - ours,
+        "the remaining transactions must be put into new batches"
+    );
 }
 
 #[test]
@@ -296,7 +315,7 @@ fn a_batch_that_was_committed_before_and_is_proposed_again_is_no_place_for_a_gro
     assert_eq!(
         flush(&mut pool).len(),
         1,
-        "it does not fall with the proposal"
+        "the transaction must still be batched after the proposal is abandoned"
     );
 }
 

@@ -173,7 +173,7 @@ fn after_an_overload_everything_is_admitted_at_once() {
     model.run(400, 0);
     assert!(
         model.pool.is_empty(),
-        "what was admitted is through in less than a timeout"
+        "all admitted transactions must leave the pool within one timeout"
     );
     let before = (model.offered, model.admitted);
     model.run(5_000, 50);

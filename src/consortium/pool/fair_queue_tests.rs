@@ -46,7 +46,7 @@ fn a_client_beside_the_flood_of_another_is_never_refused_and_waits_little_longer
     let flooded = model.executed[&FLOODER] as u64;
     assert!(
         flooded >= 10 * CAPACITY * 50 * 8 / 10,
-        "{flooded}: the ledger is idle"
+        "capacity was left unused: the flooding client executed only {flooded} transactions"
     );
 }
 
@@ -58,7 +58,10 @@ fn known_clients_keep_their_answers_beside_a_flood_of_new_keys() {
     });
     assert_eq!(refused, 0);
     assert!(beside <= Span::from_ms(200), "{beside}");
-    assert!(model.executed.len() > 100, "new keys have their part too");
+    assert!(
+        model.executed.len() > 100,
+        "clients with new keys must also get transactions executed"
+    );
 }
 
 #[test]

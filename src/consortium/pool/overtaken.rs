@@ -150,7 +150,7 @@ impl OvertakenBatches {
             }
             self.due.remove(&(due, batch));
             let watch = self.watches.get_mut(&batch);
-            let watch = watch.expect("a batch whose deadline has passed must be tracked");
+            let watch = watch.expect("an overdue batch must have an entry in `watches`");
             if watch.since < self.excused {
                 watch.restart(self.excused);
             } else if watch.reminders < REMINDERS {

@@ -61,7 +61,10 @@ fn a_leader_that_passes_over_a_batch_is_reminded_twice_and_then_blamed_again_and
     assert_eq!(reminders[..2], [first, second]);
     let blamed = second + HALF.div_ceil(2) + 1;
     assert_eq!(complaints[0], blamed, "{complaints:?}");
-    assert!(blamed > 2 * HALF, "by more than twice its turn");
+    assert!(
+        blamed > 2 * HALF,
+        "a complaint must wait more than twice as many blocks as the first reminder"
+    );
     assert!(
         complaints.len() <= 2,
         "a complaint begins anew: {complaints:?}"
@@ -124,7 +127,7 @@ fn a_leader_that_drains_a_deep_queue_fairly_is_never_blamed() {
             return;
         }
     }
-    panic!("the queue of origin 1 was never drained");
+    panic!("some batches from member 1 were never ordered");
 }
 
 #[test]
@@ -155,7 +158,11 @@ fn full_blocks_excuse_a_leader_that_got_a_batch_last_of_all_that_its_origin_may_
         assert!(!overtaken.is_complaint, "at {height}");
     }
     let (_, complaints) = events(&mut pool, HALF + queues + 1..=2 * HALF + queues + 2);
-    assert_eq!(complaints.len(), 1, "blocks with room left have no excuse");
+    assert_eq!(
+        complaints.len(),
+        1,
+        "a leader that omits a batch from blocks with free space must cause one complaint"
+    );
 }
 
 #[test]
@@ -180,5 +187,8 @@ fn blocks_that_outrun_a_reminder_blame_nobody() {
     }
     let next = 20 * HALF + 1;
     let overtaken = apply_at(&mut pool, NOW + PATIENCE, next, (&[], 0));
-    assert!(overtaken.is_complaint, "it has had the time");
+    assert!(
+        overtaken.is_complaint,
+        "a leader that still omits the batch after the grace period must cause a complaint"
+    );
 }

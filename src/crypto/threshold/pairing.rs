@@ -85,7 +85,7 @@ impl Party<'_> {
         // About nine in ten candidates are below the field's order.
         tries
             .find_map(|drawn| drawn)
-            .expect("an endless sequence of attempts must yield a field element")
+            .expect("rejection sampling must eventually yield a field element")
     }
 }
 

@@ -168,7 +168,7 @@ fn estimate(bench: &mut Bench<'_>) {
         bench.progress(trial, 4 * trials);
     }
     for (size, squares) in sizes.iter().zip(&squares) {
-        let what = format!("% error of the estimate, root mean square of {trials}, n={size}");
+        let what = format!("RMS error of the group size estimate in %, {trials} trials, n={size}");
         let error = 100.0 * mean(squares).sqrt();
         bench.figure(what, error, "8.9 in theory", Target::AtMost(10.0));
     }
@@ -187,7 +187,10 @@ pub(crate) fn large(bench: &mut Bench<'_>, attack: &Attack<'_>, rounds: u64) {
     let speed = (rounds * attack.members as u64) as f64 / (processor_seconds() - began);
     let (census, n) = (siege.census(), attack.members);
     let size = format!("view {}, round {rounds}, n={n}", attack.view);
-    let faulty = format!("% faulty in views, {} % faulty", attack.faulty_percent);
+    let faulty = format!(
+        "% faulty view entries when {} % of members are faulty",
+        attack.faulty_percent
+    );
     for (what, ours, to) in [
         ("isolated", census.isolated as f64, Target::AtMost(0.0)),
         (&faulty, census.in_views, Target::None),

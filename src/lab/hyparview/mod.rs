@@ -35,12 +35,15 @@ const CRASHES: [(usize, &str, f64); 4] = [
 
 fn crashes(bench: &mut Bench<'_>) {
     let sizes = bench.sizes(&[10_000, 100_000]);
-    let title = format!("The first broadcast after a crash among {}", sizes[0]);
+    let title = format!(
+        "The first broadcast after a mass crash, {} members",
+        sizes[0]
+    );
     let mut chart = Chart::new(
         "hyparview-crash",
         &title,
         "seconds",
-        "% of the living reached",
+        "% of surviving members reached",
     );
     let large = sizes.get(1).map(|n| (*n, CRASHES[2]));
     let worlds = CRASHES.map(|crash| (sizes[0], crash)).into_iter();
@@ -66,7 +69,7 @@ fn crashes(bench: &mut Bench<'_>) {
         let size = format!("{percent} % crashed, n={n}");
         let (reached, to) = (network.reached_percent(0), Target::AtLeast(least));
         bench.figure(
-            format!("% reached by 5 broadcasts in 5 s, {size}"),
+            format!("% of survivors reached by 5 broadcasts in 5 s, {size}"),
             reached,
             paper,
             to,

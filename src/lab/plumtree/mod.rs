@@ -26,7 +26,7 @@ pub(crate) static EXPERIMENTS: &[Experiment] = &[
     },
     Experiment {
         number: 15,
-        title: "the scenarios of iroh-gossip: one sender, a new one each time, all at once",
+        title: "broadcasts from a fixed sender, changing senders, or all members at once",
         run: senders,
     },
 ];
@@ -99,7 +99,7 @@ fn redundancy(bench: &mut Bench<'_>) {
 fn churn(bench: &mut Bench<'_>) {
     let (n, cycles) = (bench.members(10_000), bench.trials(100));
     let title = format!(
-        "Plumtree while {} of {n} crash in each cycle of 200 ms",
+        "Plumtree while {} of {n} members crash every 200 ms",
         n / 200
     );
     let mut chart = Chart::new(
@@ -136,7 +136,7 @@ fn churn(bench: &mut Bench<'_>) {
             Target::None,
         );
     }
-    let what = format!("ratio of LDH with new senders to LDH with one sender, n={n}");
+    let what = format!("hops to the last delivery: ratio of changing senders to one sender, n={n}");
     bench.figure(what, means[1] / means[0], "about 2", Target::AtMost(1.2));
     bench.chart(chart);
 }

@@ -190,7 +190,7 @@ pub(super) fn steps(bench: &mut Bench<'_>) {
     }
     bench.chart(chart);
     let mut real = Stopwatch::new(bench.members(1_024), Scheme::Ed25519, bench.seed(0));
-    let what = "ns to merge an update and ack, with a real signature";
+    let what = "ns to apply an update and send an ack, with a real signature";
     bench.figure(
         what,
         quantile(&mut real.fill_queue(), 0.5),
@@ -204,21 +204,21 @@ pub(super) fn speed(bench: &mut Bench<'_>) {
     let (n, seed) = (bench.members(16_384), bench.seed(0));
     let rate = |scheme, has_news| 20.0 * n as f64 / seconds(n, 20, scheme, has_news, seed);
     let quiet = rate(Scheme::Simulated, false);
-    let what = format!("member-periods per second, {n} members, simulated signatures");
+    let what = format!("probe periods per second, summed over {n} members, simulated signatures");
     bench.figure(what, quiet, "backbone81: 1,100", Target::AtLeast(200_000.0));
     bench.figure(
-        "the same, against the goal",
+        "probe periods per second, compared with the goal",
         quiet,
         "",
         Target::AtLeast(1e6),
     );
-    let what = "real signatures; an idle group signs nothing";
+    let what = "periods per second, real signatures, no updates to sign";
     bench.figure(what, rate(Scheme::Ed25519, false), "", Target::None);
     bench.progress(1, 8);
-    let what = "simulated signatures, an update every fourth period";
+    let what = "periods per second, simulated signatures, an update every fourth period";
     let least = Target::AtLeast(200_000.0);
     bench.figure(what, rate(Scheme::Simulated, true), "", least);
-    let what = "real signatures, an update every fourth period";
+    let what = "periods per second, real signatures, an update every fourth period";
     bench.figure(what, rate(Scheme::Ed25519, true), "", Target::None);
     bench.progress(2, 8);
     let n = bench.members(100_000);

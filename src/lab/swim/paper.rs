@@ -31,7 +31,7 @@ pub(super) fn load(bench: &mut Bench<'_>) {
     }
     let n = bench.members(16_384);
     let sent = mean(&sent_in_periods(n, bench.seed(0), &[]));
-    let what = format!("the mean with our defaults, {n} members");
+    let what = format!("mean messages per member and period, our defaults, {n} members");
     bench.figure(what, sent, "2.0", Target::near(2.0, 2.0));
     bench.chart(chart);
 }
@@ -145,9 +145,9 @@ pub(super) fn infection(bench: &mut Bench<'_>) {
             512 => ("backbone81: 6", "backbone81: 8"),
             _ => ("", ""),
         };
-        let what = format!("periods until half have the update, {n} members, runs: {trials}");
+        let what = format!("periods until half of {n} members have the update, runs: {trials}");
         bench.figure(what, median, of_median, Target::AtMost(median_most));
-        let what = "periods until all have it, in the slowest run";
+        let what = "periods until all members have the update, in the slowest run";
         bench.figure(what, last, of_last, Target::AtMost(last_most));
         chart.point("half", n as f64, median);
         chart.point("the last", n as f64, last);
@@ -201,7 +201,7 @@ pub(super) fn suspicion(bench: &mut Bench<'_>) {
     for accusers in 1..=3 {
         let lasted = first_trial(4, accusers, bench.seed(0), &parameters);
         let exact = 6.0 * least - 5.0 * least * (accusers as f64).ln() / 3_f64.ln();
-        let what = format!("with Lifeguard and suspicion=10, {accusers} of 4 accuse");
+        let what = format!("suspicion length with Lifeguard, suspicion=10, accusers: {accusers}");
         let paper = "max - (max - min) log(C + 1) / log(K + 1)";
         bench.figure(what, lasted, paper, Target::near(exact, 0.01));
     }
@@ -247,7 +247,7 @@ pub(super) fn loss(bench: &mut Bench<'_>) {
     };
     let (at_once, seeds) = ([PAPER, &[("suspicion", 0)]].concat(), bench.trials(100));
     let without = run(bench, "no suspicion", seeds, &at_once, 0.1) / seeds as f64;
-    let what = format!("members left of {n} at 10 % loss, the paper's SWIM without suspicion");
+    let what = format!("members of {n} not declared dead at 10 % loss, SWIM without suspicion");
     bench.figure(what, without, "4, or 2 by multicast", Target::None);
     let with = run(bench, "the paper's SWIM", seeds, PAPER, 0.1) / seeds as f64;
     bench.figure("with suspicion", with, "12", Target::AtLeast(without + 1.0));
@@ -260,7 +260,7 @@ pub(super) fn loss(bench: &mut Bench<'_>) {
     ];
     for (done, (line, name, parameters, loss)) in (1..).zip(runs) {
         let deaths = (n as u64 * seeds) as f64 - run(bench, line, seeds, parameters, loss);
-        let what = format!("false deaths in {seeds} seeds, our defaults, {name}");
+        let what = format!("members wrongly declared dead in {seeds} runs, our defaults, {name}");
         bench.figure(what, deaths, "", Target::AtMost(0.0));
         bench.progress(done, 3);
     }

@@ -50,7 +50,7 @@ pub(super) fn members(bench: &mut Bench<'_>) {
         }
         let what = format!("{name}: healthy members declared dead, {n} members");
         bench.figure(what, tally.wrong as f64, "", Target::None);
-        let what = "  of which by other healthy members";
+        let what = "  of which declared dead by a healthy member";
         bench.figure(what, tally.wrong_of_healthy as f64, "", Target::None);
         found.push(tally);
         bench.progress(done, VARIANTS.len() as u64 + 1);
@@ -60,7 +60,7 @@ pub(super) fn members(bench: &mut Bench<'_>) {
     for (name, tally) in [("Lifeguard", lifeguard), ("our defaults", all)] {
         // Treat zero as one, to avoid dividing by it.
         let fewer = plain.wrong_of_healthy as f64 / tally.wrong_of_healthy.max(1) as f64;
-        let what = format!("{name}: factor by which false positives at healthy members fall");
+        let what = format!("{name}: reduction factor for false positives at healthy members");
         bench.figure(what, fewer, "50 to 100", Target::AtLeast(100.0));
     }
     let more = 100.0 * all.messages as f64 / plain.messages as f64;
@@ -127,7 +127,7 @@ pub(super) fn network(bench: &mut Bench<'_>) {
         bench.seed(0),
         &[("timeout_min_ms", 0)],
     );
-    let title = "The timeout follows the round trips";
+    let title = "The probe timeout adapts to the round-trip time";
     let mut chart = Chart::new("swim-timeout", title, "period", "milliseconds");
     let mut timeouts = Vec::new();
     for period in 0..500 {

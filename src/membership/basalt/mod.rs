@@ -23,13 +23,13 @@ pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
 
 const VIEW: OverlayParameter = OverlayParameter {
     name: "view",
-    about: "number of slots in the view",
+    about: "number of slots in a member's sample of peers (its view); each holds one peer",
     default: 32,
     range: 4..=VIEW_MAX as u64,
 };
 const LIFE: OverlayParameter = OverlayParameter {
     name: "slot_life_rounds",
-    about: "rounds until a slot is reset; a higher value gives a fairer but staler sample",
+    about: "rounds until a sampled peer is redrawn; more rounds give a fairer but staler sample",
     default: 300,
     range: 1..=1_000_000,
 };

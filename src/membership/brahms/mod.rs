@@ -42,19 +42,19 @@ const VIEW: OverlayParameter = OverlayParameter {
 };
 const HISTORY: OverlayParameter = OverlayParameter {
     name: "history_percent",
-    about: "percentage of each new view that is taken from the sample",
+    about: "percentage of each round's gossip peers drawn from the long-term random sample",
     default: 10,
     range: 0..=50,
 };
 const WORK: OverlayParameter = OverlayParameter {
     name: "work_bits",
-    about: "proof-of-work difficulty of a push, in bits; 0 limits pushes with tickets instead",
+    about: "proof-of-work bits for a push (self-advertisement); 0 uses a rate limit instead",
     default: 0,
     range: 0..=16,
 };
 const REFRESH: OverlayParameter = OverlayParameter {
     name: "refresh",
-    about: "inputs needed to renew the view: 2 = pushes and pulls, 1 = either, 0 = none",
+    about: "replace gossip peers after receiving: 2 = a push and a pull, 1 = either, 0 = always",
     default: 2,
     range: 0..=2,
 };

@@ -269,7 +269,7 @@ impl FullGossip {
     ) {
         let (origin, name) = (envelope.origin, (envelope.origin, envelope.counter));
         let maker = self.peers.get_mut(&origin);
-        let maker = maker.expect("the author of a verified broadcast must be a listed member");
+        let maker = maker.expect("the author of a verified broadcast must be in the member list");
         maker.seen.mark(envelope.counter);
         let fits = maker.of_origin.take(now, bytes.len(), ORIGIN_SHARE);
         self.wants.settle(&name);
@@ -361,7 +361,7 @@ impl FullGossip {
         let peer = self
             .peers
             .get_mut(&to)
-            .expect("offers must only be sent to listed members");
+            .expect("a peer that is offered broadcasts must be in the member list");
         let mut names = Vec::new();
         for (place, kept) in self.store.since(peer.told) {
             peer.told = place + 1;
@@ -397,7 +397,7 @@ impl FullGossip {
     fn send(&mut self, to: MemberId, bytes: Bytes, out: &mut Vec<OverlayOutput>) {
         assert!(
             self.peers.contains_key(&to),
-            "messages must only be sent to listed members"
+            "the recipient of a message must be in the member list"
         );
         self.stats.sent += 1;
         out.push(OverlayOutput::Send { to, bytes });

@@ -121,7 +121,7 @@ impl Wants {
     fn uncharge(&mut self, member: MemberId) {
         let charge = self.charges.get_mut(&member);
         let charge =
-            charge.expect("a missing broadcast must be counted for the member that offered it");
+            charge.expect("a member that announced a missing broadcast must have a quota entry");
         *charge -= 1;
         if *charge == 0 {
             self.charges.remove(&member);

@@ -25,7 +25,7 @@ use crate::machine::{Span, Time};
 /// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     name: "hyparview",
-    about: "tree broadcast over five neighbours per member, one copy each; for many observers",
+    about: "tree broadcast that sends each member one copy; suits ledgers with many observers",
     make: |setup| Box::new(make(&setup)),
 };
 

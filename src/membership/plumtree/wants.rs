@@ -70,7 +70,7 @@ impl Wants {
         let want = self.wants.remove(name)?;
         let charge = self.charges.get_mut(&want.charged);
         let charge =
-            charge.expect("a missing broadcast must be counted for the peer that offered it");
+            charge.expect("a peer that announced a missing broadcast must have a quota entry");
         *charge -= 1;
         if *charge == 0 {
             self.charges.remove(&want.charged);

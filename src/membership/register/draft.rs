@@ -136,12 +136,12 @@ impl<'a> Draft<'a> {
 
     fn roster(&self) -> &Roster {
         let roster = self.drafted.roster.as_ref();
-        roster.expect("operations on names and application ballots must only run on version 2")
+        roster.expect("client names and application ballots require ledger format 2")
     }
 
     fn roster_mut(&mut self) -> &mut Roster {
         let roster = self.drafted.roster.as_mut();
-        Arc::make_mut(roster.expect("names and application ballots must only change on version 2"))
+        Arc::make_mut(roster.expect("client names and application ballots require ledger format 2"))
     }
 
     /// Returns the member whose identity key is `key`, if it has a vote.
@@ -162,7 +162,8 @@ impl<'a> Draft<'a> {
                 self.roster_mut().names.end(&client, until);
             }
             Act::MoveApplication(operation) => {
-                let id = ballot.expect("an application motion must have a ballot id");
+                let id = ballot
+                    .expect("a proposal to vote on an application operation must have a ballot id");
                 if self.open(&id).is_none() {
                     self.propose(member.number, id, operation)?;
                     self.note(key, id, Say::Opened);

@@ -115,7 +115,7 @@ impl Register {
             );
             assert!(
                 pieces.next().is_none(),
-                "the clients, names and ballots must fit in the reserved rows"
+                "the clients, names and ballots must fit in the database rows reserved for them"
             );
         }
         rows
@@ -249,7 +249,7 @@ fn split_roster(row: &[u8]) -> Result<(&[u8], Option<Roster>), DecodeError> {
             behind.split_at_checked(u32::from_le_bytes(*length) as usize)
         });
         (*part, rest) = split.ok_or_else(|| DecodeError::Malformed {
-            reason: "the clients row is truncated".into(),
+            reason: "the database row that stores the clients is truncated".into(),
         })?;
     }
     if !rest.is_empty() {

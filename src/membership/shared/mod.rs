@@ -249,10 +249,13 @@ pub enum SharedListError {
     #[error("another proposal is in progress")]
     Busy,
     /// The proposer is not listed, or the [`EditRule`] rejects its edits.
-    #[error("the proposer is not listed, or the rule forbids its edits")]
+    #[error("the proposer is not in the member list, or is not allowed to make these edits")]
     NotAllowed,
     /// The list would be empty or too large, or the proposal is too large.
-    #[error("a list has 1 to {MEMBERS_MAX} members, a proposal at most {PAYLOAD_BYTES_MAX} bytes")]
+    #[error(
+        "the member list must have 1 to {MEMBERS_MAX} members, and a proposal must not exceed \
+         {PAYLOAD_BYTES_MAX} bytes"
+    )]
     Size,
     /// The edits would produce an invalid list.
     #[error(transparent)]

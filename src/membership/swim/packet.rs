@@ -151,7 +151,7 @@ impl Head {
         }
         assert!(
             offers.len() <= OFFERS_MAX,
-            "the offers must fit in one packet"
+            "the announcements of available broadcasts must fit in one packet"
         );
         to.put_u8(offers.len() as u8);
         for offer in offers {

@@ -219,7 +219,7 @@ impl Extent {
         let mut seen = BTreeSet::new();
         for batch in body.batches() {
             let BatchRef::Named(digest) = batch else {
-                return Err("its body contains an inline batch".into());
+                return Err("its body embeds a batch instead of referring to it by digest".into());
             };
             if !self.batches.contains_key(digest) && seen.insert(digest) {
                 fresh.push(*digest);
@@ -246,21 +246,26 @@ impl Extent {
     fn links(&self, height: Height, header: &Header) -> Result<(), String> {
         let Opening { chain, view, .. } = self.opening;
         if header.height != height {
-            return Err(format!("block {} is in its place", header.height));
+            return Err(format!(
+                "block {} was found where this block was expected",
+                header.height
+            ));
         }
         if header.chain != chain {
             return Err(format!("it belongs to chain {}", header.chain));
         }
         if header.view != view {
             return Err(format!(
-                "it belongs to view {}, but the extent belongs to view {view}",
+                "it belongs to view {}, but the archive file belongs to view {view}",
                 header.view
             ));
         }
         let Some((parent, digest)) = self.blocks.last() else {
             return match header.previous == self.opening.previous {
                 true => Ok(()),
-                false => Err("its parent is not the one that the extent declares".into()),
+                false => Err(
+                    "its parent digest differs from the one in the archive file's header".into(),
+                ),
             };
         };
         let linked = header.follows(&parent.header, digest);
@@ -288,7 +293,7 @@ impl Reader<'_> {
     }
 
     pub(super) fn head(&mut self, head: &[u8]) -> Result<(), &'static str> {
-        let other = "it does not start with the header of this kind and version of object";
+        let other = "it does not start with the expected file type and version";
         self.rest = self.rest.strip_prefix(head).ok_or(other)?;
         Ok(())
     }

@@ -107,7 +107,8 @@ impl Proof {
         match (ballot.height, ballot.digest) == (tip.height, named) {
             true => Ok(()),
             false => Err(format!(
-                "it certifies header {} at height {}, but the extent leads to {named} at height {}",
+                "it certifies header {} at height {}, but the archived blocks lead to {named} at \
+                 height {}",
                 ballot.digest, ballot.height, tip.height
             )),
         }

@@ -211,7 +211,7 @@ impl Archiver {
             let name = names::name(&self.chain, Kind::Extent, first, other.last);
             return Err(differs(
                 &name,
-                format!("this member's extent ends at {last}"),
+                format!("this member's range of blocks ends at {last}"),
             ));
         }
         let known = self.listing.extents.get(&(first, last));
@@ -256,7 +256,7 @@ impl Archiver {
             None => Ok(true),
             Some(held) if held == bytes => Ok(false),
             Some(held) => Err(Err(format!(
-                "its {} bytes have different contents",
+                "the existing file ({} bytes) has different contents",
                 held.len()
             ))),
         }

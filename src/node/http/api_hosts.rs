@@ -72,7 +72,8 @@ impl ApiHosts {
     pub(crate) fn and(&self, others: &str) -> String {
         let Some(names) = &self.api_hosts else {
             return format!(
-                "# Requests for foreign host names are only logged until you set {KEY}.\n{others}"
+                "# Until you set {KEY}, requests for unknown host names are accepted and \
+                 logged.\n{others}"
             );
         };
         format!(

@@ -76,7 +76,9 @@ fn build(parts: &Parts, sequences: &[u64]) -> Result<EventProof, LookError> {
     let certificate = index.certificate_from(Height(last.height))?;
     let certificate = certificate
         .filter(|it| it.ballot.height.0.saturating_sub(first.height) < HEADERS_MAX)
-        .ok_or_else(|| LookError::absent("a certificate near that event"))?;
+        .ok_or_else(|| {
+            LookError::absent("a certificate for a block at or shortly after that event")
+        })?;
     let top = certificate.ballot.height;
 
     let mut headers = match header(parts, Height(first.height).minus(1)) {
@@ -92,7 +94,7 @@ fn build(parts: &Parts, sequences: &[u64]) -> Result<EventProof, LookError> {
     let path = index
         .receipt_log()
         .read(index, top, |tree| tree.inclusion_of(proved, size))?
-        .map_err(|error| LookError::absent(format!("the path of that event ({error})")))?;
+        .map_err(|error| LookError::absent(format!("the Merkle path of that event ({error})")))?;
     let receipts = receipts.iter().map(|it| it.to_bytes().to_vec().into());
     let groups = groups.into_values();
     Ok(EventProof::new(

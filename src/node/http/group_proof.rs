@@ -146,7 +146,7 @@ fn prove(
     let below = lowest.unwrap_or(top).minus(1);
     if top.0 - below.0 >= GROUP_HEADERS_MAX as u64 {
         return Err(LookError::absent(
-            "a certificate close enough to the results",
+            "a certificate for a block at or shortly after these transactions",
         ));
     }
     let between = (below.0..top.0).map(|height| header(parts, Height(height)));

@@ -53,7 +53,7 @@ pub(crate) fn of_start(told: &Bootstrap) -> String {
     }
     registry.register(
         "bootstrap_stage",
-        "1 for the current stage of the start",
+        "1 for the startup stage that this member is currently in",
         stages,
     );
     let gauges = [

@@ -139,7 +139,7 @@ pub(crate) fn ready(handle: &Handle) -> Vec<api::ReadyCheck> {
             "log",
             lapsed.is_none(),
             lapsed
-                .unwrap_or_else(|| format!("{held} outputs are waiting for the log to be synced")),
+                .unwrap_or_else(|| format!("{held} messages are waiting for the log to be synced")),
         ),
         check(
             "tables",

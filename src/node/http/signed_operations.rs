@@ -58,7 +58,8 @@ fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
     let (prefix, _) = api::Encoding::write(prefix);
     let reason = format!(
         "space {prefix} is forgettable, so its values must not appear in a transaction. Use \
-         consortium submit, or put a stand-in and upload the value with PUT /v1/forgettable"
+         consortium submit, or put a stand-in (the value's salted digest) in the transaction and \
+         upload the value with PUT /v1/forgettable"
     );
     Err(Refusal::Invalid { reason })
 }

@@ -81,9 +81,10 @@ impl ViewHealth {
         if self.convicted > f {
             let count = self.convicted;
             let why = format!(
-                "evidence convicts {count} of {n} seats, but the view tolerates only {f}, so its \
-                 certificates can no longer be trusted (see consortium faults). Create a successor \
-                 ledger: see consortium restore --help"
+                "evidence convicts {count} of {n} seats (committee members) of faults, but the \
+                 view tolerates only {f}, so its certificates can no longer be trusted (see \
+                 consortium faults). Create a successor ledger: \
+                 see consortium restore --help"
             );
             return (Condition::Dead, Some(why));
         }

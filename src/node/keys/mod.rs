@@ -586,7 +586,7 @@ impl<'a> Fields<'a> {
         };
         read().map(Some).ok_or_else(|| KeyError::Damaged {
             path: self.path.into(),
-            what: "'call' is not a view and a digest",
+            what: "the 'call' line must contain a view number and a digest",
         })
     }
 

@@ -41,7 +41,8 @@ pub struct PredecessorState {
 pub enum PredecessorStateError {
     /// The file does not exist.
     #[error(
-        "{path} is missing: this ledger is a successor, and starts from the state in that file"
+        "{path} is missing: this ledger is a successor of an earlier ledger, and starts from the \
+         state in that file"
     )]
     Missing {
         /// The expected path.

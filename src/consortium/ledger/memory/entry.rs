@@ -113,7 +113,7 @@ fn pack<'a>(executed: &Executed, room: &'a mut Room) -> &'a [u8] {
 }
 
 fn unpack(packed: &[u8]) -> (Outcome, Digest) {
-    let head = "a packed outcome must begin with its code and its digest";
+    let head = "an encoded transaction result must begin with its code and its digest";
     let (code, rest) = packed.split_first_chunk().expect(head);
     let (digest, bytes) = rest.split_first_chunk().expect(head);
     let outcome = Outcome {
