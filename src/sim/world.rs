@@ -269,7 +269,7 @@ impl World {
             .max()
             .unwrap_or_default();
         if changes > bound {
-            let what = format!("{changes} regency changes after the last fault (limit {bound})");
+            let what = format!("{changes} leader changes after the last fault (limit {bound})");
             self.oracle.breaks("regencies", what);
         }
     }
@@ -444,7 +444,9 @@ impl World {
         });
         open.map(|admitted| {
             let by = admitted.member;
-            self.describe(format!("a group that member {by} admitted never commits"))
+            self.describe(format!(
+                "member {by} accepted a transaction group that was never committed"
+            ))
         })
     }
 

@@ -335,7 +335,7 @@ impl Index {
             Some(Record::Block(block)) => Ok(Some(block)),
             Some(_) => Err(damaged(
                 format!("block {height}"),
-                "the log has a different kind of record at its position",
+                "its index entry points to a different kind of record in the log",
             )),
         }
     }
@@ -379,7 +379,7 @@ impl Index {
             Some(Record::Certificate(certificate)) => Ok(Some(certificate)),
             Some(_) => Err(damaged(
                 "a certificate".into(),
-                "the log has a different kind of record at its position",
+                "its index entry points to a different kind of record in the log",
             )),
         }
     }
@@ -403,7 +403,7 @@ impl Index {
             Some(Record::Batch(bytes)) => Ok(Some(bytes)),
             Some(_) => Err(damaged(
                 format!("batch {digest}"),
-                "the log has a different kind of record at its position",
+                "its index entry points to a different kind of record in the log",
             )),
         }
     }

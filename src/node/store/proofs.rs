@@ -83,7 +83,9 @@ pub(crate) fn transaction(
     executed: &Executed,
 ) -> Result<TransactionProof, LookError> {
     if certified.header.height < executed.height {
-        return Err(LookError::absent("a certificate that covers it"));
+        return Err(LookError::absent(
+            "a certificate that covers the transaction",
+        ));
     }
     let kept = index.results(executed.height)?;
     let is_it = |one: &&Kept| {

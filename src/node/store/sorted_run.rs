@@ -245,7 +245,10 @@ impl Reader {
         let value = if self.is_gone { 0 } else { value as usize };
         let whole = HEAD_BYTES + key as usize + value;
         if !self.reach(whole, tables)? {
-            return Err(damaged(self.source.number(), "it ends within an entry"));
+            return Err(damaged(
+                self.source.number(),
+                "its data ends in the middle of an entry",
+            ));
         }
         self.end = self.at + whole;
         self.value_at = self.end - value;
@@ -259,7 +262,10 @@ impl Reader {
             let Some(more) = self.source.read(tables)? else {
                 return match self.bytes.len() == self.at {
                     true => Ok(false),
-                    false => Err(damaged(self.source.number(), "it ends within an entry")),
+                    false => Err(damaged(
+                        self.source.number(),
+                        "its data ends in the middle of an entry",
+                    )),
                 };
             };
             if self.at == self.bytes.len() {

@@ -210,7 +210,7 @@ impl WriteBehind {
                 tracing::info!(
                     target: LOG_TARGET,
                     %floor, first,
-                    "pruned blocks; deleting the log files below the first one that is needed"
+                    "pruned blocks; deleting the old log files that are no longer needed"
                 );
                 self.to_replica.send(ToReplica::Prune(first)).ok(); // fails only during shutdown
             }

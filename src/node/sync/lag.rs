@@ -231,7 +231,7 @@ impl State {
         let later = self.later.iter();
         let later = later.filter(|(member, (_, since))| counts(member) && is_old(since));
         let is_behind = later.count() > place.view.sizes().f;
-        is_behind.then(|| format!("the others are past view {view}"))
+        is_behind.then(|| format!("the other members have moved on to a view after view {view}"))
     }
 
     /// Returns how many committee members' heights we know, and how many we need. The number needed

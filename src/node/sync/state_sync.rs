@@ -274,7 +274,7 @@ impl StateSync<'_> {
                         tracing::warn!(
                             target: LOG_TARGET,
                             %from,
-                            "a member will not serve a checkpoint, because this one was {removal}"
+                            "a peer will not serve a checkpoint, because this member was {removal}"
                         );
                     }
                     return Ok(());

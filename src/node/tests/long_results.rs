@@ -243,7 +243,7 @@ async fn verify_finds_a_changed_a_lost_and_an_invented_long_result() {
     let found = faults.iter().filter_map(|it| it.what.rsplit(": ").next());
     let expected = [
         "a result is missing or would be pruned too early",
-        "the key is not that of a result",
+        "the row's key is not a valid key for a stored result",
         "the result is missing or does not match its digest",
     ];
     assert_eq!(BTreeSet::from_iter(found), expected.into());

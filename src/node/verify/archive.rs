@@ -297,7 +297,9 @@ impl<'a> Walk<'a> {
         let opening = extent.opening;
         if (opening.first, opening.last) != (first, last) {
             let (first, last) = (opening.first, opening.last);
-            let what = format!("it contains the extent from {first} to {last}");
+            let what = format!(
+                "it contains the blocks from {first} to {last}, which does not match its name"
+            );
             self.breaks(&name, first, what);
             self.skip(last);
             return Ok(());
@@ -325,7 +327,11 @@ impl<'a> Walk<'a> {
             );
             self.findings.note(what);
         } else {
-            self.wrong(cover, first, "the extent that it proves is missing");
+            self.wrong(
+                cover,
+                first,
+                "the extent (file of blocks) that it proves is missing",
+            );
         }
     }
 
@@ -357,8 +363,10 @@ impl<'a> Walk<'a> {
             }
             Ok((extent, _)) if extent.opening.last <= end => {
                 let last = extent.opening.last;
-                let what =
-                    format!("{name}: it ends at height {last}, which an extent already contains");
+                let what = format!(
+                    "{name}: it is redundant, because it ends at height {last} and the \
+                         archive already has that block"
+                );
                 self.findings.note(what);
             }
             Ok((extent, proof)) => {
@@ -375,7 +383,8 @@ impl<'a> Walk<'a> {
         let want = self.last.0.height.next();
         if first > want {
             let to = first.minus(1);
-            let what = format!("heights {want} to {to} are missing: no extent before it has them");
+            let what =
+                format!("heights {want} to {to} are missing: no earlier object contains them");
             self.breaks(name, want, what);
         } else if first < want {
             let what = format!(

@@ -356,7 +356,10 @@ impl Compare {
                 "last reconfiguration",
                 *reconfiguration == parts.reconfiguration,
             ),
-            ("edge of the receipt log", *frontier == parts.frontier),
+            (
+                "right edge of the receipt log's Merkle tree",
+                *frontier == parts.frontier,
+            ),
             ("view", *views == parts.views),
             ("set of recent blocks", *marks == parts.marks),
             ("snapshot that is due", *snapshots == parts.snapshots),
@@ -395,7 +398,7 @@ impl Compare {
         let (have, want) = (found.len(), ledger.remembered());
         if have != want {
             add(format!(
-                "{have} are stored, but the replay remembers {want}"
+                "{have} results are stored, but replaying the log gives {want}"
             ));
         }
     }
@@ -438,7 +441,9 @@ impl Compare {
             findings.add(FOLDER, Place::Height(self.height), what);
         }
         if let Some(floor) = self.base.filter(|floor| *floor > newest) {
-            let what = format!("table {BLOCKS}: no snapshot is kept for rows up to {floor}");
+            let what = format!(
+                "table {BLOCKS}: the blocks up to {floor} are pruned, but no snapshot covers them"
+            );
             findings.add(FOLDER, Place::Height(floor), what);
         }
     }
@@ -457,7 +462,8 @@ impl Compare {
         if self.saved > end {
             let (saved, place) = (self.saved, Place::Height(tip.next()));
             let what = format!(
-                "the local database covers the record at {saved}, but the log ends at {end}"
+                "the local database has applied the log record at {saved}, but the log ends at \
+                 {end}"
             );
             return findings.add(log_file(saved.file), place, what);
         }
@@ -526,8 +532,10 @@ impl Compare {
         };
         match receipt_tiles::compare(&*self.tables, &span, &mut self.found) {
             Ok(false) => {}
-            Ok(true) => findings
-                .note("the receipt log's hashes below a differing row were not compared with it"),
+            Ok(true) => findings.note(
+                "a row of the receipts' Merkle tree differs, so the hashes below that row \
+                     were not checked against it",
+            ),
             Err(error) => self.found.push(Difference::unreadable(TILES, &error)),
         }
     }
@@ -584,7 +592,10 @@ impl Compare {
         let is_whole = standing.pruned.0 == Height(0);
         let needed: Vec<(u64, Height)> = self.needed.iter().map(|(f, h)| (*f, *h)).collect();
         if is_whole && self.batches.late.is_empty() && needed != standing.needed {
-            let what = format!("table {META}, log files: the replay needs different ones");
+            let what = format!(
+                "table {META}, log files: the stored list of needed files differs from the one \
+                 that the replay produces"
+            );
             findings.add(FOLDER, Place::Height(self.height), what);
         }
         let open: BTreeMap<Digest, (u64, u32)> = standing.open.iter().copied().collect();
@@ -600,7 +611,10 @@ impl Compare {
         });
         let wrong = missing.chain(extra.map(|(digest, _)| digest));
         for digest in wrong.filter(|digest| !late.contains(digest)) {
-            let what = format!("table {META}, open batches: the replay differs in {digest}");
+            let what = format!(
+                "table {META}, open batches: the database and the replay disagree about batch \
+                 {digest}"
+            );
             findings.add(FOLDER, Place::Height(self.height), what);
         }
     }

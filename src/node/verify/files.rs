@@ -107,8 +107,10 @@ impl Folder<'_> {
                 if let Ok(bound) = bound
                     && bound != store
                 {
-                    let what =
-                        format!("it has store id {store}, but the consensus key has {bound}");
+                    let what = format!(
+                        "it has store id {store}, but the consensus key belongs to store \
+                             {bound}"
+                    );
                     findings.add(STORE, Place::Tip, what);
                 }
                 Ok(Some(store))

@@ -58,7 +58,7 @@ impl Expected {
             range.from = [last, &[0][..]].concat();
             for (key, _) in rows {
                 let Some(digest) = long_results::digest_in(&key) else {
-                    report(&key, "the key is not that of a result");
+                    report(&key, "the row's key is not a valid key for a stored result");
                     continue;
                 };
                 let is_intact = long_results::load(tables, &digest)?
@@ -68,7 +68,11 @@ impl Expected {
                 if !is_intact {
                     report(&key, "the result is missing or does not match its digest");
                 } else if !is_expected {
-                    report(&key, "the replay does not return the result at that height");
+                    report(
+                        &key,
+                        "replaying the log does not produce this result at the height stored with \
+                         it",
+                    );
                 }
             }
         }

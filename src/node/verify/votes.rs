@@ -75,7 +75,9 @@ impl Votes {
             VoterRecord::Stopped(data, _) => match data.check(view) {
                 Some(check) => Ok(vec![check]),
                 None => Err(
-                    "its claims belong to another view or to no seat, or are not canonical".into(),
+                    "the leader-change message (STOP-DATA) refers to another view or to a signer \
+                     outside the committee, or is not in canonical form"
+                        .into(),
                 ),
             },
             VoterRecord::Forgotten(height) => {
@@ -109,7 +111,7 @@ impl Votes {
     fn lock(&mut self, view: &View, lock: &Certificate) -> Result<Vec<Check>, String> {
         let ballot = lock.ballot;
         if ballot.kind != Kind::Write {
-            return Err("a lock that is not a WRITE certificate".into());
+            return Err("the lock record does not contain a certificate of WRITE votes".into());
         }
         let checks = lock.checks(view);
         let checks = checks.map_err(|error| format!("a lock: {error}"))?;
@@ -220,7 +222,7 @@ impl Votes {
         };
         let wrong = bodies.filter(is_other).count();
         if wrong > 0 {
-            return Err("its body is not the decided one".into());
+            return Err("its body differs from the body that consensus decided".into());
         }
         Ok(())
     }

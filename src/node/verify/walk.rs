@@ -560,8 +560,8 @@ impl<'a> Walk<'a> {
         let last = self.last.0.height;
         if self.replay.is_stopped() && !self.is_foreign {
             self.findings.note(format!(
-                "blocks were executed up to height {height}, and their links were checked up to \
-                 {last}"
+                "blocks were executed up to height {height}, and their hash links were checked up \
+                 to {last}"
             ));
         }
         let walked = Walked {

@@ -40,7 +40,8 @@ pub(super) async fn page(
     let height = page.height;
     if page.sequence < next {
         let older = format!(
-            "the newest state that the members prove (block {height}) is older than the copies"
+            "the newest state that the members can prove (block {height}) is older than the \
+             copies in this database"
         );
         if !may_be_older || page.stale_for.is_some() {
             return Err(Halt::passing(older));

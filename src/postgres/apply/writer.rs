@@ -308,7 +308,7 @@ fn is_fill_due(plan: &Plan<'_>, kept: Option<&Kept>) -> Result<bool, Halt> {
         ));
     }
     if kept.has_history && !plan.has_history {
-        let next = "add --history to continue it, or --again to stop recording history";
+        let next = "add --history to keep recording history, or --again to stop recording it";
         return Err(Halt::stop(
             "this database records history, but --history was not given",
             next,

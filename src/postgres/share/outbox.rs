@@ -369,6 +369,8 @@ fn judge(told: &Submitted) -> Result<(), Halt> {
             "run `consortium space show _tables/` to see who may write, and see \
              docs/use/records.md for the limits",
         )),
-        Some(_) | None => Err(Halt::passing("the position on the ledger has changed")),
+        Some(_) | None => Err(Halt::passing(
+            "the replication position stored on the ledger has changed",
+        )),
     }
 }

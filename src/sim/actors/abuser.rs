@@ -61,7 +61,7 @@ impl Abuser {
             }
             _ => {
                 let versions = (0..OPERATIONS).map(|_| put(b"hot", &[self.byte()]));
-                (versions.collect(), "abuse: versions of one key")
+                (versions.collect(), "abuse: many writes to one key")
             }
         }
     }

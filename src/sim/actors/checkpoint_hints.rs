@@ -116,7 +116,7 @@ impl World {
         if self.ground.setting.keeping.is_some() && self.oracle.is_faulty(index) {
             self.twist_hints(who, wanted, &mut answers);
         } else if hints(&answers) > 0 {
-            self.count("shorter ways told");
+            self.count("checkpoint hints sent");
         }
         answers.into_iter()
     }
@@ -133,12 +133,12 @@ impl World {
             0 => {
                 answers.retain(|answer| !matches!(answer, Message::Shorter(_)));
                 if answers.len() < before {
-                    self.count("lies: shorter ways that are hidden");
+                    self.count("lies: checkpoint hints withheld");
                 }
             }
             1 => {
                 answers.push(Message::Shorter(self.forged_height(asker)));
-                self.count("lies: shorter ways that are none");
+                self.count("lies: forged checkpoint hints in responses");
             }
             _ => {}
         }
@@ -162,8 +162,8 @@ impl World {
             let running = self.members[other].running.as_ref();
             let at = running.map(|running| running.replica.ledger().height());
             self.count(match at.is_some_and(|at| at >= self.oracle.certified) {
-                true => "lies: shorter ways to who lacks nothing",
-                false => "lies: shorter ways unasked",
+                true => "lies: checkpoint hints sent to up-to-date members",
+                false => "lies: unrequested checkpoint hints",
             });
             let to = To::One(self.members[other].id);
             self.send_plain(index, to, Message::Shorter(height));
@@ -213,16 +213,18 @@ impl World {
         let heard = self.hints.heard.get(&index);
         let is_true = heard.is_some_and(|(life, height)| *life == member.life && *height > at);
         if !is_true && !self.oracle.is_faulty(index) {
-            let what =
-                format!("member {index} at height {at} followed a hint from no correct member");
+            let what = format!(
+                "member {index} at height {at} followed a checkpoint hint that no correct \
+                     member had sent"
+            );
             return self.oracle.breaks("hint", what);
         }
         let retention = member.disk.retention();
         let keeps_all = retention.is_some_and(|kept| kept.checkpoints().is_none());
         if keeps_all || member.disk.snapshot_store().awaited().is_some() {
-            return self.count("shorter ways passed by");
+            return self.count("checkpoint hints not followed");
         }
-        self.count("shorter ways taken");
+        self.count("checkpoint hints followed");
         self.go_back(index);
     }
 }

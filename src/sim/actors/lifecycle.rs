@@ -136,7 +136,7 @@ impl World {
         member.forgot += 1;
         if !is_whole && !self.oracle.may_lapse(index) {
             let what = format!(
-                "member {index} lost the key of its seat in view {}",
+                "member {index} lost its consensus key for view {}",
                 view.id()
             );
             self.oracle.breaks("keys", what);
@@ -327,7 +327,7 @@ impl World {
             if running.waits() > WAITING_MAX {
                 self.oracle.breaks(
                     "bound",
-                    format!("too many outputs of member {index} wait for a sync"),
+                    format!("member {index} has too many outputs waiting for a disk sync"),
                 );
             }
         }
@@ -467,7 +467,10 @@ impl World {
                     .breaks("engine", format!("member {index}: {why}"));
             }
             Change::Diverged { ours, .. } => {
-                let what = format!("the snapshot of member {index} differs at {}", ours.height);
+                let what = format!(
+                    "the snapshot of member {index} at height {} differs from the other members'",
+                    ours.height
+                );
                 self.oracle.breaks("agreement", what);
             }
             Change::Halted { height, .. } => {

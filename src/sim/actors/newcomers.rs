@@ -131,8 +131,10 @@ impl World {
     /// height is not below `least`.
     pub(crate) fn judge_idle_anchor(&mut self, index: usize, height: Height, least: Height) {
         if height < least {
-            let what =
-                format!("newcomer {index} accepted block {height} as recent, but {least} exists");
+            let what = format!(
+                "newcomer {index} accepted block {height} as recent, but the chain had \
+                     already reached block {least}"
+            );
             self.oracle.breaks("anchor", what);
         }
         if !std::mem::replace(&mut self.newcomer_group.is_anchored, true) {

@@ -108,7 +108,7 @@ impl Spaces {
             7 => register::Operation::Reject(
                 loosening
                     .ballot()
-                    .expect("a proposal for a vote must have a ballot"),
+                    .expect("a proposal that members vote on must have a ballot"),
             )
             .to_bytes(),
             _ => loosening.to_bytes(),

@@ -428,7 +428,8 @@ impl World {
         let mut out = Outbox::new();
         act(&mut state_sync.machine, now, &mut out);
         if state_sync.machine.kept() > 2 * PEERS_MAX + MEMBERS_MAX {
-            let what = format!("the state of newcomer {index} exceeds its bound");
+            let what =
+                format!("newcomer {index} keeps more state sync entries than the limit allows");
             self.oracle.breaks("bound", what);
         }
         for output in out.drain() {
@@ -532,7 +533,9 @@ impl World {
                 }
             },
             Event::Serve(who, ask) => self.answer_newcomer(index, who, &ask),
-            Event::NotFresh { .. } => self.count("anchors that were not fresh"),
+            Event::NotFresh { .. } => {
+                self.count("times that too few members confirmed a block as recent")
+            }
             Event::Gone(_) => self.count("snapshots that were gone"),
             Event::Forked { view, .. } => {
                 self.oracle

@@ -66,9 +66,9 @@ impl Step {
     /// Returns the counter under which a crash in this phase is reported.
     fn name(self) -> &'static str {
         match self {
-            Self::Walk => "newcomers down at the walk",
-            Self::Anchor => "newcomers down at the anchor",
-            Self::Checkpoint => "newcomers down at the checkpoint",
+            Self::Walk => "newcomers down at the download of the membership history",
+            Self::Anchor => "newcomers down at the search for a recent block",
+            Self::Checkpoint => "newcomers down at the download of the checkpoint block",
             Self::Page => "newcomers down at pages",
             Self::Segments => "newcomers down at segments",
             Self::Listing => "newcomers down at listing",

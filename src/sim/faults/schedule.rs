@@ -283,7 +283,7 @@ impl World {
             return false;
         }
         if !was_questing && self.members.iter().any(|one| one.gathers().is_some()) {
-            self.count("servers down while newcomers gather");
+            self.count("members stopped while a newcomer was fetching a snapshot");
         }
         for other in (0..self.newcomer_group.present).filter(|other| *other != index) {
             self.later(1_000, Happening::Link(other, index, false));

@@ -49,7 +49,7 @@ impl World {
                     format!("no commit for {took} us (limit {most}) after leader {leader} crashed");
                 self.oracle.breaks("healing", what);
             }
-            self.count("leaders that died in calm");
+            self.count("leader crashes while no other fault was active");
             self.start(leader);
             self.settle();
         }

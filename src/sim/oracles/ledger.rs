@@ -154,7 +154,7 @@ impl Oracle {
         let seats = body.seats.iter().map(|seat| &seat.member);
         if body.assemble != named.at || !seats.eq(&named.committee) {
             return Err(format!(
-                "it does not match the latest assemble block {:?}",
+                "it does not match the latest block that announced a committee, {:?}",
                 named.at
             ));
         }
@@ -229,7 +229,8 @@ impl Oracle {
         let groups = groups.map_or(1, BTreeSet::len);
         if *places > COPIES_MAX * groups {
             let what = format!(
-                "sequence {} of {groups} groups was ordered {places} times",
+                "the transaction with sequence number {} was submitted in {groups} transaction \
+                 groups, but was ordered {places} times",
                 name.1
             );
             self.breaks("copies", what);
@@ -400,7 +401,10 @@ impl Oracle {
                     return Err("it executed twice");
                 }
                 if executed.expiry < height || executed.expiry > most {
-                    return Err("it executed outside its expiry");
+                    return Err(
+                        "the transaction was executed although it had expired or its expiry was \
+                         too far ahead",
+                    );
                 }
                 if executed.height != height {
                     return Err("its result names a different block");
@@ -410,18 +414,24 @@ impl Oracle {
             }
             Verdict::Repeated(executed) => match before {
                 Some(first) if is_same(first, executed) => Ok(()),
-                Some(_) => Err("a repeat got a different result"),
-                None => Err("it counts as a repeat but never executed"),
+                Some(_) => {
+                    Err("a resubmitted transaction got a different result than the first time")
+                }
+                None => Err("the transaction was reported as a duplicate, but was never executed"),
             },
-            Verdict::Conflict if before.is_none() => {
-                Err("it conflicts, but nothing executed under its number")
-            }
+            Verdict::Conflict if before.is_none() => Err(
+                "the transaction was rejected as a conflict, but no transaction with its \
+                     sequence number was executed",
+            ),
             Verdict::Expired => match self.expiries.get(&name) {
                 Some(expiry) if (height..=most).contains(expiry) => Err("it expired too early"),
                 Some(_) => Ok(()),
                 None => Err("it expired but was never submitted"),
             },
-            Verdict::NotListed => Err("it was rejected as not listed on an open ledger"),
+            Verdict::NotListed => Err(
+                "the transaction was rejected because its client is not registered, but this \
+                 ledger accepts all clients",
+            ),
             Verdict::Conflict | Verdict::Busy => Ok(()),
         }
     }
@@ -452,7 +462,9 @@ impl Oracle {
     pub(crate) fn end(&mut self) {
         if let Some(height) = self.open_promise() {
             let last = self.height();
-            let what = format!("block {height} was reported as ordered, but the last is {last}");
+            let what = format!(
+                "block {height} was reported as ordered, but the chain ends at block {last}"
+            );
             self.breaks("promise", what);
         }
     }

@@ -48,7 +48,9 @@ impl World {
         let before = before.ok_or("no member entered the previous view")?;
         let names = (header.height, header.digest(), header.view, body.next);
         if names != (opening.height, opening.digest, before.id(), view.id()) {
-            return Err(format!("it does not match its opening block {names:?}"));
+            return Err(format!(
+                "the view does not match the block that started it: {names:?}"
+            ));
         }
         let certificate = certificate.ok_or("its certificate is missing")?;
         let ballot = (certificate.ballot.height, certificate.ballot.digest);
@@ -78,10 +80,14 @@ impl World {
         };
         let (mut fresh, mut carried) = (0, 0);
         for (seat, made) in body.seats.iter().zip(view.seats()) {
-            let (identity, admitted) = identity(&seat.member).ok_or("a seat is not listed")?;
+            let (identity, admitted) = identity(&seat.member)
+                .ok_or("a committee member is missing from the member list")?;
             let key = seat.fresh.unwrap_or(admitted).key;
             if made.member != seat.member || made.key != Some(key) {
-                return Err(format!("the seat of {} has a wrong key", seat.member));
+                return Err(format!(
+                    "committee member {} has the wrong consensus key",
+                    seat.member
+                ));
             }
             let Some(proof) = seat.fresh else {
                 carried += usize::from(before.seat_of(&seat.member).is_some());
@@ -103,7 +109,8 @@ impl World {
         match fresh + faulty_max(seats) >= seats && carried <= most {
             true => Ok(()),
             false => Err(format!(
-                "only {fresh} of {seats} keys are new, and {carried} are carried over"
+                "only {fresh} of {seats} consensus keys are new, and {carried} are reused from \
+                 the previous view"
             )),
         }
     }
@@ -165,7 +172,9 @@ impl World {
             return; // The member is only forwarding another member's vote.
         }
         if member.ended > view {
-            let what = format!("member {index} signed in view {view} after storing its end");
+            let what = format!(
+                "member {index} signed in view {view} after it had stored the end of that view"
+            );
             self.breaks("ended", what);
         } else if !member.keys.is_clean(known, &member.id) {
             let what = format!("member {index} signed in view {view} before erasing an older key");

@@ -27,7 +27,7 @@ fn members_execute_abusive_operations_and_still_agree_recover_and_share_results(
         for counter in [
             "abuse: large reads",
             "abuse: malformed operations",
-            "abuse: versions of one key",
+            "abuse: many writes to one key",
             "abuse: blocks executed",
         ] {
             assert!(report.faults.contains_key(counter), "{report:?}");

@@ -63,9 +63,9 @@ fn laggards_take_shorter_ways_and_villains_lead_nobody_astray() {
         }
     }
     let count = |name| times.get(name).copied().unwrap_or_default();
-    assert!(count("shorter ways taken") > 0, "{times:?}");
-    let of_none = count("lies: shorter ways that are none");
-    let to_all = count("lies: shorter ways to who lacks nothing");
+    assert!(count("checkpoint hints followed") > 0, "{times:?}");
+    let of_none = count("lies: forged checkpoint hints in responses");
+    let to_all = count("lies: checkpoint hints sent to up-to-date members");
     assert!(of_none > 0 && to_all > 0, "{times:?}");
 }
 

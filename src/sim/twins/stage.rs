@@ -118,7 +118,9 @@ impl Stage {
             }
             if let Some(late) = self.nodes.iter().find(|node| regency(node) > most) {
                 let regency = late.machine.regency().0;
-                return Err(format!("nothing is decided before regency {regency}"));
+                return Err(format!(
+                    "the run reached regency (leader term) {regency} without a decision"
+                ));
             }
             match self.wires.pop_front() {
                 Some(wire) => self.arrive(wire),
@@ -244,7 +246,7 @@ impl Stage {
                 return Some(Input::Command(Command::Work(work(height))));
             }
             Event::Lapsed(_) if self.nodes[node].seat == self.doubled => {}
-            Event::Lapsed(_) => self.breaks("a correct seat reported a rolled-back log".into()),
+            Event::Lapsed(_) => self.breaks("a correct member reported a rolled-back log".into()),
             Event::Fault(seat, _) if seat == self.doubled => {}
             Event::Fault(seat, _) => {
                 self.breaks(format!("correct seat {seat} was accused"));

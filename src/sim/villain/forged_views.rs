@@ -82,7 +82,7 @@ pub(crate) fn certify(
         if let Some(mut voter) = Voter::new(view, secret.clone()) {
             let (_, vote) = voter
                 .persist(height, digest)
-                .expect("a new voter must sign any vote");
+                .expect("a voter that has not voted yet must not refuse to sign");
             signed.insert(vote.seat, vote.signature);
         }
     }

@@ -134,7 +134,7 @@ impl Flooder {
         };
         let none = (Height(0), digest);
         let data = tools.stop_data(later, none, u64::MAX, Vec::new());
-        let data = data.expect("a STOP-DATA without claims must be valid");
+        let data = data.expect("a leader-change message that reports no blocks must be valid");
         flood.extend([
             Message::Order(fsm::Message::Stop(stop)),
             Message::Order(fsm::Message::Status(status)),

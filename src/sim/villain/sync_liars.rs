@@ -118,27 +118,39 @@ const HABITS: &[(Habit, &str)] = &[
     ),
     (
         Habit::Holding(Claim::Everything),
-        "lies: holds what it lacks",
+        "lies: offers of snapshot data that the member does not have",
     ),
     (Habit::Holding(Claim::Bitmap), "lies: wrong bitmaps"),
     (Habit::Checkpoint(Block::Old), "lies: old checkpoints"),
     (Habit::Checkpoint(Block::Wrong), "lies: wrong checkpoints"),
     (
         Habit::Anchor(Stand::OtherHeader),
-        "lies: anchors with another header",
+        "lies: recent-block responses with the wrong header",
     ),
     (
         Habit::Anchor(Stand::OtherNonce),
-        "lies: anchors with another nonce",
+        "lies: recent-block responses with the wrong nonce",
     ),
     (
         Habit::Anchor(Stand::Bare),
-        "lies: anchors without a certificate",
+        "lies: recent-block responses without a certificate",
     ),
-    (Habit::Anchor(Stand::Stale), "lies: stale anchors"),
-    (Habit::Anchor(Stand::Low), "lies: low anchors"),
-    (Habit::Steps(Chain::Forged), "lies: steps by forgotten keys"),
-    (Habit::Steps(Chain::Reversed), "lies: reversed steps"),
+    (
+        Habit::Anchor(Stand::Stale),
+        "lies: stale recent-block responses",
+    ),
+    (
+        Habit::Anchor(Stand::Low),
+        "lies: recent-block responses with a low height",
+    ),
+    (
+        Habit::Steps(Chain::Forged),
+        "lies: view changes forged with old consensus keys",
+    ),
+    (
+        Habit::Steps(Chain::Reversed),
+        "lies: view changes in reverse order",
+    ),
 ];
 
 /// The Byzantine members' state for lying to bootstrapping members.

@@ -80,7 +80,7 @@ impl<'a> Toolbox<'a> {
 
     pub(super) fn seat(&self) -> Seat {
         let seat = self.view.seat_of(&self.me);
-        seat.expect("a member with a toolbox must be on the committee")
+        seat.expect("this Byzantine member must be on the committee")
     }
 
     pub(super) fn digest(&mut self) -> Digest {
@@ -97,7 +97,7 @@ impl<'a> Toolbox<'a> {
 
     fn voter(&self) -> Voter {
         let voter = Voter::new(self.view, self.secret.clone());
-        voter.expect("a member with a toolbox must be on the committee")
+        voter.expect("this Byzantine member must be on the committee")
     }
 
     /// Signs a vote with any contents.
@@ -109,7 +109,7 @@ impl<'a> Toolbox<'a> {
             Kind::Accept => voter.accept(&Verified::vouch(self.writes(regency, height, digest))),
             Kind::Persist => voter.persist(height, digest),
         };
-        let (_, vote) = signed.expect("a new voter must sign any vote");
+        let (_, vote) = signed.expect("a voter that has not voted yet must not refuse to sign");
         vote.into_inner()
     }
 

@@ -42,7 +42,7 @@ const KEY: &str = "check the key, its expiry date and this machine's clock";
 const REGION: &str = "AWS_REGION must be the region of the bucket";
 const COLD: &str = "the object was moved to cold storage; restore it, and exclude the archive \
                     from such lifecycle rules";
-const LOCKED: &str = "the object is locked, but the archive's tail must be replaceable; \
+const LOCKED: &str = "the object is locked, but the archive's newest blocks must be replaceable; \
                       docs/operate/archive.md lists the locks that work with archives";
 const LEASED: &str = "another client holds a lease on the object; end the lease";
 const PLAIN: &str = "the store must support conditional writes; see docs/operate/archive.md";

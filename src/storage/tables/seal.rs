@@ -64,7 +64,7 @@ pub(super) fn compare(dir: &Path) -> io::Result<Option<Vec<Difference>>> {
         Err(error) => return Err(error),
     };
     let Some(sealed) = parse(&sealed) else {
-        let what = "the seal does not match its checksum";
+        let what = "the seal (the list of file checksums) does not match its checksum";
         return Ok(Some(vec![(SEAL_FILE.into(), 0, what.into())]));
     };
     let mut found = BTreeMap::new();
@@ -105,12 +105,12 @@ fn difference(name: &str, sealed: &Sums, now: &Sums) -> Option<Difference> {
     let offset = at as u64 * STRETCH_BYTES as u64;
     if sealed.bytes != now.bytes {
         let what = format!(
-            "{} bytes long, {} when the tables were closed",
+            "the file is {} bytes long, but had {} when the tables were closed",
             now.bytes, sealed.bytes
         );
         return Some((name.into(), offset.min(now.bytes), what));
     }
-    let what = format!("the {STRETCH_BYTES} bytes from here differ from their checksum");
+    let what = format!("the {STRETCH_BYTES} bytes at this offset differ from their checksum");
     (at < sealed.sums.len()).then_some((name.into(), offset, what))
 }
 

@@ -69,7 +69,8 @@ pub(crate) fn forget_from(
     tracing::warn!(
         target: LOG_TARGET,
         view = %pinned,
-        "discarding the view chain on disk, because it does not match the pin"
+        "discarding the membership history on disk, because it does not match the pinned \
+         (trusted) view"
     );
     forget_target(folder)?;
     Ok(snapshot_store.forget_steps(first)?)

@@ -162,7 +162,7 @@ fn a_cut_a_swapped_and_an_empty_object_are_found() {
         &verdict,
         one,
         archived.first_of(two),
-        "it contains the extent from",
+        "it contains the blocks from",
     );
     let proofs = archived.names(".proof");
     let other = archived.read(&proofs[2]).to_vec();
@@ -325,6 +325,6 @@ fn a_lone_proof_behind_the_end_is_noted_and_one_before_it_is_a_fault() {
         &archived.verify(),
         &behind,
         end + 5,
-        "the extent that it proves is missing",
+        "the extent (file of blocks) that it proves is missing",
     );
 }

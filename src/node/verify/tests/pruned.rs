@@ -61,7 +61,7 @@ fn prune(world: &World, commits: usize, receipts: u64) -> bool {
 fn found(world: &World) -> Vec<String> {
     let faults = world.verify().faults.into_iter().map(|fault| fault.what);
     faults
-        .filter(|what| !what.contains("no snapshot is kept for rows"))
+        .filter(|what| !what.contains("are pruned, but no snapshot covers them"))
         .collect()
 }
 

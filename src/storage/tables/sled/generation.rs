@@ -153,7 +153,7 @@ fn read(folder: &Path) -> Result<Option<u64>, TableError> {
     };
     let damaged = || TableError::Damaged {
         place: path.display().to_string(),
-        what: "the mark does not match its checksum".into(),
+        what: "the marker file does not match its checksum".into(),
     };
     parse(&found).map(Some).ok_or_else(damaged)
 }

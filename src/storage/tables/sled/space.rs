@@ -59,7 +59,7 @@ impl Space {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "the sync that follows makes it durable"
+        reason = "our own sync follows sled's flush and makes the data durable"
     )]
     /// Makes all earlier writes durable.
     pub(super) fn flush(&self) -> Result<(), TableError> {
@@ -71,7 +71,7 @@ impl Space {
     #[cfg(test)]
     #[expect(
         clippy::disallowed_methods,
-        reason = "the test shows why it is disallowed"
+        reason = "a test uses this to show why sled's flush alone is disallowed"
     )]
     pub(super) fn flush_unguarded(&self) -> Result<(), TableError> {
         self.database
@@ -180,7 +180,8 @@ impl Remains {
 
     #[expect(
         clippy::disallowed_methods,
-        reason = "sled does not signal when its threads end; runs only on close or a failed copy"
+        reason = "sled does not signal when its threads end, so this polls. It runs only on close \
+                  or after a failed copy"
     )]
     /// Waits a limited time for sled's threads to release the file, and returns whether they did.
     pub(super) fn wait(&self) -> bool {
