@@ -89,6 +89,13 @@ impl Ledger {
         Node::start(self.options(number)).expect("it starts again")
     }
 
+    fn restart_members(&mut self) {
+        for node in self.members.drain(..) {
+            node.shutdown().expect("a clean end");
+        }
+        self.members = (0..3).map(|number| self.restart(number)).collect();
+    }
+
     async fn write(&mut self) {
         self.sequence += 1;
         put(&self.members[0], self.sequence, 1, Promise::Durable).await;
@@ -207,10 +214,7 @@ async fn a_member_removed_while_offline_is_served_after_restarts_and_can_be_admi
         ledger.write().await;
     }
     let removal = ledger.exclude(member).await;
-    for node in ledger.members.drain(..) {
-        node.shutdown().expect("a clean end");
-    }
-    ledger.members = (0..3).map(|number| ledger.restart(number)).collect();
+    ledger.restart_members();
     ledger.write().await;
     let last = ledger.restart(3);
     assert_reports(&last, removal).await;
@@ -247,6 +251,8 @@ async fn a_member_learns_of_its_removal_although_the_blocks_were_pruned() {
     while !ledger.members.iter().all(has_pruned) {
         ledger.write().await;
     }
+    // Otherwise, the votes that were queued while it was offline would supply the pruned blocks.
+    ledger.restart_members();
     let last = ledger.restart(3);
     assert_reports(&last, removal).await;
     assert!(last.handle().tip().header.height < removal.height);
