@@ -4,7 +4,8 @@
     python3 verify_proof.py genesis.json paid.proof
 
 If the proof is valid, this prints what it proves and exits with 0. Otherwise it prints the reason
-and exits with 4.
+and exits with 4. Unlike `consortium verify`, it accepts any formatting of the JSON, so that you can
+save a proof from an HTTP response with your own JSON library.
 
 The checks are those of the Python client in clients/python/consortium. Its modules proofs.py,
 proof_file.py, records.py and crypto.py follow docs/reference/formats.md, and are a good starting
@@ -19,11 +20,12 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "clients" / "python"))
 from consortium import Genesis, ProofError, Result
+from consortium.encoding import parse_json
 
 
 def main(genesis_file: str, proof_file: str) -> None:
     try:
-        shown = Genesis.load(genesis_file).check(Path(proof_file).read_bytes())
+        shown = Genesis.load(genesis_file).check(parse_json(Path(proof_file).read_bytes()))
     except (ProofError, ValueError) as error:
         print(f"refused: {error}", file=sys.stderr)
         sys.exit(4)
