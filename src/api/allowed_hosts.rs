@@ -3,10 +3,11 @@
 //! A page can point its own domain name at 127.0.0.1 (DNS rebinding). The browser then treats the
 //! member as part of the page's site, but it still sends the page's domain in the `Host` header. So
 //! the server accepts only hosts that a stranger cannot register: IP addresses, names without a
-//! dot, and the names that the operator lists.
+//! dot, and the names in the `api_hosts` setting.
 //!
-//! Without rebinding, a page can send requests but cannot read the responses. That matters only for
-//! writes, which must therefore have no `Origin` header, the member's own origin, or a listed one.
+//! Without rebinding, a page cannot read responses, but it can still send a write. The server
+//! therefore also checks the `Origin` header of a write. If the header is present, it must name the
+//! member itself or an origin that the operator has allowed.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -17,9 +18,9 @@ use axum::http::{HeaderMap, HeaderValue, Method};
 
 use super::problem::Problem;
 
-/// The most warnings that are logged in one run, so that callers cannot fill the log.
+/// The maximum number of warnings that one process logs, so that callers cannot fill the log.
 const WARNINGS_MAX: usize = 16;
-/// The most characters of a header that a message repeats.
+/// The maximum number of characters of a header that an error message quotes.
 const SHOWN_CHARS_MAX: usize = 80;
 
 /// The host names under which a member may be reached.

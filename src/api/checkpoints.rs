@@ -23,7 +23,7 @@ pub const PAGE_SEGMENTS_MAX: u32 = 4096;
 pub struct Retained {
     /// The height of the member's newest certified snapshot, or 0 if it has none.
     pub checkpoint_height: Height,
-    /// The disk space that the log, snapshots and tables use, as `du` would report it.
+    /// The disk space that the log, snapshots and local database use, as `du` would report it.
     pub retained_bytes: u64,
     /// The height of the oldest retained block, or of the next block if none is retained.
     pub first_block: Height,
@@ -68,8 +68,8 @@ pub struct CheckpointEntry {
 /// The conditions under which the next snapshot becomes due.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NextSnapshot {
-    /// The height after which the next snapshot is taken at the latest, or `None` if the block
-    /// count does not trigger snapshots.
+    /// The latest height at which the next snapshot will be taken, or `None` if the number of
+    /// blocks does not trigger snapshots.
     pub height: Option<Height>,
     /// How many more bytes of operations will trigger the next snapshot, or `None` if the byte
     /// count does not trigger snapshots.

@@ -146,8 +146,9 @@ pub struct Submitted {
     pub result: Option<Outcome>,
     /// The stage that the transaction has reached: ordered, executed or durable.
     pub persistence: Wait,
-    /// A certificate for the transaction's block or a later one, or `None` until it is durable. It
-    /// is also `None` inside [`Answers`], where [`Answers::certificate`] covers all transactions.
+    /// A certificate for the transaction's block or a later one, or `None` until the transaction is
+    /// durable. Inside [`Answers`] it is always `None`, because [`Answers::certificate`] covers all
+    /// transactions.
     pub certificate: Option<Certificate>,
     /// The member's signature over the result, or `None` until the transaction has executed.
     pub reply: Option<Reply>,
@@ -203,7 +204,7 @@ pub enum Settled {
     Refused(Refused),
 }
 
-/// The response to a submitted group, which is a list of transactions under one client signature.
+/// The response to a transaction group, which is a list of transactions under one client signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answers {
     /// A block certificate that covers all executed transactions in this response, once they are
@@ -258,15 +259,14 @@ pub struct MemberName {
 pub struct Tip {
     /// The height of the newest applied block.
     pub height: Height,
-    /// The newest height that the whole membership, and not only the committee, has confirmed as
-    /// final.
+    /// The newest height that all members together have confirmed as final. This confirmation
+    /// follows the committee's own decision.
     pub group_height: Height,
     /// The digest of the header at `height`.
     pub digest: Digest,
     /// The digest of the application's state at `height`.
     pub state_digest: Digest,
-    /// The number of transactions executed since genesis, which is also the sequence of the next
-    /// event.
+    /// The number of transactions executed since genesis. The next event gets this sequence number.
     pub sequence: u64,
 }
 
@@ -506,8 +506,8 @@ pub struct FaultEntry {
 /// The maximum number of views (epochs) in one response to `GET /v1/views`.
 pub const PAGE_VIEWS_MAX: u32 = 100;
 
-/// One page of the history of views (epochs), which leads from the genesis file to the current
-/// committee.
+/// One page of the history of views (epochs). The whole history leads from the genesis file to the
+/// current committee.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Views {
     /// The newest view that the member can prove.
@@ -578,7 +578,8 @@ pub struct MemberEntry {
     pub identity: PublicKey,
     /// Its certified consensus key.
     pub consensus: Option<PublicKey>,
-    /// The height at which it was admitted, or invited if it has not joined yet.
+    /// The height at which the member was admitted. If it has not joined yet, the height at which
+    /// it was invited.
     pub admitted: Height,
 }
 

@@ -17,7 +17,7 @@ use crate::crypto::{Digest, PublicKey};
 /// The maximum length of `MEMBER/CLIENT`: two names of 64 bytes and a slash.
 const NAME_BYTES_MAX: usize = 129;
 
-/// An executed transaction with its time, signer and subject.
+/// An executed transaction with its time, its signer's name and the key that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DetailedEvent {
@@ -160,7 +160,7 @@ pub enum Chosen {
 }
 
 impl Chosen {
-    /// Returns the last sequence that this item covers.
+    /// Returns the sequence number of the last event that this item delivers or skips.
     pub fn last(&self) -> u64 {
         match self {
             Self::Event(detailed) => detailed.event.sequence,

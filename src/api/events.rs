@@ -49,7 +49,7 @@ const HEADERS: [(HeaderName, &str); 3] = [
     (CACHE_CONTROL, "no-store"),
     (HeaderName::from_static("x-accel-buffering"), "no"),
 ];
-/// The reconnection delay in milliseconds for an error that does not specify one.
+/// The delay in milliseconds before a client reconnects, if the error does not specify a delay.
 const AGAIN_MS: u64 = 1_000;
 
 #[derive(Deserialize)]
@@ -161,7 +161,7 @@ struct Reader {
     events: ChosenEvents,
     format: Format,
     chain: Digest,
-    /// The sequence that must come next.
+    /// The sequence number that the next event must have.
     next: u64,
     /// When the previous chunk was handed to the connection, or `None` before the first.
     taken: Option<Instant>,

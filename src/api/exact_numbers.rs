@@ -1,10 +1,10 @@
 //! Writes a 64-bit number to JSON twice: as the number `NAME` and as the string `NAME_text`.
 //!
 //! JSON parsers may round numbers above 2^53 (RFC 8259, section 6), and JavaScript does. Clients
-//! can choose sequences that large, so such parsers need the string. Our own parser is exact and
-//! reads only the number.
+//! can choose sequence numbers that large, so such parsers need the string. Our own parser is exact
+//! and reads only the number.
 
-/// Defines one module for `#[serde(flatten, with = …)]` for each field name.
+/// For each field name, defines a module to use with `#[serde(flatten, with = …)]`.
 macro_rules! digits {
     ($($name:ident, $text:ident;)*) => {
         $(pub(crate) mod $name {

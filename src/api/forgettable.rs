@@ -23,11 +23,12 @@ const VALUE_BYTES_MAX: usize = 128 << 10;
 
 /// The part of a member that stores forgettable (erasable) values outside the blocks.
 pub trait ForgettableHost: Send + Sync {
-    /// Stores `value` durably and returns its salted digest, provided that the ledger has that
-    /// digest in some version of `key`.
+    /// Stores `value` durably and returns its salted digest. The value is accepted only if some
+    /// version of `key` on the ledger contains that digest.
     fn keep(&self, key: Bytes, salt: [u8; 32], value: Bytes) -> Answer<'_, Holding<Digest>>;
 
-    /// Returns the salt and value whose salted `digest` the ledger stores under `key`.
+    /// Returns an erasable value and its salt. `digest` is the salted digest that the ledger stores
+    /// under `key` in place of the value.
     fn give(&self, key: Bytes, digest: Digest) -> Answer<'_, Holding<ForgettableValue>>;
 }
 

@@ -60,8 +60,8 @@ pub trait Host: Send + Sync + 'static {
     /// Submits a group of transactions under one client signature. Completes when each transaction
     /// has reached the stage `wait` or has been rejected.
     ///
-    /// The server has checked only the framing. The implementation must validate the group's
-    /// contents, limits and signature.
+    /// The server has only split the request into key, transactions and signature. The
+    /// implementation must check the contents, the limits and the signature.
     ///
     /// # Errors
     ///
@@ -94,8 +94,8 @@ pub trait Host: Send + Sync + 'static {
         None
     }
 
-    /// Returns the error probability in the current view, if the ledger's finality is
-    /// probabilistic. Must respond from memory.
+    /// Returns the probability that a finalized block is wrong, for the current committee. Returns
+    /// `None` unless the ledger's finality is probabilistic. Must respond from memory.
     fn chance(&self) -> Option<Chance> {
         None
     }
@@ -160,13 +160,14 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
-    /// Returns the member's view of the gossip overlay. Must respond from memory.
+    /// Returns what this member knows about its peers through gossip. Must respond from memory.
     fn overlay(&self) -> Answer<'_, super::OverlayStatus> {
         let what = "an overlay".into();
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
-    /// Returns the retained user events, starting at the given number. Must respond from memory.
+    /// Returns the recent user events (messages that operators broadcast by gossip), starting at
+    /// the given event number. Must respond from memory.
     fn user_events(&self, _from: u64) -> super::UserEvents {
         super::UserEvents::default()
     }

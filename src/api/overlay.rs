@@ -72,7 +72,7 @@ pub struct OverlayMember {
     pub tags: BTreeMap<String, String>,
     /// The key IDs in the peer's keyring, if it accepts datagrams and has reported them.
     pub keys: Option<Vec<String>>,
-    /// Signed statements by other members that the peer does not respond.
+    /// Signed statements in which other members report this peer as unresponsive.
     pub accusations: Vec<AccusationEntry>,
 }
 
@@ -116,7 +116,7 @@ pub struct UserEventEntry {
     pub text: String,
 }
 
-/// An operator's signed request that a member broadcast a user event.
+/// An operator's signed request, which asks a member to broadcast a user event by gossip.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UserEventOrder {
@@ -126,7 +126,8 @@ pub struct UserEventOrder {
     pub name: String,
     /// The payload of the event.
     pub text: String,
-    /// The signature of the identity key of the member that receives the request.
+    /// The signature over the request. It must be made with the identity key of the receiving
+    /// member.
     pub signature: Signature,
 }
 

@@ -41,8 +41,8 @@ const FILES: &[(&str, &str)] = files! {
         "trees.js" "views.js";
 };
 
-/// The Content Security Policy. It allows the one inline script of [`INDEX`], which loads the
-/// others, by its digest.
+/// The Content Security Policy. [`INDEX`] has one inline script, which loads the other scripts. The
+/// policy allows that inline script by its digest.
 static POLICY: LazyLock<String> = LazyLock::new(|| {
     let script = INDEX.split_once("<script type=\"module\">");
     let script = script.and_then(|(_, rest)| rest.split_once("</script>"));

@@ -71,7 +71,7 @@ pub enum Refusal {
     /// The member cannot serve the request in its current state. Nothing was submitted.
     #[error("this member is {state}")]
     NotReady {
-        /// That state, worded to follow "this member is".
+        /// The member's state, as text that completes the sentence "this member is …".
         state: String,
     },
     /// The client read an event stream too slowly. It can resume after the last event that it

@@ -22,7 +22,7 @@ use super::slots::Slots;
 /// longer and lets the proxy close first.
 pub const IDLE: Duration = Duration::from_secs(75);
 
-/// The server counts as crowded when fewer than one in this many connection slots are free.
+/// The server counts as crowded when less than `1 / SCARCE` of its connection slots are free.
 const SCARCE: usize = 4;
 
 /// The read timeouts of one connection.
@@ -30,8 +30,8 @@ const SCARCE: usize = 4;
 pub(super) struct ReadTimeout {
     /// The time to wait for the first byte of a request.
     pub(super) idle: Duration,
-    /// The time from the first byte to the end of the header. It also replaces `idle` while the
-    /// server is crowded.
+    /// The time allowed from the first byte of a request to the end of its header. While the server
+    /// is short of free connections, this limit also replaces `idle`.
     pub(super) header: Duration,
     /// Set by the socket when bytes arrive.
     pub(super) heard: Arc<AtomicBool>,
@@ -68,7 +68,8 @@ impl Timer for ReadTimeout {
 /// Completes when the connection has timed out. hyper also polls it whenever bytes arrive.
 struct Wait {
     read_timeout: ReadTimeout,
-    /// When the previous response ended or, once `has_begun` is set, when this request began.
+    /// The start of the timeout. This is the end of the previous response until `has_begun` is set,
+    /// and the arrival of the request's first byte afterwards.
     since: Instant,
     has_begun: bool,
     timer: Pin<Box<tokio::time::Sleep>>,
@@ -96,7 +97,7 @@ impl Future for Wait {
             if left.is_zero() {
                 return Poll::Ready(());
             }
-            // Wake up periodically to check whether the server has become crowded.
+            // Wake up periodically to check whether the server has run short of free connections.
             let pause = left.min(wait.read_timeout.header);
             let next = tokio::time::Instant::now() + pause;
             wait.timer.as_mut().reset(next);

@@ -19,7 +19,7 @@ use crate::blocks::{Header, WithChance};
 use crate::committee::Certificate;
 use crate::crypto::Digest;
 
-/// The most sequences that one request may name.
+/// The maximum number of events that one request may ask to have proved.
 pub(crate) const RECEIPTS_MAX: usize = 1024;
 
 /// A proof that links events to a certified header. It may cover only the first of the requested
@@ -34,7 +34,8 @@ pub struct EventProof {
     pub certificate: Certificate,
     /// The encoded receipts, by ascending sequence.
     pub(crate) receipts: Vec<Hex>,
-    /// One path for all receipts, see [`verify_several`](crate::blocks::receipts::verify_several).
+    /// One Merkle path that proves all the receipts. See
+    /// [`verify_several`](crate::blocks::receipts::verify_several).
     pub path: Vec<Digest>,
     /// The signed transactions that the receipts refer to, as their clients encoded them. They
     /// contain the operations.

@@ -41,8 +41,8 @@ pub struct Records {
     pub height: Height,
     /// The time of the block at that height.
     pub time: String,
-    /// The sequence of the first event after that state. Follow events from here to see later
-    /// changes.
+    /// The sequence number of the first event after the state that was read. To see later changes,
+    /// stream events from this number.
     pub sequence: u64,
     /// The items, and the start of the next page.
     #[serde(flatten)]

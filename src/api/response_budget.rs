@@ -19,9 +19,10 @@ use futures_util::stream;
 use super::problem::Problem;
 use super::slots::Caller;
 
-/// The most bytes that all large responses hold together.
+/// The maximum total size of the large responses that clients have not read yet.
 const BUDGET_BYTES: u64 = 64 << 20;
-/// A caller gets a second large response only while all callers together stay within this size.
+/// A caller that already has a large response in progress gets another only if the total for all
+/// callers stays within this size.
 const SHARED_BYTES: u64 = BUDGET_BYTES / 2;
 /// Responses up to this size are not counted. The number of connections bounds their memory.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
@@ -57,8 +58,8 @@ impl ResponseBudget {
     }
 
     fn reserve(&self, caller: Caller, size: u64) -> Option<Reservation> {
-        // Count at most half of the budget for one response. A larger response can then still be
-        // sent, and it leaves room for other callers.
+        // Charge one response at most half of the budget. An even larger response can then still be
+        // sent, and the other half stays free for other callers.
         let bytes = size.min(SHARED_BYTES);
         let mut held = self.held();
         let limit = if held.contains_key(&caller) {

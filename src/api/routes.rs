@@ -24,19 +24,19 @@ use crate::blocks::WithChance;
 /// Limits on the connections and the time that clients can use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The maximum number of open connections. At the limit, a new connection replaces one from the
-    /// IP address that has the most. If the new connection's own address already has a fair share,
-    /// it gets a 503 instead.
+    /// The maximum number of open connections. At the limit, the server makes room for a new
+    /// connection by closing one from the IP address with the most connections. If the new
+    /// connection's own address already has its fair share, the server responds with 503 instead.
     pub connections_max: usize,
-    /// The most event streams at once. They are shared between addresses like connections, and a
-    /// stream beyond the caller's share gets a 429.
+    /// The maximum number of open event streams. They are shared fairly between IP addresses. At
+    /// the limit, an address that already has its share gets a 429.
     pub readers_max: usize,
     /// The time allowed from the first byte of a request to the end of its header. It also limits
     /// idle time while fewer than a quarter of the connections are free.
     pub header_read: Duration,
     /// The time allowed from the end of the header to the end of the body.
     pub body_read: Duration,
-    /// How long a client may accept no bytes of a pending response before its connection is closed.
+    /// If a client reads no bytes of a pending response for this long, its connection is closed.
     pub write_stall: Duration,
     /// How long the member may take to respond to a read.
     pub read: Duration,
@@ -80,7 +80,7 @@ pub(super) struct Door {
     pub(super) body_bytes_max: usize,
     /// One slot for each event stream.
     pub(super) readers: Arc<Slots>,
-    /// Becomes true, or loses its sender, when the server shuts down.
+    /// Signals that the server is shutting down: the value becomes true, or the sender is dropped.
     pub(super) closing: watch::Receiver<bool>,
 }
 

@@ -41,8 +41,8 @@ const HEADER_BYTES_MAX: usize = 32 << 10;
 const HEADER_FIELDS_MAX: usize = 64;
 /// The maximum number of bytes that a connection buffers in each direction.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
-/// The maximum number of excess connections that are being sent an error at once. Further
-/// connections are closed without a response.
+/// The maximum number of connections that may be receiving the "too many connections" error at
+/// once. Further connections are closed without a response.
 const TURNED_AWAY_MAX: usize = 32;
 /// The time allowed for sending the "too many connections" error to an excess connection.
 const TURN_AWAY: Duration = Duration::from_secs(1);
@@ -258,8 +258,8 @@ async fn turn_away(mut stream: TcpStream, _place: OwnedSemaphorePermit, most: us
     }
 }
 
-/// Returns the raw HTTP response for an excess connection. `request` is the first bytes that it
-/// sent.
+/// Returns the raw HTTP response for a connection beyond the limit. `request` contains the first
+/// bytes that the client sent.
 fn farewell(problem: &Problem, request: &[u8]) -> String {
     let wants_stream = String::from_utf8_lossy(request).contains(events::MEDIA);
     let (status, media, body) = match wants_stream {

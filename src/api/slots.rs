@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
-/// The source of a request: an IPv4 address or an IPv6 /64 network, which one machine often owns.
+/// The source of a request: an IPv4 address or an IPv6 /64 network. A /64 counts as one caller
+/// because a single machine often owns all of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Caller(IpAddr);
 
@@ -69,8 +70,8 @@ impl Slots {
         if state.count() == self.capacity {
             let own = state.held.get(&caller).map_or(0, BTreeMap::len);
             let largest = state.held.values_mut().max_by_key(|slots| slots.len())?;
-            // Take a slot only from a caller that has at least two more. Otherwise two callers
-            // would keep taking the same slot from each other.
+            // Take a slot from another caller only if it holds at least two more slots than this
+            // caller. Otherwise the two would keep taking the same slot from each other.
             if largest.len() <= own + 1 {
                 return None;
             }

@@ -34,8 +34,8 @@ pub(super) struct SubmitQuery {
     timeout_ms: Option<u64>,
 }
 
-/// The response if every transaction was rejected: the first error, and the entry of each
-/// transaction.
+/// The response when every transaction was rejected. It contains the first error, followed by one
+/// entry for each transaction.
 #[derive(Serialize)]
 struct AllRefused<'a> {
     #[serde(flatten)]

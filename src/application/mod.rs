@@ -52,7 +52,8 @@ pub struct Block<'a> {
     pub timestamp_us: u64,
     /// The operations to execute, in order.
     pub operations: &'a [&'a [u8]],
-    /// Whether the committee signs this height, in which case the state root is needed.
+    /// Whether the committee signs this block's header. If so, the application must compute the
+    /// state root.
     pub sealed: bool,
 }
 
@@ -94,8 +95,8 @@ pub trait Reader: Send + Sync {
     /// [`QueryError::Malformed`] if the request cannot be decoded.
     fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError>;
 
-    /// Returns a proof of the value of `key` under `root`, which must be the state root of a block
-    /// that the committee signs. [`Application::verify`] can check the proof.
+    /// Returns a proof of the value of `key` under the state root `root`. Roots are retained only
+    /// for blocks whose header the committee signs. [`Application::verify`] can check the proof.
     ///
     /// # Errors
     ///
@@ -103,9 +104,9 @@ pub trait Reader: Send + Sync {
     /// - [`QueryError::Uncertified`] if the application has no authenticated state.
     fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError>;
 
-    /// Returns a reader of the state with the root `root`, which must be the state root of a block
-    /// that the committee signs. The reader stays valid for as long as it is held. Returns `None`
-    /// if that root is not retained or the application does not support this.
+    /// Returns a reader of the earlier state whose root is `root`. The reader stays valid for as
+    /// long as it is held. Roots are retained only for blocks whose header the committee signs.
+    /// Returns `None` if this root is not retained or the application cannot read earlier states.
     fn sealed(&self, root: &Digest) -> Option<Arc<dyn Reader>> {
         let _ = root;
         None
@@ -132,10 +133,11 @@ pub trait Application: Send + Sync {
     /// checks on a separate instance, in parallel with execution.
     fn check(&self, operation: &[u8]) -> Result<(), CheckError>;
 
-    /// Like [`Application::check`], for an operation that a client submits to this member.
+    /// Like [`Application::check`], but for an operation that a client submits directly to this
+    /// member.
     ///
-    /// This check may be stricter, and may differ between releases, because it is not applied to
-    /// operations that other members have admitted.
+    /// Operations that arrive through other members do not go through this check. It may therefore
+    /// be stricter, and may differ between releases.
     fn check_submitted(&self, operation: &[u8]) -> Result<(), CheckError> {
         self.check(operation)
     }
@@ -150,8 +152,9 @@ pub trait Application: Send + Sync {
         self.execute(block)
     }
 
-    /// Offers disk storage to the application, before anything is executed, restored or loaded.
-    /// Some callers, such as the simulator, offer none, so outcomes must not depend on it.
+    /// Gives the application temporary disk storage. This is called before anything is executed,
+    /// restored or loaded. Some callers, such as the simulator, never call it, so outcomes must not
+    /// depend on having the storage.
     fn use_store(&mut self, store: Arc<dyn Store>) {
         let _ = store;
     }
@@ -257,7 +260,8 @@ pub trait Application: Send + Sync {
     fn load(&mut self, entries: TableEntries<'_>, height: u64) -> Result<(), RestoreError>;
 }
 
-/// The bytes of a snapshot, which may be split at different points than in the original.
+/// The bytes of a snapshot, in chunks. The chunk boundaries may differ from those with which the
+/// snapshot was written.
 pub type Chunks<'a> = &'a mut dyn Iterator<Item = io::Result<Bytes>>;
 
 /// The stored entries of a state, as pairs of key and value.

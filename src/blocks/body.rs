@@ -27,8 +27,8 @@ pub const BLOCK_BATCHES_MAX: usize = 256;
 /// The maximum size of a threshold public key or a threshold signature over a snapshot, in bytes.
 pub const THRESHOLD_BYTES_MAX: usize = 16 << 10;
 
-/// A defect in the body of a control block, such as a reconfiguration, that can be detected without
-/// any state. The leader that proposed the block is faulty.
+/// A defect that can be found in a block body without reading any state. It concerns only control
+/// blocks, such as reconfigurations. The leader that proposed the block is faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
     /// A genesis body was proposed. It can only be derived from the genesis document.
@@ -109,8 +109,8 @@ impl Beacon {
 pub struct Assemble {
     /// The ID of the next view.
     pub next: ViewId,
-    /// The beacon from which `seed` is derived. It is `None` if no sample is drawn, because all
-    /// members are on the committee or the current committee is retained.
+    /// The random beacon from which `seed` is derived. It is `None` if the committee is not chosen
+    /// at random, either because it includes all members or because it stays the same.
     pub beacon: Option<Beacon>,
     /// The random seed from which the committee is sampled.
     pub seed: Digest,
@@ -129,8 +129,8 @@ pub struct Listed {
     pub address: String,
     /// The member's weight when a committee is sampled.
     pub weight: u32,
-    /// The consensus key that the chain has certified for the member. The member votes with this
-    /// key if it joins the next committee without a fresh key.
+    /// The member's consensus key as recorded on the chain. The member votes with it on the next
+    /// committee, unless it supplies a fresh key.
     pub admitted: KeyProof,
 }
 

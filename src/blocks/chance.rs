@@ -7,8 +7,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A bound on the probability that correct members finalize different blocks if a faulty committee
-/// has certified two at one height.
+/// An error bound for probabilistic finality. If a faulty committee certifies two blocks at one
+/// height, this bounds the probability that correct members finalize different ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Chance {

@@ -86,8 +86,8 @@ impl Checkpoint {
     ///
     /// # Errors
     ///
-    /// Fails if the body does not contain exactly one vote from each of a quorum of committee
-    /// members, or if it has a signature in the reserved field `compact`.
+    /// Fails unless a quorum of the committee signed, with exactly one vote per signer. Also fails
+    /// if the reserved field `compact` is set.
     pub fn checks(&self, view: &View) -> Result<Vec<Check>, CheckpointError> {
         let (signers, votes) = (self.signers.count(), self.votes.len());
         if signers != votes {

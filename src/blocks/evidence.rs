@@ -1,9 +1,9 @@
 //! Evidence of Byzantine behaviour that anyone can verify offline.
 //!
-//! Evidence consists of messages that the accused seat signed and that no correct member would
-//! sign, even after a crash and restart. Two WRITE votes for different proposals at the same height
-//! and regency are an example. Verification needs only the view and the genesis parameters, and
-//! does not trust the accuser.
+//! Evidence consists of messages that the accused committee member signed. No correct member would
+//! sign them, even after a crash and restart. An example is two WRITE votes for different proposals
+//! at the same height and in the same leader term. Verification needs only the committee's keys and
+//! the genesis parameters, and does not trust the accuser.
 //!
 //! `fsm` and the replica detect faults, and `consortium` limits how much evidence is stored. The
 //! encoding is in `docs/reference/formats.md`.
@@ -26,12 +26,13 @@ pub enum FaultKind {
     /// A member signed two different STOP-DATA messages (its reports to a new leader) for the same
     /// leader change.
     Claims,
-    /// A member's report to a new leader (STOP-DATA) omits a lock. An earlier ACCEPT vote from that
-    /// member proves that it held the lock.
+    /// A member voted to commit a proposal (ACCEPT), which locked it on that proposal. Its later
+    /// report to a new leader (STOP-DATA) omits that lock.
     Amnesia,
     /// A leader signed a proposal that fails the stateless validity checks.
     BadProposal,
-    /// A PERSIST vote is for a different header than the certified one.
+    /// A member signed a block header (a PERSIST vote) that differs from the certified header at
+    /// that height.
     WrongHeader,
     /// A message was received that no correct member sends. This cannot be proved to a third party.
     BadMessage,
@@ -66,15 +67,17 @@ impl FaultKind {
 pub enum Evidence {
     /// Two votes with the same signer, kind, leader term and height, but different digests.
     Votes(Vote, Vote),
-    /// Two different STOP-DATA messages from one committee member for the same leader term.
+    /// Two different reports to a new leader (STOP-DATA), signed by one member for the same leader
+    /// term.
     Claims(StopData, StopData),
-    /// An ACCEPT vote, and the same member's report (STOP-DATA) in a later leader change. The
-    /// report should contain that vote's lock, a later lock or a decision for the height, but
-    /// contains none of them.
+    /// A member's commit vote (ACCEPT), and its report to a later leader (STOP-DATA). The vote
+    /// locked the member on a proposal, but for that height the report lists neither this lock, nor
+    /// a newer lock, nor a decision.
     Amnesia(Vote, StopData),
-    /// A PROPOSE and the encoding of the invalid proposal that it signs.
+    /// A leader's signed PROPOSE message, and the encoded invalid proposal that it refers to.
     Proposal(Vote, Bytes),
-    /// A PERSIST, and a block certificate for a different header at the same height.
+    /// A member's signature over a header (PERSIST), and a block certificate for a different header
+    /// at the same height.
     Header(Vote, Certificate),
 }
 
@@ -102,7 +105,8 @@ pub struct Law<'a> {
     pub view: &'a View,
     /// The size limits for transactions and batches.
     pub bounds: &'a Bounds,
-    /// The maximum distance between a proposal's height and the certificate that it carries.
+    /// The maximum number of heights by which a proposal may be ahead of the block certificate that
+    /// it includes.
     pub ahead_max: u32,
     /// The signature verifier.
     pub verifier: &'a Verifier,
@@ -179,8 +183,9 @@ impl Evidence {
         }
     }
 
-    /// Returns the height and leader term of the fault. For conflicting STOP-DATA, the height is
-    /// that of the block certificate in the first message.
+    /// Returns the height and leader term of the fault. Two conflicting reports to a new leader
+    /// (STOP-DATA) concern no single height, so for them this returns the height of the block
+    /// certificate in the first report.
     pub fn place(&self) -> (Height, Regency) {
         match self {
             Evidence::Votes(vote, _)
@@ -220,8 +225,8 @@ fn is_twice(a: &Vote, b: &Vote) -> bool {
     place(a) == place(b) && a.ballot.digest != b.ballot.digest
 }
 
-/// Returns whether `data` omits the lock that its signer must have held when it signed the ACCEPT
-/// `vote`.
+/// Returns whether a member's report to a new leader (`data`) wrongly omits a lock. `vote` is the
+/// member's earlier commit vote (ACCEPT), which proves that it held the lock.
 pub fn forgets(vote: &Vote, data: &StopData) -> bool {
     let ballot = vote.ballot;
     // A member need not report a lock at or below `base`, the height of its latest block

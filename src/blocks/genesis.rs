@@ -27,15 +27,16 @@ use crate::crypto::{Digest, Domain, PublicKey, SignBytes, Tag, Verifier, sha256}
 /// operations. Both versions use [`FORMAT_VERSION`] for headers and frames.
 pub const GENESIS_VERSION: u8 = 2;
 
-/// The upper limit for `ahead_max`. A lagging member must receive a range of blocks together with
-/// the certificate that ends it. This many blocks fit in one such range, even if each has the
-/// maximum of inline batches.
+/// The upper limit for `ahead_max`. A lagging member needs all blocks up to the next certificate in
+/// a single catch-up response. This many blocks fit in one response, even if each includes as much
+/// batch data as a block may.
 const AHEAD_MAX: u32 = 90;
 /// The latest founding time (the start of the year 10000), which leaves block timestamps room to
 /// increase.
 const FOUNDED_US_MAX: u64 = 253_402_300_800_000_000;
-/// The maximum number of members if the committee engine is leaderless. The member list must fit in
-/// one committee member's contribution, and all contributions must fit in one encoded value.
+/// The maximum number of members if the ordering protocol is leaderless. Such a protocol combines
+/// one contribution from each committee member. A contribution may contain the whole member list,
+/// and all of them together must fit in one encoded message.
 const LEADERLESS_MEMBERS_MAX: usize = 64;
 /// The maximum number of participants in the `honeybadger` engine.
 pub(crate) const HONEYBADGER_MEMBERS_MAX: usize = 128;
@@ -100,8 +101,8 @@ pub struct Parameters {
     /// Seal (certify) a block at least once in this many heights. A higher value saves signatures
     /// under load, but delays `durable` replies.
     pub seal_every: u32,
-    /// The number of heights above the decided prefix that may be in consensus at the same time
-    /// (W). A value of 1 disables pipelining.
+    /// The pipeline depth (W): how many heights after the last consecutively decided one may be in
+    /// consensus at once. A value of 1 disables pipelining.
     pub window: u32,
     /// The number of heights that may be ordered above the latest block certificate (E). It limits
     /// how far ordering can run ahead of execution, and must be at least `window + seal_every`.
@@ -162,17 +163,17 @@ impl Parameters {
     /// for omitted fields.
     pub fn of_new_ledgers() -> Self {
         Self {
-            // Clients set an expiry of a few minutes at most. At 15,000 transactions per second,
-            // that is 2.5 million transactions in 3,000 large blocks. Each takes about 90 bytes of
-            // memory.
+            // Clients let a transaction expire within a few minutes. At 15,000 transactions per
+            // second, members must then remember 2.5 million transactions (3,000 large blocks).
+            // Each remembered transaction takes about 90 bytes of memory.
             remembered_max: 4_000_000,
             ..Self::default()
         }
     }
 
-    /// Returns the member limit that the engines impose, if it is lower than the general limit on
-    /// the membership. The ledger enforces it, because a larger view could never order the
-    /// reconfiguration that ends it.
+    /// Returns the maximum number of members that the consensus engines support, if that is below
+    /// the general limit. The ledger enforces it, because with more members the engine could never
+    /// order another reconfiguration block.
     pub(crate) fn members_max(&self) -> Option<usize> {
         let bounds = [
             (&self.committee_engine, LEADERLESS_MEMBERS_MAX),
@@ -320,8 +321,8 @@ impl Genesis {
         Digest::of(Domain::Chain, self.sign_bytes().as_slice())
     }
 
-    /// Returns whether this version supports named clients and member votes on application
-    /// operations.
+    /// Returns whether this ledger's version lets members name their client keys and vote on
+    /// application operations.
     pub(crate) fn knows_acts(&self) -> bool {
         self.version >= 2
     }

@@ -84,8 +84,8 @@ pub enum LinkError {
         /// The digest of our header at the parent's height.
         want: Digest,
     },
-    /// The view, timestamp, receipt log or a back link is inconsistent with the parent. The sender
-    /// is faulty.
+    /// A field is inconsistent with the parent header: the view, the timestamp, the receipt log, or
+    /// the link to the latest checkpoint or reconfiguration. The sender is faulty.
     #[error("the field '{field}' of block {height} is inconsistent with the previous block")]
     Step {
         /// The height of the offered header.
@@ -138,8 +138,8 @@ impl Header {
             digest: *parent_digest,
         };
         let same_log = self.receipts == parent.receipts;
-        // A header cannot contain its own digest, so its links to the latest checkpoint and
-        // reconfiguration either equal the parent's links or point to the parent itself.
+        // A header links to the latest checkpoint block and reconfiguration block before it. Each
+        // link must therefore be unchanged from the parent, or point to the parent itself.
         let moves = |link: &Link, held: &Link| *link == *held || *link == before;
         // The view changes exactly after a reconfiguration block.
         let is_next_view = self.view == parent.view.next()

@@ -19,8 +19,8 @@ pub struct Predecessor {
     pub height: Height,
     /// The digest of the header at that height.
     pub digest: Digest,
-    /// The digest of the inherited state: the application's state and the names that have been
-    /// used.
+    /// The digest of the inherited state, which consists of the application's state and the member
+    /// names already taken.
     pub state_digest: Digest,
 }
 

@@ -27,8 +27,8 @@ use super::view_chain::{Step, ViewChain, ViewChainError};
 use crate::committee::{Certificate, CertificateError, Height, Kind, ViewError, ViewId};
 use crate::crypto::{Digest, PublicKey, Verified, Verifier};
 
-/// The maximum size of a proof file. It has room for the largest signed group of transactions in
-/// hex and thousands of view changes.
+/// The maximum size of a proof file. It leaves room for the largest signed transaction group,
+/// written in hex, and for thousands of committee changes.
 pub const PROOF_BYTES_MAX: usize = 64 << 20;
 /// The maximum total size of the encoded reconfiguration blocks in a proof. They take twice as much
 /// in the file, which stores them as hex.
@@ -53,7 +53,8 @@ pub struct TransactionProof {
     pub header: Header,
     /// A quorum of PERSIST votes over the header's digest.
     pub certificate: Certificate,
-    /// The reconfiguration blocks that start views 1 to the header's view. Omitted in view 0.
+    /// One reconfiguration block for each view (epoch) from view 1 up to the header's view. Omitted
+    /// if the header is in view 0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub views: Vec<Step>,
     /// The encoded receipt, as hex in JSON.
@@ -74,7 +75,8 @@ pub struct StateProof {
     pub header: Header,
     /// A quorum of PERSIST votes over the header's digest.
     pub certificate: Certificate,
-    /// The reconfiguration blocks that start views 1 to the header's view. Omitted in view 0.
+    /// One reconfiguration block for each view (epoch) from view 1 up to the header's view. Omitted
+    /// if the header is in view 0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub views: Vec<Step>,
     /// The key, as hex in JSON.
@@ -165,7 +167,7 @@ pub enum ProofError {
         /// The name of the field that differs.
         field: &'static str,
     },
-    /// The client's group is malformed or has an invalid signature.
+    /// The signed transaction group is malformed or has an invalid signature.
     #[error("{0}")]
     Group(#[from] GroupError),
     /// The certified header has no state root.
@@ -179,11 +181,11 @@ impl Proof {
         Self::from_json_with_chance(text).map(|(proof, _)| proof)
     }
 
-    /// Parses a proof file like [`Proof::from_json`], and also returns the error bound that it
-    /// states.
+    /// Parses a proof file like [`Proof::from_json`]. If the ledger's finality is probabilistic,
+    /// the file also states an error probability, which this returns.
     ///
-    /// No signature covers the bound. Compare it with the bound that the ledger's finality engine
-    /// (`group_engine`) computes for [`Proof::members_count`].
+    /// That probability is not signed. To check it, have the ledger's finality engine
+    /// (`group_engine`) compute it for [`Proof::members_count`] members, and compare the two.
     pub fn from_json_with_chance(text: &str) -> Result<(Self, Option<Chance>), ProofError> {
         #[derive(Deserialize)]
         struct Named {
@@ -263,8 +265,8 @@ impl TransactionProof {
         }))
     }
 
-    /// Checks that the group and outcome match `receipt`, and returns the transaction to which it
-    /// refers.
+    /// Checks that the transaction group and the outcome match `receipt`. Returns the transaction
+    /// that the receipt refers to.
     fn named_transaction(
         &self,
         receipt: &Receipt,

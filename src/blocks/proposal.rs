@@ -24,8 +24,8 @@ use crate::crypto::{Check, Digest, Domain, Hasher};
 
 /// The format version of proposals, headers and bodies.
 pub const FORMAT_VERSION: u8 = 1;
-/// The maximum size of an encoded proposal. It fits in one network frame of the kind that carries
-/// votes, with room for the envelope.
+/// The maximum size of an encoded proposal. Proposals travel in the same kind of network frame as
+/// votes, and this size leaves room for the message envelope.
 pub const PROPOSAL_BYTES_MAX: usize = 960 << 10;
 
 /// The maximum total size of the inline batches in one proposal. Larger batches are disseminated
@@ -68,12 +68,12 @@ pub enum ProposalError {
     /// genesis body.
     #[error("body: {0}")]
     Body(#[from] BodyError),
-    /// The certificate included in the proposal is missing or is for the wrong block. It must
-    /// certify a lower height of this view or the block that started the view, and may be absent
-    /// only in view 0.
+    /// The proposal includes no block certificate, or one for the wrong block. It must certify an
+    /// earlier block of this view (epoch), or the block that started the view. Only in view 0 may a
+    /// proposal have no certificate.
     #[error("the proposal does not include the certificate of an earlier block")]
     Carried,
-    /// The carried certificate is invalid.
+    /// The block certificate included in the proposal is invalid.
     #[error("the certificate in the proposal: {0}")]
     Certificate(#[from] CertificateError),
     /// An inline batch is invalid.
@@ -95,7 +95,7 @@ pub enum ProposalError {
          which is for height {carried}"
     )]
     TooFarAhead {
-        /// The height of the carried certificate.
+        /// The height of the block certificate included in the proposal.
         carried: Height,
         /// The maximum distance, which is the genesis parameter `ahead_max`.
         most: u32,
@@ -165,9 +165,9 @@ impl Proposal {
         }
     }
 
-    /// Runs all stateless checks, including [`Proposal::check`], and returns the signatures that
-    /// the caller must verify: those of a control block's body, the carried certificate and the
-    /// inline batches.
+    /// Runs all stateless checks, including [`Proposal::check`]. Returns the signatures that the
+    /// caller must still verify. They come from the included block certificate, from the inline
+    /// batches, and from the body of a control block such as a reconfiguration.
     pub fn checks(
         &self,
         view: &View,
@@ -242,7 +242,7 @@ impl Proposal {
         codec::decode(bytes, PROPOSAL_BYTES_MAX)
     }
 
-    /// Returns the height of the carried certificate, or 0 if there is none.
+    /// Returns the height of the block certificate included in the proposal, or 0 if there is none.
     pub fn carried_height(&self) -> Height {
         self.carried
             .as_ref()

@@ -1,19 +1,20 @@
 //! Validates reconfiguration blocks and the fresh consensus keys in them.
 //!
-//! Members use a new consensus key in each view and erase the old one. An attacker who later
-//! compromises former committee members therefore cannot fork the chain from an old view. This is
-//! the key-forgetting protocol of SMaRtChain (Bessani et al., 2020). A member that does not provide
-//! a fresh key in time carries over its certified key, so that it cannot block the view change.
+//! Members use a new consensus key in each view (epoch) and erase the old one. An attacker who
+//! later compromises former committee members therefore cannot fork the chain from an old view.
+//! This is the key-forgetting protocol of SMaRtChain (Bessani et al., 2020). A member that does not
+//! provide a fresh key in time keeps its existing key, so that it cannot block the view change.
 //!
 //! A valid reconfiguration satisfies these rules:
-//! - Every seat has a key.
+//! - Every member of the next committee has a key.
 //! - At least n − f keys are fresh, each with a proof of possession and a signature by the member's
 //!   identity key.
-//! - At most f members of the ending committee carry a key over, where f is that of the smaller
-//!   committee. The old keys that survive then cannot form a quorum.
+//! - At most f members of the outgoing committee keep their old keys, so those keys cannot form a
+//!   quorum. Here f is the fault threshold of the outgoing or the next committee, whichever is
+//!   smaller.
 //!
-//! `fsm::view` collects the keys. `consortium::ledger` checks that the block matches the latest
-//! assemble block and the member list, because that depends on state.
+//! `fsm::view` collects the keys. `consortium::ledger` makes the checks that depend on state: the
+//! block must match the member list and the committee that was last announced.
 
 use std::collections::BTreeMap;
 
@@ -23,8 +24,8 @@ use super::body::{Listed, NextSeat, Reconfiguration};
 use crate::committee::{KeyProof, MemberId, Opening, SeatKey, Sizes, View, ViewError, ViewId};
 use crate::crypto::{Check, Digest, PublicKey};
 
-/// A request for fresh consensus keys, made by the block that announces the next committee. Each
-/// key's proofs sign this request.
+/// A request for fresh consensus keys. The block that announces the next committee makes this
+/// request. A member signs it when it submits its new key, which ties the key to that announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Call {
     /// The ID of the next view.
@@ -100,7 +101,8 @@ pub enum ReconfigurationError {
 }
 
 impl Reconfiguration {
-    /// Returns the request to which the fresh keys must be bound.
+    /// Returns the request for fresh consensus keys that this block answers. The proofs of each
+    /// fresh key must sign that request.
     pub fn call(&self) -> Call {
         Call {
             next: self.next,
@@ -116,8 +118,8 @@ impl Reconfiguration {
         ids.zip(&self.members).collect()
     }
 
-    /// Returns the members of the next committee in order. Unlisted members are skipped here and
-    /// rejected by [`Reconfiguration::view`].
+    /// Returns the members of the next committee in order. It skips any that are missing from the
+    /// block's member list, although [`Reconfiguration::view`] rejects such a block.
     pub fn seated(&self) -> impl Iterator<Item = &Listed> {
         let listed = self.listed();
         let seats = self.seats.iter();

@@ -82,8 +82,8 @@ fn utf_8(bytes: &[u8]) -> Result<String, EncodingError> {
     }
 }
 
-/// Characters that word processors substitute for ASCII, each group paired with the character that
-/// it replaces.
+/// Characters that word processors substitute for ASCII, such as curly quotes. Each entry pairs
+/// several such characters with the ASCII character that they replace.
 const LOOKALIKES: [(&str, &str); 3] = [
     ("\u{a0}\u{2007}\u{202f}\u{3000}", "space"),
     ("“”„‟″＂", "\""),

@@ -31,12 +31,12 @@ pub enum Signer {
         /// The name that the member gave the client.
         name: Arc<str>,
     },
-    /// The members collectively, because a vote on the operation passed.
+    /// No single key signed the operation. The members approved it by vote.
     Vote,
 }
 
 impl Signer {
-    /// Returns the signing key, or `None` for a vote.
+    /// Returns the signing key, or `None` if the members approved the operation by vote.
     pub fn key(&self) -> Option<&PublicKey> {
         match self {
             Self::Key(key) | Self::Member { key, .. } | Self::Client { key, .. } => Some(key),

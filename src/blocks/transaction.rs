@@ -20,7 +20,8 @@ use crate::crypto::{
 
 /// The maximum number of transactions in one group.
 pub const GROUP_TRANSACTIONS_MAX: usize = 256;
-/// The maximum size of a group's lengths and fixed fields, excluding the operations.
+/// The maximum number of bytes that an encoded transaction group needs besides its operations, for
+/// length prefixes and fixed fields.
 pub(super) const GROUP_OVERHEAD_BYTES: usize = 8 + GROUP_TRANSACTIONS_MAX * 24;
 
 /// One operation from a client. The client's key and `sequence` together identify it.
@@ -194,7 +195,8 @@ pub struct Group {
     pub transactions: Vec<Transaction>,
 }
 
-/// Groups that one member admitted and disseminates together.
+/// Signed transaction groups that one member accepted from clients and sends to the other members
+/// together.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     /// The groups in execution order.

@@ -44,7 +44,7 @@ pub struct Step {
     pub header: Header,
     /// The body, which defines the next view.
     pub body: Reconfiguration,
-    /// A quorum of PERSIST votes from the ending view over the header's digest.
+    /// The certificate with which a quorum of the outgoing committee signed the header's digest.
     pub certificate: Certificate,
 }
 
@@ -156,7 +156,8 @@ impl Seated {
 /// The verified views of a ledger, starting with view 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChain {
-    /// The genesis block, to which headers of view 0 link as their latest reconfiguration.
+    /// The genesis block. Every header links to the latest reconfiguration block, and headers of
+    /// view 0 link to this block instead.
     genesis: Link,
     /// Indexed by view ID and never empty.
     seated: Vec<Seated>,
@@ -201,8 +202,9 @@ impl ViewChain {
         self.seated.get(usize::try_from(id.0).ok()?)
     }
 
-    /// Returns view `id` if it could have certified a block at `height`. The height must be above
-    /// the block that started the view, and not above the block that ended it, if that is known.
+    /// Returns view (epoch) `id`, if `height` falls within it. A view covers the heights after the
+    /// block that started it, up to and including the block that ended it. If its end is not known,
+    /// there is no upper limit.
     pub fn certifier(&self, id: ViewId, height: Height) -> Option<&Seated> {
         let seated = self.get(id)?;
         let next = self.get(id.next());
@@ -274,12 +276,13 @@ impl ViewChain {
         Ok(group.count)
     }
 
-    /// Verifies `step` against the view that it ends, without changing the chain. If the step is
-    /// valid but differs from the one already accepted there, that committee has certified a fork.
+    /// Verifies the reconfiguration block `step` against the committee that signed it, without
+    /// changing the chain. If it is valid but we have already accepted a different block for the
+    /// same view, that committee has certified a fork.
     ///
     /// # Errors
     ///
-    /// Fails if the step is invalid or the view that it ends has not been verified.
+    /// Fails if the block is invalid, or if the signing committee's view has not been verified.
     pub fn examine(&self, step: &Step, verifier: &Verifier) -> Result<(), ViewChainError> {
         let got = step.header.view;
         let view = got.next();
@@ -338,7 +341,8 @@ impl ViewChain {
         Some(self.opened_by(&self.get(id)?.view))
     }
 
-    /// Returns the block to which headers of `view` link as their latest reconfiguration.
+    /// Returns the block that started `view`. Every header of that view links to it as the latest
+    /// reconfiguration.
     fn opened_by(&self, view: &View) -> Link {
         let Opening { height, digest } = view.opening();
         match view.id() {

@@ -1,12 +1,12 @@
-//! The anchor stage: obtains a recent certified block from the newest verified view.
+//! Obtains a recent certified block, called the *anchor*, from the newest verified committee.
 //!
-//! A certificate alone does not show that a block is recent. The newcomer therefore sends a random
-//! nonce, and each seat signs it together with its latest certified block. The highest block in a
-//! quorum of responses becomes the anchor. If no quorum responds in time, the view may have ended,
-//! and the walk resumes.
+//! A certificate alone does not show that a block is recent. The joining member therefore sends a
+//! random nonce, and each committee member signs it together with its latest certified block. The
+//! highest block in a quorum of responses becomes the anchor. If no quorum responds in time, the
+//! committee may have been replaced, so the joining member looks for newer committees again.
 //!
-//! Each seat counts once, and only for the nonce of the current attempt. An invalid response gets
-//! its sender banned.
+//! Each committee member counts once, and only for the nonce of the current attempt. An invalid
+//! response gets its sender banned.
 
 use std::collections::BTreeMap;
 
@@ -24,8 +24,8 @@ use crate::mutants::{self, Mutant};
 const PATIENCE: Span = Span::from_ms(1_000);
 /// The maximum number of times that the timeout doubles.
 const DOUBLINGS_MAX: u32 = 5;
-/// The retransmission interval within an attempt. It is longer than the interval at which a
-/// committee member answers requests from the same joining member.
+/// The interval at which the request is resent within one attempt. Committee members rate-limit
+/// their responses to each joining member, and this interval is longer than that limit.
 const AGAIN: Span = Span::from_ms(300);
 
 /// One attempt to have a quorum of the committee report their latest certified blocks.

@@ -1,8 +1,8 @@
-//! The checkpoint stage: fetches the checkpoint block to which the header of the anchor (a recent
-//! certified block) links.
+//! Fetches the latest checkpoint block during bootstrap.
 //!
-//! The link contains the block's digest, so the block can come from any peer and needs no
-//! certificate of its own.
+//! The previous stage obtained a recent certified header, which contains the digest of that
+//! checkpoint block. The block can therefore come from any peer and needs no certificate of its
+//! own.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,8 @@ use crate::machine::{Span, Time};
 const WIDTH: usize = 2;
 /// The delay before further peers are asked.
 const AGAIN: Span = Span::from_ms(400);
-/// How long to search before starting again by fetching the view chain.
+/// How long to search for the checkpoint block. After that, the bootstrap starts over and looks for
+/// newer committees.
 const PATIENCE: Span = Span::from_ms(10_000);
 /// The number of earlier requests that are remembered, so that a late response is not mistaken for
 /// a wrong one.

@@ -76,10 +76,11 @@ pub struct Options {
     pub seed: [u8; 32],
     /// The height up to which the local ledger is certified, or 0 if there is none.
     pub local: Height,
-    /// The consensus keys for which this member still has both the secret and the vote log. If one
-    /// of them is our key in the newest verified view, we count towards the quorum that reports a
-    /// recent block. As long as we have not erased that key, attackers cannot hold a quorum of the
-    /// view's keys, so the reported block may be old but cannot be forged.
+    /// The consensus keys for which this member still has both the secret and the record of its
+    /// votes. If we are on the newest verified committee with one of them, we count ourselves
+    /// towards the quorum that reports a recent block. This is safe: attackers cannot hold a quorum
+    /// of that committee's keys while we have not erased ours. The reported block may be old, but
+    /// it cannot be forged.
     pub own: BTreeSet<PublicKey>,
 }
 
@@ -133,7 +134,8 @@ impl Target {
     }
 }
 
-/// An anchor: the highest certified block that a quorum of the newest view reported for our nonce.
+/// The anchor: a certified block that is known to be recent. A quorum of the newest committee each
+/// signed their latest block together with our nonce, and this is the highest of those blocks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fresh {
     /// The view whose committee responded.
@@ -161,8 +163,9 @@ pub enum Command {
 /// Progress that is saved so that it need not be fetched again after a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
-    /// The next verified reconfiguration block. If a different one is stored for the same view,
-    /// that block and all later ones contradict the pinned view and must be discarded.
+    /// The next verified reconfiguration block. If a different block is already stored for the same
+    /// view, the stored one contradicts the view that the operator pinned. Discard it and all later
+    /// stored blocks.
     Step(Bytes),
     /// The snapshot to download, replacing any earlier target.
     Target(Box<Target>),
@@ -265,8 +268,9 @@ pub enum Event {
     Members(Vec<Contact>),
     /// A new stage has started.
     Stage(Stage),
-    /// Store this verified segment of the given manifest under its digest. It must be durable
-    /// before the driver acts on [`Event::Assembled`].
+    /// Store this verified snapshot segment under its own digest. The first field identifies the
+    /// snapshot's manifest. The segment must be durable before the driver acts on
+    /// [`Event::Assembled`].
     Segment(Digest, Leaf, Bytes),
     /// A member misbehaved, and its messages are ignored from now on.
     Banned(MemberId, Misdeed),
@@ -302,7 +306,7 @@ pub enum Event {
     /// A quorum certified a checkpoint with an invalid manifest, so its snapshot cannot be
     /// downloaded.
     Void(Taken, ManifestError),
-    /// No snapshot is needed, because there is none above the local ledger. Fetch and replay blocks
+    /// No snapshot is needed, because none is newer than the local ledger. Fetch and replay blocks
     /// at least up to this recent certified block.
     Replay(Box<Fresh>),
     /// All segments have been delivered or were already held. Make them durable, restore the
@@ -328,8 +332,8 @@ pub enum Misdeed {
     /// A reconfiguration block in the view chain is invalid.
     #[error("an invalid view chain: {0}")]
     Step(#[from] ViewChainError),
-    /// A reconfiguration block that starts the pinned view, or an earlier view, contradicts the
-    /// operator's pin.
+    /// The operator pinned a trusted view (epoch). The peer sent a reconfiguration block for that
+    /// view or an earlier one, and the block is not on the pinned chain.
     #[error("a view chain that starts view {view} with a block that contradicts the pin")]
     OtherRoot {
         /// The view that the block starts.

@@ -1,11 +1,11 @@
 //! The gather stage: downloads the snapshot from all peers in parallel.
 //!
 //! `checkpoint::Assembler` schedules the requests and verifies the responses. This module exchanges
-//! the messages, renews our lease on the snapshot at each peer, and decides when to give up.
+//! the messages, keeps asking each peer not to prune the snapshot, and decides when to give up.
 //!
-//! A newer checkpoint does not interrupt the download, because a slow newcomer would then never
-//! finish. The snapshot is abandoned only if the download stalls, no peer has it, or all but f
-//! seats have pruned it.
+//! A newer checkpoint does not interrupt the download, because a slow member would then never
+//! finish. The snapshot is abandoned only if the download stalls, no peer has it, or at most f
+//! committee members still have it.
 
 use std::collections::BTreeSet;
 
@@ -29,8 +29,8 @@ const RENEW: Span = Span::from_ms(10_000);
 const GONE: Span = Span::from_ms(5_000);
 /// How long the download may make no progress before we give up, whatever peers claim to have.
 const STALLED: Span = Span::from_ms(60_000);
-/// A longer gap between two ticks means that this process was paused. The excess does not count
-/// towards the timeouts, because the peers are not to blame.
+/// If two timer ticks are further apart than this, the process was paused. The extra time does not
+/// count towards the timeouts, because the peers did not cause it.
 const AWAKE: Span = Span::from_ms(1_000);
 
 /// The state of a snapshot download.
@@ -41,7 +41,8 @@ pub(super) struct Gather {
     renew: Time,
     /// The last time at which some peer had the snapshot or had not yet said whether it does.
     hope: Time,
-    /// The last time at which we received useful data or had no peers.
+    /// The last time at which we received useful data or had no peer to ask. The stall timeout
+    /// counts from here.
     pub(super) progress: Time,
     /// The time of the last tick.
     looked: Time,

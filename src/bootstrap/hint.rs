@@ -22,8 +22,8 @@ pub enum Hint {
     Suspect(MemberId),
     /// This member is reachable again.
     Trust(MemberId),
-    /// A random sample of reachable members. If all [peer slots](super::PEERS_MAX) are taken, they
-    /// replace peers that have nothing to offer.
+    /// A random sample of reachable members. If we already have the [maximum number of
+    /// peers](super::PEERS_MAX), these members replace peers that have no data for us.
     Sample(Vec<MemberId>),
 }
 

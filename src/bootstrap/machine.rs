@@ -26,8 +26,8 @@ use crate::machine::{Input, Machine, Outbox, Span, Time, To};
 
 /// The maximum number of active peers. Up to [`MEMBERS_MAX`] more can wait for a slot.
 pub const PEERS_MAX: usize = 256;
-/// A peer is banned when its unsolicited responses exceed its solicited ones by more than this.
-/// Some unsolicited responses are tolerated, because a connection may deliver a response twice.
+/// A peer is banned when its unrequested responses outnumber its requested ones by more than this
+/// limit. Some are tolerated, because a connection may deliver a response twice.
 pub const STRAYS_MAX: u32 = 64;
 /// The interval at which a stage checks its timeouts.
 const TICK: Span = Span::from_ms(100);
@@ -40,8 +40,8 @@ pub(super) struct Peer {
     /// The number of solicited responses that it has sent.
     answers: u32,
     strays: u32,
-    /// Our outstanding request to this peer for reconfiguration blocks: the view after which they
-    /// start, and when we asked.
+    /// Our pending request to this peer for reconfiguration blocks. It records the view after which
+    /// we asked for blocks, and the time of the request.
     pub(super) steps: Option<(ViewId, Time)>,
     /// The highest certified height that it has claimed.
     seen: Height,
@@ -70,8 +70,8 @@ pub struct Bootstrap {
     pub(super) chain: ViewChain,
     /// The views from genesis to the pinned view, once a peer has supplied them.
     pub(super) trail: Option<ViewChain>,
-    /// Saved views that precede the pinned view. They are not used until they are known to lead to
-    /// it.
+    /// Views saved by an earlier run that come before the view that the operator pinned. They are
+    /// not used until we know that the pinned view descends from them.
     pub(super) aside: Option<ViewChain>,
     pub(super) contacts: Vec<Contact>,
     pub(super) peers: BTreeMap<MemberId, Peer>,
@@ -417,8 +417,9 @@ impl Bootstrap {
             }
             Some(_) | None => {
                 self.stray(now, from, out);
-                // A duplicate may have been counted in place of this response, so the assembler
-                // decides whether to accept a segment or page.
+                // The peer has sent more responses than we requested. This one may still be wanted,
+                // because an earlier duplicate could have used up the count. Pass segments and
+                // pages on to the assembler, which knows what is missing.
                 let is_light = matches!(answer, Answer::Segment(..) | Answer::Page(..));
                 if !is_light || !self.peers.contains_key(&from) {
                     return;

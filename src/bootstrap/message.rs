@@ -34,9 +34,9 @@ pub enum Message {
 /// A request from a joining member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
-    /// Requests the reconfiguration blocks that follow this view. The digest identifies the block
-    /// that started the view. If the peer has a different block there, it sends its own blocks up
-    /// to that view instead, so that the fork can be located.
+    /// Requests the reconfiguration blocks after this view. The digest identifies the block that
+    /// started the view on our chain. If that block differs on the peer's chain, the peer instead
+    /// sends its blocks up to this view, so that we can find where the chains fork.
     Steps(ViewId, Digest),
     /// Asks a committee member of this view to sign its latest certified block together with this
     /// nonce. A peer in a later view instead sends the reconfiguration blocks that lead to its
@@ -77,7 +77,7 @@ pub enum Answer {
     Lacks(Digest, Lacking),
 }
 
-/// The parts of a request that a peer does not supply.
+/// The requested manifest page or snapshot segments that a peer cannot supply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Lacking {
     /// The page with this index.

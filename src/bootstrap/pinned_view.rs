@@ -1,13 +1,14 @@
-//! Finds the chain of views from genesis to a pinned view.
+//! Finds the chain of views (epochs) from genesis to a view that the operator has pinned as
+//! trusted.
 //!
-//! An operator pins a view if the keys of earlier views may be compromised. A valid-looking step
-//! below the pin then proves nothing until the chain reaches the pinned block, whose digest
-//! authenticates all earlier steps.
+//! An operator pins a view if the keys of earlier views may be compromised. The signatures on
+//! earlier reconfiguration blocks then prove nothing. Those blocks are trusted only once they lead
+//! to the pinned block, whose digest covers all of them.
 //!
 //! One peer at a time, the *guide*, supplies a complete chain from genesis. If it stalls, the next
 //! peer starts over. The time limits double after all peers have been tried, so a slow correct peer
-//! eventually succeeds. Nothing is saved in this stage. `walk` then fetches and saves the same
-//! steps, and rejects any that deviate from this *trail*.
+//! eventually succeeds. Nothing is saved in this stage. `walk` then fetches the blocks again and
+//! saves them, and rejects any that differ from the chain found here (the *trail*).
 
 use std::collections::BTreeSet;
 
@@ -164,7 +165,8 @@ impl Bootstrap {
             self.arrive(now, out);
             return;
         }
-        // Keep the existing contacts too, because the listed members may belong to a forged chain.
+        // Keep the contacts that we already know too, because this block's member list may come
+        // from a forged chain.
         let mut contacts = Contact::listed(&last.body);
         contacts.extend(self.contacts.iter().cloned());
         out.emit(Event::Members(contacts));

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::committee::{Height, MemberId};
 use crate::machine::{Span, Time};
 
-/// The maximum number of joining members with a token bucket. Others must wait until one is
-/// released.
+/// The maximum number of joining members that are served at once, each with its own token bucket.
+/// Others must wait until a bucket is released.
 pub const QUOTA_PEERS_MAX: usize = 256;
 /// The maximum number of leases, which protect a snapshot from pruning during a download. Further
 /// joining members are served without a lease, so their snapshot may be pruned.
@@ -166,8 +166,9 @@ pub struct Leases {
     /// When each snapshot, identified by its height, was first protected from pruning. The total
     /// time limit runs from then, so members cannot extend it by taking turns.
     first: BTreeMap<Height, Time>,
-    /// The highest snapshot height that was evicted from `first`. An evicted snapshot cannot be
-    /// protected from pruning again, because that would restart its total time limit.
+    /// The highest snapshot height whose entry was evicted from `first`. Such a snapshot gets no
+    /// new lease against pruning, because we no longer know how much of its total time limit it has
+    /// used.
     spent: Height,
 }
 
@@ -181,8 +182,8 @@ impl Leases {
     /// and size from pruning. Returns whether the lease is in force. A lease on a higher snapshot
     /// replaces the member's previous lease.
     pub fn hold(&mut self, now: Time, who: MemberId, (height, bytes): (Height, u64)) -> bool {
-        // A lease that has exceeded the total limit stays in the table for as long as it is
-        // renewed.
+        // Remove only leases that were not renewed in time. A lease that has used up its total time
+        // limit stays in the table while it is renewed, but no longer prevents pruning.
         self.held.retain(|_, lease| now - lease.last < lease.lasts);
         let is_open = match self.held.get(&who) {
             Some(lease) => lease.height <= height,
@@ -204,8 +205,9 @@ impl Leases {
         lease.is_alive(now)
     }
 
-    /// Returns when the snapshot at `height` was first protected from pruning, recording `now` if
-    /// it is new. Returns `None` if it was evicted or there is no room.
+    /// Returns when the snapshot at `height` was first protected from pruning. For a new snapshot,
+    /// it records and returns `now`. Returns `None` if the snapshot's entry was evicted or the
+    /// table has no room for it.
     fn since(&mut self, now: Time, height: Height) -> Option<Time> {
         if let Some(since) = self.first.get(&height) {
             return Some(*since);

@@ -54,9 +54,9 @@ pub trait SnapshotSource {
 pub fn answer(source: &dyn SnapshotSource, ask: &Ask) -> Vec<Message> {
     let answers = match ask {
         Ask::Steps(view, opened) => vec![steps_for(source, *view, opened)],
-        // The replica itself answers this request for the current view. For an older view, send the
-        // reconfiguration blocks since then. Include the block that started that view, so that the
-        // joining member can detect a fork.
+        // The requester wants our latest block, but names a view that has ended. (The replica
+        // answers requests for the current view.) Send the reconfiguration blocks from that view
+        // on. Include the block that started it, so that the requester can detect a fork.
         Ask::Anchor(view, _) if *view < source.newest() => {
             vec![steps(source, ViewId(view.0.max(1)), source.newest())]
         }
@@ -95,8 +95,9 @@ pub fn anchor(
     }))))
 }
 
-/// Returns the reconfiguration blocks after `view`. If the requester names a different starting
-/// block for that view than ours, returns our blocks up to that view instead.
+/// Returns the reconfiguration blocks after `view`. `opened` is the block that started `view` on
+/// the requester's chain. If ours differs, this instead returns our blocks up to `view`, so that
+/// the requester can find the fork.
 fn steps_for(source: &dyn SnapshotSource, view: ViewId, opened: &Digest) -> Answer {
     if source.opened(view) == Some(*opened) {
         return steps(source, view.next(), source.newest());

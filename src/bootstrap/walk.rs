@@ -1,11 +1,11 @@
-//! The walk stage: fetches and verifies the view chain up to the newest view.
+//! The walk stage: fetches and verifies the reconfiguration blocks up to the newest view (epoch).
 //!
-//! One peer at a time is asked for the next steps. When a peer has no more, all peers are asked as
-//! a cross-check, so that one peer cannot hide a newer view or a fork.
+//! One peer at a time is asked for the next blocks. When that peer has no more, all peers are
+//! asked, so that one peer cannot hide a newer view or a fork.
 //!
-//! A step is saved only after `blocks::ViewChain` has verified it. A peer that lags, responds late
-//! or is on another fork is not banned for that. In the last case, it is asked for earlier steps
-//! until we find the one at which the chains diverge.
+//! A block is saved only after `blocks::ViewChain` has verified it. A peer is not banned for
+//! lagging, responding late or being on another fork. A peer on another fork is asked for earlier
+//! blocks until we find where the chains diverge.
 
 use std::collections::BTreeSet;
 
@@ -243,15 +243,17 @@ impl Bootstrap {
         if makes > newest {
             return self.follow(&steps[common..], out);
         }
-        // Our chain leads to the pinned view, so it is the correct one up to that view.
+        // The peer's block conflicts with ours. Up to the view that the operator pinned, our chain
+        // is known to be correct, so a conflict there means that the peer is wrong.
         let pinned = self.options.pin;
         if pinned.is_some_and(|pin| makes <= pin.view) {
             return Found::Lie(Misdeed::OtherRoot { view: makes });
         }
         match self.chain.examine(first, &self.options.verifier) {
             Ok(()) => Found::Fork(Box::new(first.clone())),
-            // The block may be valid on a chain that diverged from ours earlier. That is ruled out
-            // if the peer also sent a preceding block that matches ours.
+            // The block is invalid on our chain, but the peer may be on a fork that began earlier.
+            // Ask for earlier blocks, unless the peer has already sent a preceding block that
+            // matches ours.
             Err(_) if common == 0 && makes <= asked && makes > ViewId(1) => {
                 Found::Earlier(ViewId(makes.0 - 1))
             }

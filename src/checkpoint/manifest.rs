@@ -20,7 +20,8 @@ use crate::crypto::{Digest, Domain, Hasher};
 
 /// The maximum number of segments in a snapshot. With the default segment size, that is 256 GiB.
 pub const MANIFEST_LEAVES_MAX: u32 = 1 << 22;
-/// The number of leaves in a page. Every page except the last is a complete subtree.
+/// The number of manifest entries (Merkle leaves) in a page. Every page except the last is a
+/// complete subtree.
 pub const PAGE_LEAVES: u32 = 4096;
 /// The size of an encoded leaf.
 pub const LEAF_BYTES: usize = 1 + 4 + 32;
@@ -292,7 +293,8 @@ fn tree(hashes: &[Digest]) -> Digest {
     row.first().copied().unwrap_or(Digest::ZERO)
 }
 
-/// Returns the Merkle path for the node at index `place` in `row`, lowest node first.
+/// Returns the Merkle path for the hash at index `place`, in the tree whose leaves are `row`. The
+/// lowest sibling comes first.
 fn path(row: &[Digest], mut place: usize) -> Vec<Digest> {
     let (mut row, mut path) = (row.to_vec(), Vec::new());
     while row.len() > 1 {
@@ -303,8 +305,8 @@ fn path(row: &[Digest], mut place: usize) -> Vec<Digest> {
     path
 }
 
-/// Computes the root from the node `at`, which is at index `place` in a row of `count` nodes.
-/// Returns `None` if `path` has the wrong length.
+/// Computes the Merkle root from the leaf hash `at` and its `path`. The leaf is at index `place`
+/// among `count` leaves. Returns `None` if `path` has the wrong length.
 fn lead(mut at: Digest, mut place: usize, mut count: usize, path: &[Digest]) -> Option<Digest> {
     let mut path = path.iter();
     while count > 1 {

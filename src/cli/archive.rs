@@ -53,8 +53,9 @@ impl Clock {
         self.runtime.block_on(async { time::sleep(so_long).await });
     }
 
-    /// Returns whether a retry may succeed. If the store denies access from the start, a setting is
-    /// wrong. If access worked earlier, someone is probably changing a credential.
+    /// Returns whether a retry may succeed. If the object store has denied access from the start, a
+    /// setting is wrong and retrying is useless. If access worked earlier, someone is probably
+    /// rotating a credential, so it is worth waiting.
     fn is_worth_waiting(&self, error: &ArchiveError) -> bool {
         error.may_pass() || self.has_worked && error.is_refusal()
     }

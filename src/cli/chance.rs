@@ -12,8 +12,9 @@ use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, Genesis};
 use crate::consensus::{ChoiceError, EngineChoice};
 
-/// Returns the error probability for a ledger of `members`, or `None` if finality is absolute.
-/// Fails if this program lacks the ledger's finality protocol (its group engine).
+/// Returns the error probability of finality for a ledger with `members` members, or `None` if its
+/// finality is deterministic. Fails if this program was built without the ledger's finality
+/// protocol.
 pub(super) fn among(genesis: &Genesis, members: usize) -> Result<Option<Chance>, ChoiceError> {
     let choice = EngineChoice::parse(&genesis.parameters.group_engine)?;
     Ok(choice.finality(members)?.chance(members))

@@ -14,8 +14,8 @@ use super::{output, system_errors, terminal};
 use crate::api::Problem;
 use crate::client::ClientError;
 
-/// Advice that explains the size limit of an operation. A value reaches this limit before it
-/// reaches the maximum length that its encoding allows.
+/// Advice for an operation that is too large. It names the limit on a whole operation, because a
+/// long value hits that limit before the limit on the value itself.
 pub(super) const SIZE_LIMIT: &str = "a whole operation must fit into transaction_bytes_max of the \
                                      genesis file (131072 bytes by default). The size of a put \
                                      counts the key, the value and 9 more bytes";

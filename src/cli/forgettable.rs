@@ -31,11 +31,12 @@ use crate::blocks::WithChance;
 use crate::client::{AskError, Client, Options, needs_salt};
 use crate::committee::Height;
 
-/// How long `submit -` caches the list of forgettable spaces while input arrives without pauses. A
-/// lookup for every line would limit the throughput to one line per round trip.
+/// How long `submit -` caches the list of key prefixes with erasable values (forgettable spaces),
+/// as long as input keeps arriving. A lookup for every line would limit the throughput to one line
+/// per round trip.
 const SPACES_AGE: Duration = Duration::from_secs(1);
-/// After a pause of this length in the input, the forgettable spaces are looked up again. The
-/// program that writes the input may have paused to wait for a new space to be created.
+/// If the input pauses for this long, the key prefixes with erasable values are looked up again.
+/// The program that writes the input may have been waiting for such a prefix to be created.
 const INPUT_PAUSE: Duration = Duration::from_millis(20);
 /// How long a failed refresh of the cached spaces is retried, so that a brief outage does not abort
 /// a long input.
@@ -88,7 +89,7 @@ pub(super) async fn spaces_of(client: &Client, operation: &[u8]) -> Result<Vec<S
     }
 }
 
-/// The cached forgettable spaces of `submit -`.
+/// The cache in which `submit -` keeps the key prefixes with erasable values (forgettable spaces).
 #[derive(Default)]
 pub(super) struct KnownSpaces(Option<Cached>);
 
@@ -99,9 +100,10 @@ struct Cached {
 }
 
 impl KnownSpaces {
-    /// Returns the forgettable spaces for the next input line, and whether no other line may be in
-    /// flight with it. A line must be sent alone if it creates a space, or if it has a condition on
-    /// a forgettable value, because the client must then read the current value first.
+    /// Returns the key prefixes with erasable values (forgettable spaces) for the next input line,
+    /// and whether that line must be sent alone. A line that creates a space is sent alone. So is a
+    /// line with a condition on an erasable value, because the client must first read the current
+    /// value.
     pub(super) async fn for_line(
         &mut self,
         client: &Client,
@@ -131,9 +133,9 @@ impl KnownSpaces {
 }
 
 impl Cached {
-    /// Fetches the list of forgettable spaces. If that fails, the outdated list is not used
-    /// instead, because it may lack a new space, whose values would then be written to a block
-    /// permanently.
+    /// Fetches the key prefixes with erasable values (forgettable spaces). It never falls back to
+    /// the cached list. That list may lack a new prefix, and values under it would then be written
+    /// to a block, where they can never be erased.
     async fn fetch(client: &Client, is_refresh: bool) -> Result<Self, Failure> {
         let start = Instant::now();
         loop {

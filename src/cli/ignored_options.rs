@@ -38,8 +38,8 @@ const RULES: &[Rule] = &[
         applies: |given| existing_ledger(given).is_some(),
         why: "because the ledger in --dir already exists",
     },
-    // Only the default value of `--members` is ignored. `dev` rejects any other value that differs
-    // from the size of the existing ledger.
+    // On an existing ledger of another size, `dev` ignores `--members` only if it was given its
+    // default value. Any other mismatch is an error, so it needs no note.
     Rule {
         commands: "dev",
         options: "members",

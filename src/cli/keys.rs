@@ -249,8 +249,8 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
     Ok(ExitCode::SUCCESS)
 }
 
-/// Warns if a founder's name is taken or ambiguous, so that the ledger will assign it a different
-/// one. This is easy to fix only before the ledger starts.
+/// Warns if the ledger will rename a founder because its name is taken or ambiguous. The name is
+/// easy to correct only before the ledger starts.
 fn note_numbered(genesis: &Genesis) {
     let register = Register::genesis(genesis);
     for Founder { name, identity, .. } in &genesis.founders {

@@ -342,8 +342,9 @@ async fn submit_operation(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Votes for a ballot. A ballot on an application operation is handled separately, because its
-/// deciding vote returns the application's result instead of the state of the ballot.
+/// Votes for a ballot. A ballot on an application operation takes a separate code path. The vote
+/// that passes such a ballot executes the operation, so it returns the application's result instead
+/// of the ballot's state.
 async fn approve(common: &Common, targets: &Targets, id: &Digest) -> Result<ExitCode, Failure> {
     let ballot = ballot(targets, id).await?;
     if ballot.kind == "application" {
@@ -529,7 +530,8 @@ async fn request(
 }
 
 /// Returns the operation with which a joining member reports that it has caught up. The report must
-/// name a recent block, and the ledger accepts only certain heights, so this picks the newest one.
+/// name a recent block. The ledger accepts blocks only at certain heights, so this picks the newest
+/// acceptable one.
 async fn caught_up(targets: &Targets) -> Result<Operation, Failure> {
     let status = targets
         .first(async |api, limit| api.status(limit).await)

@@ -13,8 +13,8 @@ use crate::application::records::Effect;
 use crate::application::{code_name, kv, records};
 use crate::membership::register::{self, Done, Refusal};
 
-/// Replacements for rejection reasons that are hard to read. Each pair has the end of the reason as
-/// the ledger stores it, and the text to display instead.
+/// Clearer wording for some rejection reasons. If a stored reason ends with the first text of a
+/// pair, that ending is displayed as the second text.
 const REWORDED: [(&str, &str); 13] = [
     (
         "the signer is none of its writers",

@@ -97,8 +97,9 @@ async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed,
     let ask = async |api: Api, limit| api.value(key, false, limit).await;
     if let Some(genesis) = targets.genesis.as_ref().filter(|it| is_provable(it)) {
         if targets.members.len() == 1 {
-            // If the only member is still catching up, it would return a valid proof of an old
-            // state. It rejects a read without a proof in that case, so try one first.
+            // We have only one member to ask. If it is still catching up, it would return a valid
+            // proof of an old state. Such a member rejects unproved reads, so send one first to
+            // detect this.
             targets.first(ask).await?;
         }
         let progress = Progress::ask(targets).await?;

@@ -165,8 +165,8 @@ pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     Err(targets.all_unreachable(answers.iter().filter_map(|it| it.as_ref().err())))
 }
 
-/// Picks the member whose status is used for the whole ledger. It is one that reports the worst
-/// condition (live, stalled or dead) that more than f members report.
+/// Picks the member whose status represents the whole ledger. It finds the worst condition (live,
+/// stalled or dead) that more than f members report, and returns one of those members.
 pub(crate) fn voice<'a>(serving: impl Iterator<Item = &'a Status> + Clone) -> Option<&'a Status> {
     highest(serving, |status| status.views.condition)
 }
@@ -304,8 +304,8 @@ impl Report {
         let quorum = newest.map(|status| status.order.quorum);
         let borne = newest.map(|status| status.order.faults_tolerated);
         let spoken = voice(serving);
-        // Take the committee from the member whose condition is reported, if possible, so that the
-        // committee members shown as lost are consistent with that condition.
+        // If possible, take the committee from the same member as the ledger's condition. The list
+        // of members with lost keys is then consistent with that condition.
         let seats = spoken.filter(|s| newest.is_some_and(|n| n.order.view == s.order.view));
         let seats = seats.or(newest);
         let silent_count = answers.iter().filter(|answer| answer.is_err()).count();

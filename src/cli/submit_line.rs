@@ -20,8 +20,8 @@ pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<
     if line.is_empty() || line.starts_with('#') {
         return Ok(None);
     }
-    // A whole operation can be a JSON string, but a line that merely starts with a quoted word is
-    // not JSON.
+    // A line that is exactly one quoted string is parsed as a JSON operation. A line that only
+    // starts with a quoted word is parsed as words.
     let is_text = line.starts_with('"') && serde_json::from_str::<Value>(line).is_ok();
     if line.starts_with('{') || is_text {
         return operation_of_json(line, application).map(Some);

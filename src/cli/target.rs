@@ -444,8 +444,8 @@ impl Targets {
         }
     }
 
-    /// Returns the newest of `answers` that a few lying members cannot have inflated. See
-    /// [`Members::newest`].
+    /// Returns the newest of `answers` that can be trusted. A few members that falsely claim to be
+    /// ahead cannot decide the result. See [`Members::newest`].
     pub(crate) fn newest<T, K: Ord>(&self, answers: Vec<T>, of: impl Fn(&T) -> K) -> Option<T> {
         self.asks.newest(answers, of)
     }

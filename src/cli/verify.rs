@@ -58,8 +58,8 @@ pub(crate) struct Report {
     pub(crate) views: u64,
     pub(crate) checkpoints: u64,
     pub(crate) signatures: u64,
-    /// The number of completed rounds of the `quorum-broadcast` finality protocol whose signatures
-    /// are stored in the member's directory.
+    /// For the `quorum-broadcast` finality protocol: how many completed rounds have their
+    /// signatures stored in the member's directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) finished_rounds: Option<u64>,
     pub(crate) seconds: f64,
@@ -398,9 +398,9 @@ fn is_of_other(dir: &Path, genesis: &Genesis) -> bool {
     own.is_ok_and(|own| own.chain() != genesis.chain())
 }
 
-/// Returns the name of the founder with the identity `key`, if it is still a member after the
-/// committee changes in `steps`. Members that joined later are never named, because a proof cannot
-/// rule out that such a member copied another member's name.
+/// Returns the name of the founder whose identity key is `key`, if it is still a member after the
+/// committee changes in `steps`. Returns `None` for a member that joined later, because the proof
+/// cannot rule out that it copied another member's name.
 fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<String> {
     let founders = || genesis.founders.iter();
     let name = &founders().find(|it| it.identity == *key)?.name;

@@ -18,7 +18,8 @@ pub const TIMEOUT_MS_MIN: u64 = 250;
 pub const TIMEOUT_MS_MAX: u64 = 10_000;
 /// The timeout before the first measurement, as in RFC 6298.
 const TIMEOUT_MS_FIRST: u64 = 1_000;
-/// The bounds on the delay before a silent member's liveness is probed, in milliseconds.
+/// The minimum and maximum time, in milliseconds, that the client waits for a response before it
+/// checks whether the member is still alive.
 const LOOK_MS: (u64, u64) = (100, 2_000);
 /// The capacity of the token bucket that limits resends to other members. A resend costs ten
 /// tokens, so this allows a burst of 32.
@@ -59,8 +60,8 @@ impl Backoff {
         });
     }
 
-    /// Doubles the timeout after `waited` has passed without a response. If several requests time
-    /// out together, only the first doubles it, because the others waited less than the new
+    /// Doubles the timeout after a request has gone unanswered for `waited`. If several requests
+    /// time out together, the timeout doubles only once, because `waited` is then below the new
     /// timeout.
     pub(crate) fn silent(&mut self, waited: Duration) {
         if waited >= self.timeout() {

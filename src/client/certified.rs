@@ -31,9 +31,10 @@ pub struct CertifiedValue {
     pub state_root: Digest,
     /// The proof, which anyone who has the genesis file can verify offline with [`check_proof`].
     pub proof: Proof,
-    /// The age of the block that was read, or `None` if the value is known to be current. A value
-    /// may be out of date if several members were listed but fewer than f + 1 answered, or if the
-    /// only listed member has lost contact with a quorum.
+    /// `None` if the value is known to be current. Otherwise the value may be out of date, and this
+    /// is the age of the block that it was read from. That happens if the client has several
+    /// members' addresses but fewer than f + 1 responded. It also happens if the client has only
+    /// one address and that member has lost contact with a quorum.
     pub stale_for: Option<Duration>,
 }
 

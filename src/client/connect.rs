@@ -170,12 +170,12 @@ fn is_one_site(one: &str, other: &str) -> bool {
     origin(one) == origin(other)
 }
 
-/// Returns the URL to request after `place` has redirected to `led`, or `None` if the redirect
-/// should be reported to the user instead of followed.
+/// Returns the URL to request after the URL `place` has redirected to `led`. Returns `None` if the
+/// redirect should be reported to the user instead.
 ///
 /// A redirect to another host is not followed, because that host may belong to another
-/// organisation. A change of scheme is not followed either, because the request would be sent
-/// unencrypted before or after the redirect.
+/// organisation. A redirect between `http` and `https` is not followed either, because one of the
+/// two requests would be unencrypted.
 fn redirected(place: &str, led: &str, method: &Method, status: StatusCode) -> Option<String> {
     let place = Url::parse(place).ok()?;
     let next = place.join(led).ok().filter(|_| !led.is_empty())?;

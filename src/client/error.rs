@@ -7,7 +7,7 @@ use crate::api::Problem;
 /// The reason why a submission or a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// No sufficient response arrived in time. A submitted transaction may still execute.
+    /// The client did not get enough responses in time. A submitted transaction may still execute.
     ///
     /// It is safe to retry [`Client::submit_named`](super::Client::submit_named) with the same id.
     /// Calling [`Client::submit`](super::Client::submit) again signs a new transaction.

@@ -47,7 +47,8 @@ pub(crate) struct CheckedEvent {
     /// The keys that its operation concerns, or `None` if this program lacks the ledger's
     /// application.
     pub(super) keys: Option<Vec<Bytes>>,
-    /// Whether the index and the JSON form of the operation are proved too.
+    /// Whether the proof also covers the event's index in its block and the JSON form of its
+    /// operation.
     pub(super) is_complete: bool,
 }
 
@@ -167,12 +168,14 @@ impl EventChecker {
             .map(|it| operation_json(&fact.operation, |bytes| it.operation_to_json(bytes)));
         let mut is_operation_proved = rendered.is_some();
         if rendered.as_ref() != Some(&event.operation) {
-            // Another release may write the same operation differently, so compare the bytes.
+            // A member that runs another release may render the same operation as different JSON,
+            // so compare the encoded operations instead.
             match self.operation_bytes(&event.operation) {
                 Some(bytes) if bytes == fact.operation => {
                     is_operation_proved |= event.operation.is_string();
                 }
-                // An unknown application may write its operations in any form, even as strings.
+                // This program does not include the ledger's application, so it cannot check how an
+                // operation is rendered as JSON. Accept any JSON, even a string.
                 Some(_) | None if rendered.is_none() && !is_own(&fact.operation) => {}
                 Some(_) | None => return Err(differs("operation")),
             }

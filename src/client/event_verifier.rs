@@ -58,7 +58,7 @@ impl From<Rejected> for AskError {
     }
 }
 
-/// Verifies events with the help of all listed members.
+/// Verifies streamed events, using evidence from any of the members that the client knows.
 pub(super) struct EventVerifier {
     doors: Doors,
     /// Chooses the member that is asked for a proof.
@@ -73,8 +73,9 @@ struct Memory {
     names: BTreeMap<PublicKey, Name>,
     /// The ledger is known to have at least this many events.
     events_count: u64,
-    /// Verified headers, starting at the block of the next event. They link an event to the later
-    /// header in its offline proof, so they span at most the lifetime of a transaction.
+    /// Verified headers, starting at the block of the next event. An offline proof may be certified
+    /// at a later block than its event, and these headers connect the two. They span at most the
+    /// number of blocks for which a transaction is valid.
     headers: BTreeMap<u64, Header>,
 }
 
@@ -115,7 +116,8 @@ impl EventVerifier {
         }
         let mut verified = VecDeque::new();
         for checked in self.events(member, &events).await? {
-            // A verified event shows that the skipped sequences before it exist.
+            // The member's filter may have skipped events before this one. This event is verified,
+            // so those sequence numbers are known to exist.
             while let Some(passed @ Chosen::Passed { .. }) = claims.pop_front() {
                 verified.push_back(passed);
             }
@@ -140,7 +142,8 @@ impl EventVerifier {
                 }
                 let fact = self.offline_proof(member, claims[0]).await;
                 let rejected = |error| match refusal {
-                    // With one member, it is clear whose proof was invalid.
+                    // The client knows only one member, so the invalid proof came from the member
+                    // that streamed the events.
                     AskError::Malformed(reason) if self.doors.0.len() == 1 => {
                         Rejected::False(reason)
                     }
@@ -157,7 +160,7 @@ impl EventVerifier {
             match self.checker.compare(claim, fact) {
                 Ok(event) => checked.push(event),
                 Err(error) if checked.is_empty() => return Err(error.into()),
-                // The events before a false claim are delivered first.
+                // This event is false. Deliver the verified events before it first.
                 Err(_) => break,
             }
         }
@@ -313,8 +316,9 @@ impl EventVerifier {
             || founders.any(|it| it.identity == *client && Some(&it.name) == signer.as_ref())
     }
 
-    /// Checks that the event `last` exists, after `member` reported that its filter skipped up to
-    /// it. Otherwise a faulty member could move the reader's position beyond the end of the ledger.
+    /// Checks that an event with the sequence number `last` exists. `member` has reported that no
+    /// event up to `last` matched the filter. Without this check, a faulty member could move the
+    /// reader beyond the end of the ledger.
     async fn confirm_passed(&self, member: usize, last: u64) -> Result<(), Rejected> {
         if last < lock(&self.memory).events_count {
             return Ok(());
@@ -451,7 +455,8 @@ impl Members {
     }
 }
 
-/// Turns a verified event into a skipped one if it does not match the reader's `filter`.
+/// Applies the reader's `filter` to a verified event. An event that does not match is reported as
+/// skipped.
 fn filtered(CheckedEvent { event, keys, .. }: CheckedEvent, filter: &EventFilter) -> Chosen {
     let keys = keys.unwrap_or_else(|| vec![filter.prefix.clone()]);
     if filter.takes(&keys, &event.event.client, event.signer.as_deref()) {
@@ -474,7 +479,8 @@ fn unsupported(claim: &DetailedEvent, batch: AskError, offline: AskError) -> Rej
     }
 }
 
-/// Returns whether `error` is how a member of an earlier release rejects a route that it lacks.
+/// Returns whether `error` means that the member does not have the route, because it runs an
+/// earlier release.
 fn is_unknown_path(error: &AskError) -> bool {
     matches!(error, AskError::Problem(problem) if problem.code == "unknown_path")
 }

@@ -25,8 +25,8 @@ use crate::crypto::Digest;
 /// [`STATE_BYTES_MAX`](super::STATE_BYTES_MAX).
 pub const FULL: u16 = 255;
 
-/// The result code for an operation that is invalid, that writes a key or value of an invalid
-/// length, or that its handler rejects with a code outside the allowed range.
+/// The result code for three cases: the operation is invalid, it writes a key or value of an
+/// invalid length, or the handler rejects it with a code outside the allowed range.
 pub const UNFIT: u16 = 254;
 
 /// The logic of an application whose state is a key-value map. Wrap it in [`Handled`] to get an
@@ -97,8 +97,8 @@ impl<'a> State<'a> {
         self.timestamp_us
     }
 
-    /// Returns who authorised the operation: a key, with its name if it has one, or a vote of the
-    /// members.
+    /// Returns who authorised the operation. This is normally the signing key, with its registered
+    /// name if it has one. An operation that the members approved by ballot has no signing key.
     pub fn signer(&self) -> &'a Signer {
         self.signer
     }

@@ -39,7 +39,8 @@ use crate::crypto::{Digest, Domain, Hasher};
 /// beyond it fails with `Full`, so all members must use the same value.
 pub const STATE_BYTES_MAX: u64 = 4 << 30;
 
-/// The size of the pending changes at which they are applied to the map before the block ends.
+/// When the buffered changes exceed this size, they are applied to the map without waiting for the
+/// end of the block.
 const WAITING_BYTES_MAX: u64 = 4 << 20;
 
 /// The number of bytes that each entry counts towards [`STATE_BYTES_MAX`] in addition to its key
@@ -167,8 +168,8 @@ impl Kv {
         }
     }
 
-    /// Returns whether `key` exists, and what the state would count towards its size limit if `key`
-    /// were set to `value`.
+    /// Returns whether `key` exists, and the size that the state would have if `key` were set to
+    /// `value`. The size is counted as for the state's size limit.
     fn counts_with(&self, path: &Digest, key: &[u8], value: Option<&[u8]>) -> (bool, u64) {
         let before = self
             .value(path, key)
@@ -207,8 +208,8 @@ impl Kv {
         self.waiting += entry_bytes(&edit.key, edit.value.as_deref().unwrap_or_default());
         self.edits.push(edit);
         self.bytes = bytes;
-        // A handler can turn a short operation into a long value, so the size of a block does not
-        // bound the pending edits.
+        // A handler can write a long value for a short operation, so even a small block can buffer
+        // many bytes of edits.
         if self.waiting > WAITING_BYTES_MAX {
             self.apply_edits();
         }
@@ -389,7 +390,7 @@ impl Application for Kv {
 }
 
 /// How many entries are buffered before they are inserted into the map together. Tests use a small
-/// number so that they reach it.
+/// number, so that their few entries fill the buffer.
 const FILLING_MAX: usize = if cfg!(test) { 100 } else { 1 << 16 };
 
 /// The maximum total size of the buffered entries, including the overhead that is counted for each.

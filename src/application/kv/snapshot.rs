@@ -86,7 +86,8 @@ pub(super) fn read(chunks: Chunks<'_>, state_bytes_max: u64) -> Result<(Map, u64
 /// A buffered reader over a snapshot's chunks.
 struct Stream<'a> {
     chunks: Chunks<'a>,
-    /// The unread bytes, which are fewer than one entry plus one chunk.
+    /// The buffered bytes that have not been read yet. Their size is less than that of one entry
+    /// plus one chunk.
     held: BytesMut,
 }
 

@@ -166,9 +166,9 @@ impl Map {
         MapProof::other(path, key_path(&found), held_digest(&held, is_digest), steps)
     }
 
-    /// Splits the entries, in the order of their keys' digests, into the largest subtrees of at
-    /// most `most` bytes. An entry counts as its key, its value and `overhead`. An entry that is
-    /// larger than `most` forms its own piece.
+    /// Splits the map into subtrees, in the order of the keys' digests. Each subtree is as large as
+    /// possible without exceeding `most` bytes. The size of an entry is its key, its value and
+    /// `overhead`. An entry that alone exceeds `most` forms its own subtree.
     pub fn pieces(&self, overhead: u64, most: usize) -> Pieces {
         Pieces {
             todo: self.root.iter().map(Trie::new).collect(),

@@ -105,7 +105,8 @@ impl Edit {
     }
 }
 
-/// Returns the value digest of an entry that stores `held`, which may already be that digest.
+/// Returns the digest of an entry's value. `held` is what the entry stores: the value itself, or
+/// its digest if `is_digest` is set.
 pub(super) fn held_digest(held: &[u8], is_digest: bool) -> Digest {
     match held.try_into() {
         Ok(digest) if is_digest => Digest(digest),
@@ -126,8 +127,8 @@ pub(super) enum Node {
 #[derive(Debug)]
 pub(super) struct Branch {
     bit: u8,
-    /// The first 32 bits of the digest of one key in this subtree. The bits before `bit` are the
-    /// same for all its keys.
+    /// The first 32 bits of the digest of any one key in this subtree. All keys in the subtree have
+    /// digests that agree up to `bit`.
     prefix: u32,
     children: [Node; 2],
     hash: OnceLock<Digest>,
@@ -193,7 +194,7 @@ impl Node {
         }
     }
 
-    /// Returns the path of an arbitrary entry in the subtree.
+    /// Returns the key digest (path) of an arbitrary entry in the subtree.
     fn some_path(&self) -> Digest {
         let mut node = self;
         loop {
@@ -205,8 +206,8 @@ impl Node {
         }
     }
 
-    /// Returns the bit at which `path` leaves the subtree's common prefix, or `None` if it belongs
-    /// inside the subtree.
+    /// Returns the first bit in which the key digest `path` differs from the prefix that all key
+    /// digests in this subtree share. Returns `None` if `path` has that prefix.
     fn parting(&self, path: &Digest) -> Option<u8> {
         match self {
             Node::Branch(branch) => {
@@ -259,8 +260,8 @@ pub(super) fn merge(node: Option<&Node>, edits: &[Edit]) -> Option<Node> {
     let (node, parting) = match node {
         None => return build(&edits.iter().filter_map(Entry::set).collect::<Vec<_>>()),
         Some(Node::Part(part)) => return build(&part.edited(edits)),
-        // The edits are sorted, so if any of them leaves the node's common prefix, the first or the
-        // last does so at the earliest bit.
+        // Find the earliest bit in which an edited key's digest differs from this node's common
+        // prefix. The edits are sorted, so it is enough to check the first and the last.
         Some(node) => (node, [first, last].map(|edit| node.parting(&edit.path))),
     };
     let split = |bit| edits.split_at(edits.partition_point(|edit| side(&edit.path, bit) == 0));
@@ -280,7 +281,8 @@ pub(super) fn merge(node: Option<&Node>, edits: &[Edit]) -> Option<Node> {
             let (low, high) = split(branch.bit);
             join(branch.bit, [merge(left, low), merge(right, high)])
         }
-        // An edit that does not diverge from a leaf has the same key, and replaces it.
+        // An edit that reaches a leaf with no differing bit is for the leaf's own key, so it
+        // replaces the leaf.
         Node::Part(_) | Node::Leaf(_) => merge(None, edits),
     }
 }
@@ -335,8 +337,8 @@ fn join(bit: u8, children: [Option<Node>; 2]) -> Option<Node> {
     })))
 }
 
-/// A subtree of the logical trie. It may cover only some of the entries that are packed into one
-/// `Part`.
+/// A subtree of the trie, regardless of how it is stored. Several entries can be packed into one
+/// allocation (a `Part`), and this subtree may cover only some of them.
 #[derive(Clone, Debug)]
 pub(super) struct Trie {
     node: Node,
@@ -400,7 +402,8 @@ impl Trie {
         }
     }
 
-    /// Removes and returns the first entry of a part or leaf. Returns `None` for a branch.
+    /// Removes and returns the first entry of a leaf or of a packed subtree (`Part`). Returns
+    /// `None` for a branch.
     pub(super) fn take_first(&mut self) -> Option<(Bytes, Bytes)> {
         let place = self.places.next()?;
         match &self.node {

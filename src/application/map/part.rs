@@ -1,8 +1,9 @@
-//! Packs a small subtree of the map into one immutable allocation, called a *part*.
+//! Packs a small subtree of the Merkle map into one immutable allocation, called a *part*.
 //!
-//! A part has the same hash as if each entry were a leaf and each *fork* between entries were a
-//! branch. It stores the hashes of the forks but not of the leaves. Changing an entry therefore
-//! rehashes the forks above it, and any sibling leaves directly below those forks.
+//! Packing does not change the subtree's hash. The entries are still hashed as leaves, and the
+//! branch points between them (*forks*) as inner nodes. A part stores the hashes of its forks, but
+//! not those of its leaves. When an entry changes, the forks above it are hashed again, and so is
+//! any leaf that is a direct child of those forks.
 
 use std::mem;
 use std::ops::Range;
@@ -11,15 +12,15 @@ use std::sync::Arc;
 use super::node::{Edit, branch_hash, first_difference, held_digest, key_path, leaf_hash, side};
 use crate::crypto::Digest;
 
-/// The maximum number of entries in a part. A higher limit makes each change copy more, and a lower
-/// one needs more branches.
+/// The maximum number of entries that are packed into one allocation. With a higher limit, each
+/// change copies more bytes. With a lower one, the trie needs more branch nodes.
 const ENTRIES_MAX: usize = 8;
 
-/// The maximum total size of the keys and values in a part.
+/// The maximum total size of the keys and values that are packed into one allocation.
 const BYTES_MAX: usize = 2048;
 
-/// The maximum size of one entry's key and value. A longer entry gets its own leaf, so that it is
-/// not copied.
+/// The maximum size of a packed entry's key and value. A longer entry gets its own allocation, so
+/// that it is not copied when a neighbour changes.
 const ENTRY_BYTES_MAX: usize = 256;
 
 /// The size of the header: the part's hash, the size of its keys and values (u16), and the number
@@ -33,25 +34,26 @@ const PLACE: usize = 4 + 2 + 2;
 /// A flag in a key's end offset, which says that only the value's digest is stored.
 const IS_DIGEST: usize = 1 << 15;
 
-/// Zeros from which a new part is allocated in one step.
+/// A block of zeros. A new `Part` starts as a copy of a slice of it, which takes a single
+/// allocation.
 static BLANK: [u8; HEAD + ENTRIES_MAX * (PLACE + 32) + BYTES_MAX] =
     [0; HEAD + ENTRIES_MAX * (PLACE + 32) + BYTES_MAX];
 
-/// One or more entries, sorted by path.
+/// A small subtree, packed into one allocation. Its entries are sorted by key digest.
 ///
-/// The layout is the header, a slot for each entry, the hash of the fork between each pair of
-/// neighbours, and then the keys and values.
+/// The layout is the header, a slot for each entry, the hash of the branch point between each pair
+/// of neighbouring entries, and then the keys and values.
 #[derive(Clone, Debug)]
 pub(super) struct Part(Arc<[u8]>);
 
-/// An entry that is read from a part, or is about to be written to one.
+/// An entry that is read from a packed subtree (`Part`), or is about to be written to one.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Entry<'a> {
     pub(super) prefix: u32,
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
     pub(super) is_digest: bool,
-    /// The edit that sets the entry, or `None` if it comes from an existing part.
+    /// The edit that sets this entry, or `None` if the entry is copied from an existing `Part`.
     pub(super) edit: Option<&'a Edit>,
     /// The stored hash of the branch point (fork) between the previous entry and this one, if this
     /// entry comes from an existing part.
@@ -248,8 +250,8 @@ impl Part {
     pub(super) fn edited<'a>(&'a self, edits: &'a [Edit]) -> Vec<Entry<'a>> {
         let mut entries: Vec<Entry<'_>> = Vec::with_capacity(self.len() + edits.len());
         let mut old = self.entries().peekable();
-        // Every fork above a removed entry is also above one of its neighbours, so marking the
-        // neighbours as changed invalidates those forks.
+        // Removing an entry makes the hashes of the branch points above it stale. Each of them is
+        // also above a neighbour of that entry, so it is enough to mark the neighbours as changed.
         let mut is_beside_gone = false;
         for edit in edits {
             while let Some(mut entry) = old.next_if(|entry| entry.is_before(edit)) {
@@ -293,8 +295,9 @@ struct Low {
     high: usize,
 }
 
-/// Writes the hash of the fork between each pair of neighbouring `entries` into `forks`, and
-/// returns the top hash. Unchanged forks reuse their old hashes.
+/// Computes the hash of the branch point (fork) between each pair of neighbouring `entries`, and
+/// writes these hashes into `forks`. Returns the root hash of the subtree. A branch point with no
+/// change below it keeps its old hash.
 fn hash_forks(entries: &[Entry<'_>], forks: &mut [[u8; 32]]) -> Digest {
     let hash = |below: &Below, forks: &[[u8; 32]]| {
         if below.is_fork {
@@ -303,8 +306,9 @@ fn hash_forks(entries: &[Entry<'_>], forks: &mut [[u8; 32]]) -> Digest {
             entries[below.at].hash()
         }
     };
-    // The stack of unfinished forks, with increasing bit indexes. A fork is complete when the next
-    // entry differs at an earlier bit, and so lies outside it.
+    // The stack of branch points whose right subtree is still being read, with increasing bit
+    // indexes. A branch point is complete when the next entry differs at an earlier bit, because
+    // that entry lies outside its subtree.
     let mut open: Vec<Low> = Vec::with_capacity(ENTRIES_MAX);
     let mut above = Digest::ZERO;
     for (place, entry) in entries.iter().enumerate() {

@@ -34,8 +34,7 @@ pub const PROOF_BYTES_MAX: usize = 1 + 1 + 4 + VALUE_BYTES_MAX + 2 + STEPS_MAX *
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MapProof {
     end: End,
-    /// Each branch from the root down, as its bit index and the hash of the child that is not
-    /// followed.
+    /// The branches from the root down. Each is a bit index and the sibling hash at that level.
     steps: Vec<(u8, Digest)>,
 }
 
@@ -194,8 +193,8 @@ impl MapProof {
         Ok(proof)
     }
 
-    /// Checks that the bit indexes increase. For an absence proof, also checks that the leaf
-    /// belongs to a different key, whose digest takes the same side at every branch.
+    /// Checks that the bit indexes increase. An absence proof must also end at another key's leaf,
+    /// and the digests of both keys must agree in every bit that the branches test.
     fn check_shape(&self) -> Result<(), ProofError> {
         if !self
             .steps

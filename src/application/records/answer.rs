@@ -1,9 +1,9 @@
-//! Evaluates queries on the ordered tree. The member runs this code to build a proof, and the
-//! verifier runs it again on the tree pages in that proof.
+//! Evaluates queries on the Merkle B+ tree of `records`. The member runs this code to build a
+//! proof, and the verifier runs it again on the tree pages in that proof.
 //!
-//! A page of results contains every item from its start up to the position that it gives for the
-//! next page. If tree pages are missing, for example because the proof reached its size limit, the
-//! results end early, but only after at least one row.
+//! A response has no gaps: it contains every matching item up to the position at which the next
+//! response starts. If a tree page is missing, for example because the proof reached its size
+//! limit, the response ends there. It must cover at least one row.
 
 use bytes::Bytes;
 
@@ -35,7 +35,8 @@ pub(super) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
             let head = read_head(&body)?;
             let before = past.entry(&key, &head, Some(*since))?;
             let after = past.entry(&key, &head, *until)?;
-            // If neither version is retained, they may have differed, so report the key.
+            // If the versions for both moments have been pruned, we cannot tell whether they
+            // differed. Report the key in that case too.
             let is_unknown = before.as_ref().is_some_and(|it| it.version.is_none());
             if before != after || is_unknown {
                 page.differences.push(Difference { key, before, after });
@@ -50,8 +51,9 @@ pub(super) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
     Ok(page)
 }
 
-/// Calls `each` with the key and body of the rows of `kind` in `range`, until the item count that
-/// it returns reaches the limit. Returns the start of the next page.
+/// Calls `each` with the key and body of every row of `kind` in `range`. `each` returns the number
+/// of results so far, and the scan stops when that reaches the limit. Returns the position at which
+/// the next page starts.
 fn each_row(
     walk: &Walk,
     kind: u8,
@@ -85,7 +87,8 @@ fn spaces(walk: &Walk, range: &Range, found: &mut Vec<Space>) -> Result<Option<N
     for length in 1..range.prefix.len() {
         let shorter = &range.prefix[..length];
         if let Some(body) = walk.get(&rows::row(SPACE, shorter))? {
-            // Spaces do not overlap, so a space that contains the whole prefix is the only match.
+            // Spaces (owned key prefixes) do not overlap. If the queried prefix lies inside one
+            // space, no other space can match.
             found.push(space(shorter, &body)?);
             return Ok(None);
         }
@@ -142,9 +145,9 @@ fn read_head(body: &Bytes) -> Result<Head, Missing> {
 /// Looks up the version that a key had at a given moment.
 struct Past<'a> {
     walk: &'a Walk,
-    /// The time of this ledger's first block, if the ledger took over the state of a predecessor.
-    /// Versions from before that time carry the predecessor's heights, so they count as older than
-    /// every height of this ledger.
+    /// The time of this ledger's first block, if it was restored from the state of an earlier
+    /// ledger. Older versions record heights of that earlier ledger, so a query by height treats
+    /// them as older than every block of this one.
     succeeded_us: u64,
 }
 

@@ -1,11 +1,12 @@
 //! The mutable state of `records` while a block executes.
 //!
-//! Changed rows are buffered and applied to the tree and the map in batches. This module also moves
-//! replaced versions into the history and expires them, a bounded number at a time. `execute`
-//! decides whether a change is allowed.
+//! The state consists of a B+ tree, which stores the values and their history, and a Merkle map,
+//! which proves current values. Changed rows are buffered and applied to both in batches. This
+//! module also moves replaced versions into the history and expires them, a bounded number at a
+//! time. `execute` decides whether a change is allowed.
 //!
-//! Invariant: the map contains exactly the digests of the tree's current values, and the tree's
-//! root under the empty key.
+//! Invariant: the map contains the digest of each current value in the tree, and the tree's root
+//! under the empty key. It contains nothing else.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -19,17 +20,18 @@ use super::super::tree::{Cache, Tree};
 use super::rows::{self, DUE, ENTRY, Head, Version};
 use super::space::{Keep, Space};
 
-/// The total size of all rows, including history, above which a put fails with `Full`. Results
-/// depend on it, so it must not change.
+/// The limit on the total size of all rows, including history. Above it, a put fails with `Full`.
+/// Results depend on this limit, so it must not change.
 pub const ROWS_BYTES_MAX: u64 = 64 << 30;
 
-/// The size of the buffered rows at which they are applied to the tree before the block ends. The
-/// points at which rows are applied affect the tree's pages, and thus the state root. This and the
-/// next two constants must therefore not change.
+/// When the buffered rows exceed this size, they are applied to the tree without waiting for the
+/// end of the block. The timing affects how the tree splits into pages, and thus the state root.
+/// This and the next two constants must therefore not change.
 const WAITING_BYTES_MAX: u64 = 4 << 20;
 /// The maximum number of versions of one key that are dropped in one step.
 const DROPPED_MAX: u64 = 16;
-/// How many keys are checked for expiry per block, in addition to one per operation.
+/// The base number of keys that each block checks for expired versions. A block checks one more key
+/// for each of its operations.
 const EXPIRED_MAX: usize = 64;
 
 /// The two Merkle trees of the state at one point in time. Cloning it takes constant time.
@@ -104,8 +106,9 @@ impl Draft {
         self.set(rows::row(ENTRY, key), Some(head.to_body()));
     }
 
-    /// Makes `next` the newest version of `key` and assigns its number. The current `head` moves
-    /// into the history, which is trimmed by the space's retention rules.
+    /// Makes `next` the newest version of `key` and assigns its number. The previous version,
+    /// `head`, moves into the history. Old versions are then dropped according to the key's
+    /// retention rules.
     pub(super) fn write(
         &mut self,
         (key, space): (&[u8], Option<&Space>),
@@ -195,8 +198,8 @@ impl Draft {
             self.drop_oldest(key, &mut head);
             next = self.expiry(key, &head, keep);
         }
-        // If a deleted key is not in any space, remove it completely. Otherwise short-lived keys
-        // would eventually fill the state.
+        // A deleted key that no space (owned key prefix) covers is removed with all its history.
+        // Otherwise short-lived keys would eventually fill the state.
         if next.is_none() && space.is_none() && head.version.value.is_none() {
             return self.purge(key, head);
         }
@@ -207,8 +210,8 @@ impl Draft {
         self.set_head(key, &head);
     }
 
-    /// Returns when the oldest version of `key` expires, or `None` if it is the current version or
-    /// there is no time limit.
+    /// Returns when the oldest version of `key` expires. Returns `None` if only the current version
+    /// is left, or if versions have no age limit.
     fn expiry(&self, key: &[u8], head: &Head, keep: Keep) -> Option<u64> {
         if keep.seconds == 0 || head.oldest == head.version.number {
             return None;
@@ -232,8 +235,8 @@ impl Draft {
     pub(super) fn set(&mut self, key: Bytes, body: Option<Bytes>) {
         self.waiting += (key.len() + body.as_ref().map_or(0, Bytes::len)) as u64;
         self.rows.insert(key, body);
-        // A short operation can move a long value into the history, so the size of a block does not
-        // bound the buffer.
+        // A short operation can move a long value into the history, so even a small block can
+        // buffer many bytes.
         if self.waiting > WAITING_BYTES_MAX {
             self.apply();
         }

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //! - All checks happen before the first change, so a rejected operation changes nothing.
-//! - Outside spaces and reserved keys, a `kv` operation has the same outcome as in the `kv`
-//!   application.
+//! - A `kv` operation has the same outcome as in the `kv` application, unless its key is reserved
+//!   or lies in a space (a key prefix with an owner and rules).
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -22,8 +22,8 @@ use super::rows::{self, ENTRY, Head, SPACE, Version};
 use super::space::{Keep, Space};
 use crate::crypto::{Digest, PublicKey};
 
-/// The maximum number of deleted keys that a prefix may contain when a space is created for it. It
-/// bounds the work of purging those keys.
+/// A space (an owned key prefix) cannot be created if more deleted keys than this lie under its
+/// prefix. Creating it purges those keys, so the limit bounds that work.
 const DELETED_MAX: usize = 1024;
 
 /// The context in which one operation executes.
@@ -33,7 +33,8 @@ pub(super) struct Step<'a> {
     pub(super) block: &'a Block<'a>,
     pub(super) signer: &'a Signer,
     pub(super) signers: &'a Signers,
-    /// The values that earlier reads in this block returned and that have not changed since.
+    /// A cache of the values that reads in this block have returned. It holds only values that have
+    /// not changed since.
     pub(super) returned: &'a mut BTreeMap<Vec<u8>, Bytes>,
 }
 
@@ -90,15 +91,15 @@ impl Step<'_> {
         Ok(Bytes::from_static(told))
     }
 
-    /// Returns the value of `key`. All results of a block are in memory at once, so reads of one
-    /// value must share its bytes.
+    /// Returns the value of `key`. All results of a block are in memory at once, so repeated reads
+    /// of a value share one copy of it.
     fn get(&mut self, key: &[u8]) -> Option<Bytes> {
         if let Some(value) = self.returned.get(key) {
             return Some(value.clone());
         }
         let mut value = self.draft.head(key)?.version.value?;
         if value.len() <= LEAF_BYTES_MAX {
-            // A short value would otherwise keep its whole page in memory.
+            // Copy a short value. A slice would keep its whole tree page in memory.
             value = Bytes::copy_from_slice(&value);
         }
         self.returned.insert(key.to_vec(), value.clone());
@@ -138,9 +139,9 @@ impl Step<'_> {
         for (key, new) in &transaction.changes {
             self.allowed(key, new.as_deref())?;
         }
-        // Each distinct condition is checked once, because a short condition can read a long value.
-        // The list for each key stays short, because only a few distinct conditions can be true of
-        // one key.
+        // Skip repeated conditions, because checking even a short one can mean reading a long
+        // value. `held` lists the conditions already found true for each key. Each list stays
+        // short, because only a few different conditions can be true of one key.
         let mut held: BTreeMap<&Bytes, Vec<&Condition>> = BTreeMap::new();
         for (index, (key, condition)) in transaction.conditions.iter().enumerate() {
             let held = held.entry(key).or_default();
@@ -163,8 +164,8 @@ impl Step<'_> {
         }
         let is_told = transaction.changes.iter().any(|(key, _)| is_reserved(key));
         let mut told = String::new();
-        // Read each entry again, because keeping those from the checks could hold thousands of long
-        // values in memory.
+        // Read each entry again. Keeping the entries that the checks above read could hold
+        // thousands of long values in memory.
         for (key, new) in transaction.changes {
             let head = self.draft.head(&key);
             let version = head.as_ref().map_or(0, |head| head.version.number) + 1;
@@ -208,8 +209,9 @@ impl Step<'_> {
         self.draft.write((key, self.spaces.of(key)), head, next);
     }
 
-    /// Prepares `prefix` to become a space. Fails if it has entries, and purges the history of
-    /// deleted keys, which would otherwise appear to belong to the space's owner.
+    /// Prepares `prefix` to become a space (an owned key prefix). Fails if any key under it has a
+    /// value. Purges the history of deleted keys, because that history would otherwise appear to
+    /// belong to the new owner.
     fn clear(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
         let found = self.heads(prefix, DELETED_MAX + 1);
         let stays = |(_, head): &(Bytes, Head)| {

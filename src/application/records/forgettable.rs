@@ -1,9 +1,9 @@
 //! Supports values that can be erased later (forgettable values). The ledger stores only a salted
-//! digest, called the *stand-in*, and members store the value itself separately, so that they can
-//! erase it.
+//! digest, called the *stand-in*. Members store the value itself separately, so that they can erase
+//! it.
 //!
-//! Without the salt, the digest reveals nothing about the value. The digest also covers the key, so
-//! copying a stand-in to another key cannot keep the value from being erased.
+//! Without the salt, the digest reveals nothing about the value. The key is hashed into the digest
+//! too, so nobody can prevent erasure by copying the digest to another key.
 
 use bytes::Bytes;
 

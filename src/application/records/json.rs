@@ -248,14 +248,15 @@ fn read(form: Form) -> Result<Operation, CheckError> {
     })
 }
 
-/// Converts a rejection with one of the codes of `records` to JSON.
+/// Converts a rejection that is specific to `records` to JSON, with its code and reason.
 pub(super) fn refusal(outcome: &Outcome) -> Value {
     let reason = String::from_utf8_lossy(&outcome.bytes);
     json!({ "code": outcome.code, "status": code_name(outcome.code), "reason": reason })
 }
 
 impl Answer {
-    /// Converts the page to JSON, with the list that belongs to `query` and the field `next`.
+    /// Converts this page of results to JSON. The object has the list of items that `query` asks
+    /// for, and the field `next`.
     pub fn to_json(&self, query: &Query) -> Map<String, Value> {
         let mut page = Map::new();
         let (name, items) = match query {

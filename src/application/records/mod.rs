@@ -196,8 +196,8 @@ impl Application for Records {
         })
     }
 
-    /// If `key` is empty, `proof` must be a query proof, and the returned value is the root of the
-    /// ordered tree.
+    /// Verifies a proof. The empty key is a special case: `proof` must then prove a query result,
+    /// and the returned value is the root of the B+ tree that queries read.
     fn verify(
         &self,
         root: &Digest,

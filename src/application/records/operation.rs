@@ -34,14 +34,15 @@ pub enum Operation {
     /// Creates a space, which gives an owner and access rules to a key prefix that has no entries.
     /// The signer must be a member or one of its registered clients, and becomes the owner.
     CreateSpace(Bytes, Rules),
-    /// Changes the space with this prefix. The owner may do this, unless the change loosens the
-    /// rules, which requires a vote of the members.
+    /// Changes the owner or rules of the space (owned key prefix) with this prefix. The owner may
+    /// do this alone, but a change that loosens the rules requires a vote of the members.
     ChangeSpace(Bytes, SpaceChange),
-    /// Erases all past and current values of a key in a forgettable space (owner only).
+    /// Erases all past and current values of a key. The key must be in a space (owned key prefix)
+    /// that allows erasure, and the signer must be its owner.
     Forget(Bytes),
-    /// Removes the space with this prefix. The owner may do this if it has no entries. Otherwise it
-    /// requires a vote, and anyone can then change the entries. A forgettable space with entries
-    /// cannot be removed.
+    /// Removes the space (owned key prefix) with this prefix. The owner may remove an empty space.
+    /// Removing one with entries requires a vote of the members, and anyone can then change those
+    /// entries. A space with erasable values can be removed only if it is empty.
     RemoveSpace(Bytes),
 }
 
@@ -63,8 +64,8 @@ pub enum Condition {
     Absent,
     /// The key has this value.
     Value(Bytes),
-    /// The key's newest version, which may be a deletion, has this number. Use 0 for a key without
-    /// any version.
+    /// The key's newest version has this number. A deletion also counts as a version. Use 0 for a
+    /// key without any version.
     Version(u64),
 }
 
@@ -263,27 +264,31 @@ fn write_count(count: usize, out: &mut Vec<u8>) -> Result<(), FormError> {
 }
 
 /// The rejection codes that `records` adds to [`kv::Code`]. The result bytes give the reason as
-/// text, with the space and its owner if there is one.
+/// text. If the key is in a space (an owned key prefix), the text also names the space and its
+/// owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u16)]
 #[non_exhaustive]
 pub enum Code {
     /// The signer is not permitted to do this.
     Denied = 6,
-    /// The space's mode forbids this change to an existing entry.
+    /// The entry already exists, and its key prefix is write-once or append-only, which forbids
+    /// this change.
     Fixed = 7,
     /// A condition of the transaction does not hold.
     Unmet = 8,
-    /// The prefix overlaps a space, or has entries.
+    /// A space (owned key prefix) cannot be created, because its prefix overlaps another space or
+    /// already has entries.
     Occupied = 9,
     /// The change loosens the space's rules, so it requires a vote of the members.
     NeedsVote = 10,
     /// The rules are invalid, for example because they leave no writer or name an unknown member.
     BadRules = 11,
-    /// No space has this prefix, or the key is not in a forgettable space.
+    /// No space (owned key prefix) has this prefix, or the key to erase is not in a space that
+    /// allows erasure.
     NoSpace = 12,
-    /// The space is forgettable, so it accepts only salted digests of values, but the operation
-    /// contains a plain value.
+    /// The operation writes a plain value under a key prefix whose values must be erasable. Such a
+    /// prefix accepts only salted digests of values.
     Forgettable = 13,
 }
 

@@ -25,7 +25,8 @@ use crate::crypto::{Digest, Domain};
 /// The first byte of a query proof. A map proof starts with `01`.
 const VERSION: u8 = 2;
 
-/// The total size of tree pages after which a result is cut short, regardless of the query's limit.
+/// When the tree pages in a proof exceed this total size, the result ends early, even if it has
+/// fewer items than the query asked for.
 const PAGES_BYTES: usize = if cfg!(test) { 32 << 10 } else { 1 << 20 };
 
 const PART: Bound = Bound {
@@ -37,8 +38,8 @@ const PART: Bound = Bound {
 /// Returns the proof for the encoded `query` on `state`. Fails if the query is invalid.
 pub(super) fn prove(state: &State, query: &[u8]) -> Result<Vec<u8>, FormError> {
     let walk = Walk::of_tree(&state.tree, PAGES_BYTES);
-    // Ignore a failure, which can occur if this ledger took over malformed rows from a faulty
-    // predecessor. The verifier then rejects the proof.
+    // The query can fail if this ledger was restored from a faulty ledger with malformed rows.
+    // Return the proof anyway, and let the verifier reject it.
     answer(&walk, &Query::from_bytes(query)?).ok();
     let way = state.map.prove(&[]).to_bytes();
     let mut out = vec![VERSION];
@@ -91,8 +92,8 @@ fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
         value => return Err(unknown("proof version", value).into()),
     }
     let (digest, query) = (cursor.digest()?, cursor.bytes(PART)?);
-    // A modified query, for example with another limit, could need the same pages. Its result would
-    // still be true, but we want to detect any change to a proof file.
+    // Someone could edit the query in a proof file, for example its limit, and the same tree pages
+    // might still answer it correctly. Check the digest so that every edit is detected.
     demand(
         digest == query_digest(query),
         "the query does not match its digest",

@@ -19,7 +19,7 @@ pub const LIMIT_MAX: u16 = 1000;
 /// The default number of items in one page of results.
 pub const LIMIT: u16 = 100;
 
-/// The lowest tag of a query. The tag of a `kv` read request is below it.
+/// The lowest tag byte of a `records` query. A `kv` read request has a lower tag.
 const GET: u8 = 0x20;
 const LIST: u8 = 0x21;
 const HISTORY: u8 = 0x22;
@@ -31,15 +31,16 @@ const PREFIX: Bound = Bound {
     min: 0,
     max: KEY_BYTES_MAX,
 };
-/// The length limit of the key at which a page starts. It is one byte more than for a stored key,
-/// so that a page can start right after a key of the maximum length.
+/// The length limit for the key at which a page starts. It is one byte more than the limit for
+/// stored keys, so that a page can start just after a key of maximum length.
 const FROM: Bound = Bound {
     field: "from",
     min: 0,
     max: KEY_BYTES_MAX + 1,
 };
 
-/// A point in the ledger's history, which includes all blocks up to and including it.
+/// A point in the ledger's history. The state at that point includes the effects of a block at
+/// exactly that height or time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
     /// A block height.
@@ -113,7 +114,8 @@ impl Range {
     }
 }
 
-/// A provable query on one state. A moment of `None` means the present.
+/// A query whose result can be proved against one state root. If its [`Moment`] is `None`, it reads
+/// the current versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Query {
@@ -150,8 +152,8 @@ impl Query {
         }
     }
 
-    /// Returns whether the query refers to a time after `time_us`, so that a later block could
-    /// change its result.
+    /// Returns whether the query asks about a time after `time_us`. If so, a later block could
+    /// still change its result.
     pub fn looks_beyond(&self, time_us: u64) -> bool {
         let is_beyond = |moment| matches!(moment, Some(Moment::Time(time)) if time > time_us);
         self.moments().into_iter().any(is_beyond)
@@ -288,7 +290,7 @@ fn read_moment(cursor: &mut Cursor<'_>) -> Result<Option<Moment>, FormError> {
     }
 }
 
-/// One page of results. Only the list that belongs to the query is filled.
+/// One page of results. A query fills only one of the three lists, depending on its kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Answer {

@@ -1,8 +1,9 @@
-//! The key prefix that is reserved for shared tables, and the results of transactions under it.
+//! The key prefix that is reserved for database tables that members share, and the results of
+//! writes under it.
 //!
-//! Keys under `_tables/MEMBER/` can be written only by transactions, and only in a space that this
-//! member has created. No one can therefore claim or fill another member's prefix. The `tables`
-//! module defines what the keys mean.
+//! Only the multi-key `Transact` operation can write keys under `_tables/MEMBER/`, and only after
+//! that member has created a space (an owned key prefix) for them. So no one can claim or fill
+//! another member's prefix. The `tables` module defines what the keys mean.
 
 use std::fmt;
 use std::str::FromStr;
@@ -18,8 +19,8 @@ pub(super) fn is_reserved(key: &[u8]) -> bool {
     key.starts_with(TABLES.as_bytes())
 }
 
-/// Rejects a space that overlaps the reserved prefix, unless it is exactly `_tables/MEMBER/` for
-/// the signer's member.
+/// Checks the prefix of a new space (owned key prefix). It may overlap `_tables/` only if it is
+/// exactly `_tables/MEMBER/`, where MEMBER is the member that the signer belongs to.
 pub(super) fn check_space(prefix: &[u8], signer: &Signer) -> Result<(), Outcome> {
     let overlaps = is_reserved(prefix) || TABLES.as_bytes().starts_with(prefix);
     let own = signer.member().map(|member| format!("{TABLES}{member}/"));

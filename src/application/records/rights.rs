@@ -125,14 +125,15 @@ impl Spaces {
         Ok(())
     }
 
-    /// Returns the space with this `prefix`, if `signer` has its owner's rights.
+    /// Returns the space (owned key prefix) with this `prefix`, if `signer` may act as its owner.
     fn owned(&self, prefix: &[u8], signer: &Signer) -> Result<&Space, Outcome> {
         let none = || refused(Code::NoSpace, "no space has this prefix");
         let space = self.0.get(prefix).ok_or_else(none)?;
         space.check_owner(signer).map(|()| space)
     }
 
-    /// Checks that `key` is in a forgettable space and that `signer` has its owner's rights.
+    /// Checks that `signer` may erase `key`. The key must be in a space (owned key prefix) that
+    /// allows erasure, and `signer` must be able to act as its owner.
     pub(super) fn check_forget(&self, key: &[u8], signer: &Signer) -> Result<(), Outcome> {
         let space = self.of(key).filter(|space| space.rules.is_forgettable);
         let none = || refused(Code::NoSpace, "the key is in no forgettable space");
@@ -151,8 +152,8 @@ fn flaw<'a>(
         if let Some(name) = who.member().filter(|name| !signers.is_member(name)) {
             return Some(format!("no member is called {name}"));
         }
-        // No client can have a name with these characters, and anyone can sign for the all-zero
-        // key, so reject both.
+        // Reject a client name that contains `/`, `,` or `#`, because no client can have such a
+        // name. Also reject the all-zero key, because anyone can sign for it.
         let is_odd = matches!(who, Who::Client(_, name) if name.contains(['/', ',', '#']));
         if is_odd || *who == Who::Key(PublicKey(Digest::ZERO)) {
             return Some(format!("nobody can be {who}"));

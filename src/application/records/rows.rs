@@ -18,8 +18,9 @@ pub(super) const ENTRY: u8 = b'e';
 /// key, and the bitwise inverse of the version number (u64), with big-endian integers. The body is
 /// the version.
 const EARLIER: u8 = b'h';
-/// The row that stores the time of the first block, on a ledger that took over a predecessor's
-/// state. Versions from before that time carry the predecessor's heights.
+/// The key of a row that exists only if this ledger was restored from an earlier one. The row
+/// stores the time of this ledger's first block. Versions older than that record heights of the
+/// earlier ledger.
 pub(super) const SUCCEEDED: &[u8] = b"m";
 /// The first byte of the row for a space. The space's key prefix follows, and the body is its owner
 /// and rules.
@@ -73,8 +74,8 @@ pub struct Version {
     pub signer: Option<String>,
     /// The value, or `None` if the key was deleted.
     pub value: Option<Bytes>,
-    /// Whether the owner has had the original value erased. The ledger then has only its salted
-    /// digest, in `value`.
+    /// Whether the original value has been erased at the owner's request. `value` contains only the
+    /// salted digest of the original.
     pub is_forgotten: bool,
 }
 
@@ -93,8 +94,8 @@ impl Version {
         out.extend_from_slice(self.value.as_deref().unwrap_or_default());
     }
 
-    /// Decodes a version. It is marked as forgotten if it has a value and its number is at most
-    /// `forgotten`.
+    /// Decodes a version. `forgotten` is the highest version number that has been erased. A version
+    /// up to that number is marked as erased, unless it is a deletion.
     pub(super) fn read(body: &Bytes, forgotten: u64) -> Result<Self, ReadError> {
         let mut cursor = Cursor(body);
         let (number, height, time_us) = (cursor.u64()?, cursor.u64()?, cursor.u64()?);

@@ -33,11 +33,11 @@ const WHO: Bound = Bound {
 pub enum Who {
     /// Any key that may submit transactions. It is written as `everybody`.
     Everybody,
-    /// A member, written as `alice`. As a writer, it includes the member's identity key and all the
-    /// clients that it has registered. As an owner, it includes only the identity key.
+    /// A member, written as `alice`. If it is a writer, its identity key and all its registered
+    /// clients may write. If it is the owner, only its identity key has the owner's rights.
     Member(String),
-    /// The key that a member has currently registered under a client name, written as
-    /// `alice/billing`.
+    /// A member's named client, written as `alice/billing`. It matches whichever key is currently
+    /// registered under that name.
     Client(String, String),
     /// One specific key, written as 64 hex digits.
     Key(PublicKey),
@@ -70,9 +70,9 @@ impl Who {
         }
     }
 
-    /// Returns whether `signer` has the rights of this principal as an owner. A vote of the members
-    /// always has these rights. A member has its clients' rights, because it could register another
-    /// key under their names anyway.
+    /// Returns whether `signer` may act as the owner when this principal is the owner. An operation
+    /// that the members approved by vote always may. If the owner is a client, its member may too,
+    /// because the member could register another key under the client's name anyway.
     pub(super) fn owns_as(&self, signer: &Signer) -> bool {
         match (self, signer) {
             (_, Signer::Vote) => true,
@@ -207,8 +207,8 @@ pub struct Keep {
 }
 
 impl Keep {
-    /// The retention for keys that are not in any space. A deleted key of this kind is removed
-    /// completely once the time limit has passed.
+    /// The retention rules for keys outside every space (owned key prefix). If such a key is
+    /// deleted, it is removed with its history once the time limit has passed.
     pub const OUTSIDE: Self = Self {
         versions: 10,
         seconds: 30 * 86_400,

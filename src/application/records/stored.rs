@@ -163,7 +163,8 @@ impl<'a> Filling<'a> {
 /// A buffered reader over a snapshot's chunks.
 struct Stream<'a> {
     chunks: Chunks<'a>,
-    /// The unread bytes, which are fewer than one row plus one chunk.
+    /// The buffered bytes that have not been read yet. Their size is less than that of one row plus
+    /// one chunk.
     held: BytesMut,
 }
 

@@ -38,7 +38,8 @@ impl Reader for View {
         self.height
     }
 
-    /// The response to a [`Query`] is its proof under this state's root.
+    /// Runs a query. For a [`Query`], the response is a proof under this state's root, from which
+    /// the caller computes the result.
     fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError> {
         if let Some(rows) = super::wanted::answer(&self.state.tree, request) {
             return Ok(rows);

@@ -19,8 +19,9 @@ use super::rows::{self, ENTRY, Head, SPACE, Version};
 use super::space::Space;
 use crate::crypto::Digest;
 
-/// The tag of the request for raw rows. It is followed by the row count (u8), the length of the
-/// prefix that all rows must share (u16), and the first key.
+/// The tag byte of an internal request that reads raw rows. It is followed by the row count (u8), a
+/// prefix length (u16), and the key at which to start. Only rows that share that many leading bytes
+/// with the start key are returned.
 const ROWS: u8 = 0x1f;
 /// How many rows are read per request.
 const PAGE_ROWS: u8 = 64;
@@ -43,8 +44,8 @@ pub(super) fn answer(tree: &Tree, request: &[u8]) -> Option<Vec<u8>> {
     scanned.ok().map(|()| out)
 }
 
-/// Reads up to `count` rows, starting at `from`, whose keys begin with the first `shared` bytes of
-/// `from`.
+/// Reads up to `count` rows, starting at the key `from`. It stops at the first key that differs
+/// from `from` within the first `shared` bytes.
 fn read_rows(reader: &dyn Reader, from: &[u8], shared: usize, count: u8) -> Vec<(Bytes, Bytes)> {
     let shared = u16::try_from(shared).unwrap_or(u16::MAX).to_le_bytes();
     let request = [&[ROWS, count], &shared[..], from].concat();
@@ -60,7 +61,8 @@ fn read_body(reader: &dyn Reader, row: &[u8]) -> Option<Bytes> {
     (key == row).then_some(body)
 }
 
-/// Returns the prefix of the forgettable space that contains `key`.
+/// Returns the key prefix that covers `key`, if values under that prefix are erasable (a
+/// forgettable space).
 pub(crate) fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [u8]> {
     for length in 1..=key.len() {
         let (prefix, row) = (&key[..length], rows::row(SPACE, &key[..length]));
@@ -104,7 +106,7 @@ pub(crate) fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
     }
 }
 
-/// The prefixes of all forgettable spaces.
+/// All key prefixes whose values are erasable (the forgettable spaces).
 #[derive(Debug, Default)]
 pub(crate) struct Prefixes(BTreeSet<Bytes>);
 
@@ -122,8 +124,8 @@ impl Prefixes {
         }
     }
 
-    /// Updates the prefixes from `changes`, which must be sorted by key, and returns the changed
-    /// keys that are in forgettable spaces.
+    /// Updates the set of prefixes from `changes`, which must be sorted by key. Returns the changed
+    /// keys whose values are erasable.
     pub(crate) fn touched(&mut self, changes: &[Change]) -> Vec<Bytes> {
         let of_kind = |kind: u8| {
             let first = changes.partition_point(|(row, _)| row.first() < Some(&kind));
@@ -168,7 +170,8 @@ impl Prefixes {
     }
 }
 
-/// Access to the versions of one key in a forgettable space.
+/// Reads the version history of one key whose values are erasable. Each version contains a salted
+/// digest in place of the value.
 pub(crate) struct StandIns<'a> {
     reader: &'a dyn Reader,
     key: &'a [u8],
@@ -176,7 +179,7 @@ pub(crate) struct StandIns<'a> {
 }
 
 impl<'a> StandIns<'a> {
-    /// Looks up `key`. Returns `None` if it has no version or is not in a forgettable space.
+    /// Looks up `key`. Returns `None` if it has no version or its values are not erasable.
     pub(crate) fn of(reader: &'a dyn Reader, key: &'a [u8]) -> Option<Self> {
         forgettable_space(reader, key)?;
         let head = Head::from_body(&read_body(reader, &rows::row(ENTRY, key))?).ok()?;
@@ -204,7 +207,7 @@ impl<'a> StandIns<'a> {
         digest_in(&Version::read(&body, 0).ok()?.value?)
     }
 
-    /// Returns the highest version number whose value the owner has had erased.
+    /// Returns the highest version number whose value has been erased at the owner's request.
     pub(crate) fn forgotten(&self) -> u64 {
         self.head.forgotten
     }
@@ -215,7 +218,8 @@ impl<'a> StandIns<'a> {
         self.find(1..=self.forgotten(), digest).is_some()
     }
 
-    /// Returns the highest of `numbers` whose version is retained and has `digest`.
+    /// Returns the newest retained version in the range `numbers` that contains the salted digest
+    /// `digest`.
     pub(crate) fn find(&self, numbers: RangeInclusive<u64>, digest: &Digest) -> Option<u64> {
         let found = self.digests(numbers).find(|(_, found)| found == digest);
         found.map(|(number, _)| number)

@@ -11,8 +11,8 @@ use super::super::Store;
 use super::node::{Leaf, Node};
 use super::page::Page;
 
-/// The approximate size of the leaves that stay in memory. Tests use a small size so that they
-/// reach it.
+/// The approximate total size of the leaves that stay in memory. Tests use a small size, so that
+/// their few leaves are evicted too.
 const MEMORY_BYTES: usize = if cfg!(test) { 16 << 10 } else { 16 << 20 };
 
 /// Tracks the in-memory leaves of a tree and its clones.

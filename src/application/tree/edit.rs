@@ -90,7 +90,7 @@ impl Editor<'_> {
                 return;
             };
             left -= bytes;
-            // Use the shortest separator that is above `last` and not above `next`.
+            // Choose the shortest separator key such that `last < separator <= next`.
             let shared = last.iter().zip(*next).take_while(|(a, b)| a == b).count();
             low = Bytes::copy_from_slice(&next[..=shared]);
             self.fences.push((fence(0, &low), Some(Bytes::new())));

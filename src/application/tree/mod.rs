@@ -109,8 +109,9 @@ impl Tree {
         }))
     }
 
-    /// Encodes [`Tree::entries`] with [`write_row`], in pieces of at most `most` bytes or a single
-    /// leaf. The rows are split at page boundaries, so a change affects few pieces.
+    /// Encodes [`Tree::entries`] with [`write_row`] and splits the output into pieces. A piece has
+    /// at most `most` bytes, unless it is a single larger leaf. Pieces end at page boundaries, so a
+    /// change affects few of them.
     pub(crate) fn pieces(&self, most: usize) -> impl Iterator<Item = Bytes> + Send + use<> {
         let mut fences = vec![Vec::new()];
         for key in self.fences() {
@@ -149,7 +150,8 @@ impl Tree {
     }
 }
 
-/// Groups `siblings` into runs of at most `most` bytes. A larger node is replaced by its children.
+/// Groups adjacent `siblings` into runs of at most `most` bytes. A node that alone exceeds `most`
+/// is split into its children.
 fn group(siblings: &[Node], most: u64, groups: &mut Vec<Vec<Node>>) {
     let mut room = None;
     for node in siblings {

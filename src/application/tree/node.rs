@@ -43,8 +43,9 @@ enum Place {
     Store(Box<dyn Stored>),
 }
 
-/// An oversized page on disk. As long as the result of one read is still in use, further reads
-/// share its bytes, so that any number of results hold only one copy of a long value.
+/// An oversized page on disk. While the bytes from one read are still in use, later reads return
+/// the same allocation. A long value is therefore in memory only once, however many results contain
+/// it.
 #[derive(Debug)]
 struct SharedReads {
     stored: Box<dyn Stored>,

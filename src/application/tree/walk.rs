@@ -26,7 +26,8 @@ pub(crate) struct Walk {
     pages: RefCell<BTreeMap<Digest, Page>>,
     /// The total size of `pages`.
     bytes: Cell<usize>,
-    /// Once `bytes` exceeds this and a scan has returned a row, no further page is opened.
+    /// The size limit for the recorded pages. Once `bytes` exceeds it, no further page is opened,
+    /// but a scan may always continue until it has returned its first row.
     bytes_max: usize,
     has_answer: Cell<bool>,
 }

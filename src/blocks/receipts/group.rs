@@ -15,15 +15,16 @@ use crate::crypto::{Digest, PublicKey};
 /// The maximum number of headers in one [`GroupProof`].
 pub const GROUP_HEADERS_MAX: usize = 64;
 
-/// A proof that connects the results of a group to a certified header. The verifier must already
-/// know the group's digest and client.
+/// Proves the results of a transaction group (transactions under one client signature) against a
+/// certified header. The verifier must already know the group's digest and the client's key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupProof {
-    /// Consecutive headers, from the parent of the lowest block with a result to the certified
-    /// header. There are at most [`GROUP_HEADERS_MAX`].
+    /// Consecutive headers that end at the certified one. They start one block before the first
+    /// block that executed a proved transaction. There are at most [`GROUP_HEADERS_MAX`].
     pub headers: Vec<Header>,
-    /// The indexes in the group of executed transactions that this proof does not cover, because
-    /// they were first executed in another group or their blocks are too far back.
+    /// The executed transactions that this proof does not cover, by their index in the transaction
+    /// group. Such a transaction either executed earlier as part of another group, or is in a block
+    /// too far before the certified header.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<u32>,
     /// The combined Merkle path for the remaining executed transactions. See [`verify_several`].
@@ -52,7 +53,7 @@ pub enum GroupProofError {
     /// certified header.
     #[error("the proof's block headers do not form a chain that ends at the certified header")]
     Headers,
-    /// The headers do not include a block with a transaction at the reported position.
+    /// The headers show no transaction at the height and index that the member reported.
     #[error(
         "the proof's headers do not show that block {height} has a transaction at index {index}"
     )]
@@ -68,8 +69,9 @@ pub enum GroupProofError {
 }
 
 impl GroupProof {
-    /// Verifies the reports `told` about `client`'s group against the header digest `certified`.
-    /// Returns the digest of the block that executed each reported transaction.
+    /// Verifies the results that a member reported (`told`) for a transaction group that `client`
+    /// signed. `certified` is the digest of the certified header. Returns the digest of the block
+    /// that executed each reported transaction.
     pub fn check(
         &self,
         (client, group): (&PublicKey, &Digest),

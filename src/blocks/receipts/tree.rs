@@ -83,7 +83,8 @@ impl Frontier {
     pub fn placed(&self) -> impl Iterator<Item = (u8, u64, Digest)> + '_ {
         let levels = (0..64u8).rev().filter(|level| self.size >> level & 1 == 1);
         levels.zip(&self.nodes).map(|(level, node)| {
-            // An edge node is the last complete subtree of its level.
+            // Each node on the tree's right edge is the root of the last complete subtree of its
+            // level.
             (level, (self.size >> level) - 1, *node)
         })
     }

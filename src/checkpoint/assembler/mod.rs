@@ -47,12 +47,13 @@ pub const ASK_SEGMENTS_MAX: usize = 256;
 pub const ASK_BYTES_MAX: u64 = 1 << 20;
 /// The maximum number of servers in use. Further ones are ignored.
 pub const SERVERS_MAX: usize = 256;
-/// A server is banned when its unsolicited responses exceed its solicited ones by more than this.
+/// A server is banned when its unrequested responses outnumber its requested ones by more than this
+/// limit.
 pub const STRAYS_MAX: u32 = 64;
 /// The number of candidate segments that are scanned to find the rarest ones for a request.
 const SCAN_MAX: usize = 1024;
-/// The remaining bytes are divided into this many requests for each server, so requests shrink
-/// towards the end.
+/// Limits the size of a request to the remaining bytes divided by `CUTS` times the number of
+/// servers. Requests therefore shrink towards the end of a download.
 const CUTS: u64 = 4;
 /// The timeout for a page request.
 const PAGE_PATIENCE: Span = Span::from_ms(1_500);
@@ -69,7 +70,8 @@ pub struct Assembler {
     missing: Bits,
     /// The missing segments that have no outstanding request.
     todo: Bits,
-    /// For each segment, how many of the servers with a partial snapshot have it.
+    /// For each segment, the number of servers that have it. Servers with the complete snapshot are
+    /// not counted.
     rarity: Vec<u16>,
     servers: BTreeMap<MemberId, Server>,
     /// Disconnected servers, whose responses may still arrive after they reconnect.
@@ -479,9 +481,10 @@ impl Assembler {
         wants
     }
 
-    /// Chooses the segments to request from `who`: at least one, and otherwise at most `most`
-    /// bytes. It prefers the rarest segments after that server's cursor. If no unrequested segment
-    /// is left, an idle server gets one that is overdue at another server.
+    /// Chooses the segments to request from the server `who`, up to `most` bytes but at least one
+    /// segment. It prefers the rarest segments, and searches from that server's cursor. If every
+    /// missing segment is already requested and `who` is idle, it gets a segment that is overdue at
+    /// another server.
     fn choose(
         &mut self,
         now: Time,
@@ -519,8 +522,8 @@ impl Assembler {
         Some(chosen)
     }
 
-    /// Returns the overdue segments that have been requested from exactly one server, other than
-    /// `who`.
+    /// Returns the segments that are overdue at another server and could also be requested from
+    /// `who`. Segments that were already requested from two servers are left out.
     fn slow(&self, now: Time, who: &MemberId) -> Vec<u32> {
         let others = self.servers.iter().filter(|(other, _)| *other != who);
         let mut asked: BTreeMap<u32, u32> = BTreeMap::new();

@@ -12,13 +12,13 @@ use crate::machine::{Span, Time};
 
 /// The maximum number of outstanding requests to one server.
 pub const ASKS_MAX: usize = 16;
-/// The maximum number of bytes that may be outstanding at one server. This much fits in the
-/// server's send queue for one peer (`net`), which would drop any excess.
+/// The maximum number of bytes that may be outstanding at one server. The server's send queue for
+/// us (see `net`) holds this much, and would drop any more.
 pub const WINDOW_BYTES_MAX: u64 = 6 << 20;
 /// The initial limit on the bytes that may be outstanding at one server.
 const WINDOW_START: u64 = 64 << 10;
-/// The number of abandoned segments that are remembered for each server, so that a late arrival is
-/// not counted as unsolicited. The oldest are forgotten first.
+/// How many timed-out or cancelled segment requests are remembered for each server, so that a late
+/// response does not count as unsolicited. The oldest are forgotten first.
 pub const LATE_MAX: usize = 4096;
 /// A request that completes within this time increases the window.
 const QUICK: Span = Span::from_ms(400);
@@ -62,7 +62,8 @@ pub(super) struct Open {
 pub(super) struct Server {
     pub(super) holds: Holds,
     pub(super) open: Vec<Open>,
-    /// The abandoned segments, each with the time at which it was abandoned.
+    /// The segments that we requested but no longer wait for, each with the time at which we gave
+    /// up.
     late: BTreeMap<u32, Time>,
     window: u64,
     patience: Span,
@@ -76,7 +77,7 @@ pub(super) struct Server {
     pub(super) strays: u32,
     /// The outstanding page request and its deadline.
     pub(super) page: Option<(u32, Time)>,
-    /// The most recently abandoned page, which may still arrive.
+    /// The manifest page whose request we gave up on most recently. It may still arrive.
     late_page: Option<u32>,
     /// The number of page requests that failed or timed out.
     pub(super) refused_pages: u32,

@@ -240,7 +240,7 @@ fn number(value: Option<f64>) -> String {
     }
 }
 
-/// The name of a compared figure, and how to read it.
+/// The name of a compared figure, and a function that extracts its value.
 type Compared = (&'static str, fn(&Figures) -> Option<f64>);
 const COMPARED: [Compared; 5] = [
     ("committed_per_second", |f| Some(f.committed_per_second)),

@@ -175,8 +175,8 @@ async fn hear(targets: &Targets, compared: &mut Compared) -> Result<Vec<Voice>, 
     }
 }
 
-/// Returns the fault threshold f. Each member reports a value, and this takes the upper median,
-/// which a lying minority cannot shift.
+/// Returns the fault threshold f. Each member reports a value, and this takes the median, so a
+/// lying minority cannot shift it. Of two middle values it takes the higher.
 fn liars_max(heard: &[Voice]) -> usize {
     let mut said: Vec<u64> = heard.iter().map(|voice| voice.liars_max).collect();
     said.sort_unstable();
@@ -202,8 +202,8 @@ fn shared(heard: &[Voice]) -> BTreeMap<Height, Vec<(&Voice, &CheckpointEntry)>> 
     by_height
 }
 
-/// The segments that a member lists for a snapshot, or an error if they contradict the size and
-/// digest that the same member reported for it.
+/// The segment list that a member returned for a snapshot. It is an error if the list does not
+/// match the size and digest that the member reported for that snapshot.
 type Shown = Result<Vec<Leaf>, String>;
 
 /// Fetches all pages of a snapshot's segment list and checks them against its manifest.
@@ -290,8 +290,8 @@ impl Compared {
         None
     }
 
-    /// Records the members that responded but are not in `met`, the set of those that were
-    /// compared.
+    /// Records the members that responded but were never compared with another member. `met`
+    /// contains those that were compared.
     fn miss(&mut self, heard: &[Voice], met: &BTreeSet<MemberId>) {
         if heard.iter().all(|voice| voice.holds.is_empty()) {
             return; // The ledger has no snapshot yet.

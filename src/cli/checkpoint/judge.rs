@@ -111,9 +111,10 @@ pub(super) fn judge(copies: &[Held], liars_max: usize) -> Option<Judged> {
     ))
 }
 
-/// Returns the group of members whose snapshot counts as correct: the only group, or the one with
-/// more than f members. If members run two program versions, two groups can be that large. The
-/// group whose snapshot is certified then wins.
+/// Picks the correct snapshot. Each of `groups` contains the members that have the same snapshot.
+/// If there is only one group, it wins, and otherwise the group with more than f members does. Two
+/// groups can be that large if members run different program versions. Then the group with the
+/// certified snapshot wins.
 fn common<'a, 'b>(groups: &'a [Alike<'b>], liars_max: usize) -> Option<&'a Alike<'b>> {
     if let [all] = groups {
         return Some(all);
@@ -134,7 +135,7 @@ fn only<T>(mut things: impl Iterator<Item = T>) -> Option<T> {
     things.next().filter(|_| things.next().is_none())
 }
 
-/// Counts distinct members, so that one that is listed under two addresses counts once.
+/// Counts distinct members. A member that the user gave under two addresses counts once.
 pub(super) fn voices<'a>(copies: impl IntoIterator<Item = &'a Held>) -> usize {
     let ids: BTreeSet<&MemberId> = copies.into_iter().map(|copy| &copy.id).collect();
     ids.len()

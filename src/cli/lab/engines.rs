@@ -1,4 +1,4 @@
-//! `lab engines`, which measures the cost per block of each group engine.
+//! `lab engines`, which measures the cost per block of each finality protocol (group engine).
 //!
 //! The engines run in the harness of `consensus::conformance`. The seed determines every figure
 //! except processor time.

@@ -182,7 +182,8 @@ impl Report {
         )
     }
 
-    /// Formats one row per ledger, with `columns` taken from `part` of its figures.
+    /// Formats a table with one row per simulated ledger. `part` selects a set of its results, and
+    /// `columns` formats them.
     fn table<T>(&self, columns: &[Column<T>], part: fn(&Figures) -> &T) -> String {
         let mut heads = vec!["clients", "members"];
         heads.extend(columns.iter().map(|(head, _)| *head));

@@ -246,8 +246,8 @@ async fn consent_of(
     name: &str,
 ) -> Result<Consent, Failure> {
     let rules = targets.rules().await?;
-    // A missing key is created. That is expected if the key is named after the client. Any other
-    // name may be a typo, so `client_key` prints a note in that case.
+    // If the key does not exist, it is created. That is expected if it has the client's name. A
+    // missing key with any other name may be a typo, so `client_key` prints a note.
     let secret = if file == name {
         Keystore::from_environment()?.key(file)?
     } else {

@@ -150,8 +150,9 @@ async fn needless(
     })
 }
 
-/// Moves the data in `folder` aside and returns its lock. If an earlier `rejoin` already started a
-/// new download with the current key, that data is kept unless `moves_all` is set.
+/// Moves the data in `folder` aside and returns the lock on the data directory. An earlier `rejoin`
+/// may already have begun to download new data for the current key. Such data stays in place unless
+/// `moves_all` is set.
 async fn replace(
     targets: &Targets,
     folder: &Path,
@@ -170,7 +171,8 @@ async fn replace(
     if data.is_there() {
         let heard = targets.every(async |api, limit| api.status(limit).await);
         let heard = targets.heard(heard.await)?;
-        // A single member may be partitioned and misjudge the ledger's condition.
+        // Ask several members whether the ledger can commit, because a single one may be
+        // partitioned.
         let status = voice(heard.iter()).expect(
             "at least one member must have responded to the \
             status request",

@@ -11,8 +11,8 @@ use crate::cli::verify::Report;
 use crate::node::{self, ArchiveError, Archiver, Legacy, VerifyArchive, VerifyError};
 use crate::storage::{Access, Objects, ObjectsError};
 
-/// Opens the archive at `address` for the member in `dir`. The inner error is one that `--follow`
-/// may retry.
+/// Opens the archive at `address` for the member in `dir`. An outer error is final, while
+/// `--follow` may retry after an inner `ArchiveError`.
 pub(crate) fn open(dir: &Path, address: &str) -> Result<Result<Archiver, ArchiveError>, Failure> {
     super::check_folder(dir)?;
     if !super::has_settings(dir) {

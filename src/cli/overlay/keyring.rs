@@ -165,9 +165,9 @@ fn changed(
     folders(common)?.into_iter().map(of).collect()
 }
 
-/// Checks that a keyring change locks out no other member, according to `is_locked_out`. It waits
-/// briefly for the members to report their keys. If some would still be locked out, it fails with
-/// the message `what`, followed by their names.
+/// Checks that no other member would be unable to exchange encrypted datagrams after a keyring
+/// change. `is_locked_out` tests one member. This waits briefly for the members to report their
+/// keys. If some still fail the test, the error is `what` followed by their names.
 async fn spare(
     common: &Common,
     args: &ChangeArgs,

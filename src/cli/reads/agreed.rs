@@ -1,8 +1,9 @@
 //! Chooses among responses that come without a proof, by comparing what several members return.
 //!
-//! A response is accepted if f + 1 members give it, and at least two if several were asked. Members
-//! execute a block at slightly different times, so they can disagree briefly. The request is
-//! therefore repeated for a moment if no response is accepted, or if some member has a newer one.
+//! A response is accepted if f + 1 members give it. If several members were asked, at least two
+//! must agree, even if f is 0. Members execute a block at slightly different times, so they can
+//! disagree briefly. The request is therefore repeated for a moment if no response is accepted, or
+//! if some member has a newer one.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -35,8 +36,9 @@ pub(crate) async fn agreed<T>(
         let mut answers = targets.heard(targets.every(ask).await)?;
         answers.sort_by_key(|answer| Reverse(height(answer)));
         let newest = *first_newest.get_or_insert(height(&answers[0]));
-        // Accept a response only if f others with at least its height have the same content. A
-        // lying member therefore cannot make its response win by reporting a greater height.
+        // Accept a response only if f other members returned the same content at the same or a
+        // greater height. A lying member therefore cannot make its response win by reporting a
+        // greater height.
         let is_backed = |at: &usize| {
             let newer = answers[..*at].iter();
             newer.filter(|it| is_same(it, &answers[*at])).count() >= faults

@@ -22,7 +22,7 @@ const RETRY: Duration = Duration::from_millis(10);
 
 /// How far the members report that they have executed the chain.
 pub(crate) struct Progress {
-    /// A number of transactions that at least one correct member has executed.
+    /// At least one correct member has executed this many transactions.
     executed: u64,
     /// Whether most members responded, and all of those are still at the genesis block.
     pub(super) is_at_genesis: bool,
@@ -66,7 +66,8 @@ impl Progress {
     }
 }
 
-/// Turns the error of a verified read into a failure. An answer that does not verify exits with 4.
+/// Converts the error of a verified read into a failure. If a proof was invalid, the exit code
+/// is 4.
 pub(crate) fn failure(targets: &Targets, error: &AskError) -> Failure {
     match error {
         AskError::Malformed(reason) if targets.genesis.is_some() => Failure::violation(

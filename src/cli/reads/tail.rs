@@ -28,7 +28,8 @@ use crate::tables::{Part, row_events};
 
 /// The number of transactions to print without `--from` and `--follow`.
 const LAST: usize = 10;
-/// The factor by which the backward search widens each time a filter matches too few transactions.
+/// `tail` searches backwards for transactions that match the filter. If it finds too few, it
+/// multiplies the searched range by this factor.
 const FURTHER: u64 = 8;
 
 #[derive(Debug, Args)]
@@ -188,8 +189,8 @@ async fn last(
     Ok(found)
 }
 
-/// Passes the events from `from` to below `end` to `take` without verifying them. `bench` counts
-/// its own transactions with this.
+/// Passes the events in the range `from..end` to `take` without verifying them. `bench` uses this
+/// to count its own transactions.
 pub(crate) async fn follow(
     targets: &Targets,
     from: u64,
@@ -209,10 +210,11 @@ fn open(targets: &Targets, filter: &EventFilter, from: u64) -> Result<Tail, Fail
     })
 }
 
-/// Passes the `events` below sequence `end` to `take`.
+/// Passes the `events` before sequence number `end` to `take`.
 ///
-/// If `end` is `u64::MAX`, this continues indefinitely, even while members restart. It fails if no
-/// member is reachable, or an expected event does not arrive, for the whole timeout.
+/// If `end` is `u64::MAX`, this continues indefinitely, even while members restart. It fails if all
+/// members stay unreachable for the whole timeout, or if an expected event does not arrive within
+/// it.
 async fn read(
     targets: &Targets,
     mut events: Tail,

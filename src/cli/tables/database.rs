@@ -227,7 +227,8 @@ fn own_member(common: &Common) -> Result<Option<(PathBuf, String)>, Failure> {
     }
 }
 
-/// Returns the member that `key` belongs to. If the ledger is unreachable, falls back to `own`.
+/// Returns the name of the member that `key` belongs to. If the ledger is unreachable, returns
+/// `own`, the name of the local member.
 async fn owner(targets: &Targets, key: PublicKey, own: Option<String>) -> Result<String, Failure> {
     let named = match targets
         .first(async |api, limit| api.signers(limit).await)

@@ -75,7 +75,8 @@ fn page(page: &Area<'_>, rows: &[Row<'_>]) -> Result<(), DrawError> {
     page.present()
 }
 
-/// A series of rows in which one parameter varies, each with its value of that parameter.
+/// The results for one parameter that varies, such as ledger size. Each row is paired with its
+/// value of that parameter.
 struct Sweep<'a> {
     label: String,
     rows: Vec<(usize, &'a Row<'a>)>,
