@@ -24,7 +24,7 @@ pub struct EventStream {
     next: u64,
     heard: Instant,
     received_bytes: u64,
-    /// Whether a filter was requested. Only then may the member skip events.
+    /// Whether we asked the member to filter the stream. It may skip events only if we did.
     is_filtered: bool,
 }
 
@@ -58,7 +58,7 @@ impl EventStream {
         self.received_bytes
     }
 
-    /// Returns the sequence of the next event.
+    /// Returns the sequence number of the next event.
     pub fn position(&self) -> u64 {
         self.next
     }

@@ -75,8 +75,9 @@ impl Members {
         }
     }
 
-    /// Returns the forgettable spaces (prefixes with erasable values) that overlap `prefix`, at the
-    /// height `known` or later. The list is empty unless the ledger runs the `records` application.
+    /// Returns the forgettable spaces (key prefixes whose values can be erased) that overlap
+    /// `prefix`. They are read from a state at height `known` or later. The list is empty unless
+    /// the ledger runs the `records` application.
     pub(crate) async fn forgettable_spaces(
         &self,
         (prefix, known): (Bytes, Height),
@@ -111,8 +112,9 @@ impl Members {
     async fn is_bare(&self, rules: &Rules) -> bool {
         let told = self.ask_all(|api, limit| async move { api.status(limit).await });
         let heights: Vec<_> = told.await.into_iter().flatten().collect();
-        // Require f + 1 responses. If one lying member could claim that the ledger is empty, the
-        // caller would miss a forgettable space and write a value into a block permanently.
+        // Require f + 1 responses. Otherwise one lying member could claim that the ledger is empty.
+        // The caller would then assume that no key needs an erasable value, and would write the
+        // plain value into a block, where it stays forever.
         let needed = self.doors.len().clamp(1, rules.faults() + 1);
         if heights.len() < needed || heights.iter().any(|told| told.tip.height > Height(0)) {
             return false;
@@ -204,7 +206,8 @@ impl Client {
         self.submit(operation.into(), Wait::Durable).await
     }
 
-    /// Returns the forgettable spaces that overlap `prefix`.
+    /// Returns the forgettable spaces (key prefixes whose values can be erased) that overlap
+    /// `prefix`.
     pub(crate) async fn forgettable_spaces(
         &self,
         prefix: Bytes,
@@ -223,7 +226,8 @@ impl Client {
         let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else {
             return Ok(());
         };
-        // A custom transport without HTTP addresses cannot look up spaces.
+        // A custom transport has no HTTP addresses, so it cannot look up which keys need erasable
+        // values.
         if self.shared.transport.doors().is_empty() {
             return Ok(());
         }
@@ -326,8 +330,9 @@ impl Client {
         })
     }
 
-    /// Returns whether the value still has to be uploaded. That is the case if the key's history
-    /// has a version with its salted digest that was not erased, or if the history is incomplete.
+    /// Returns whether the value still has to be uploaded. It does if its salted digest is in the
+    /// key's history and the owner has not erased it. If we could read only part of the history, we
+    /// assume that it does.
     async fn is_wanted(&self, salted: &Salted, height: Height) -> Result<bool, ClientError> {
         let (versions, is_whole) = self.versions(&salted.key, height).await?;
         let mut versions = versions.iter();

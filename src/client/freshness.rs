@@ -41,7 +41,7 @@ pub(crate) trait Proved {
     }
 }
 
-/// How much a read needs another answer.
+/// Whether a read should wait for an answer from one more member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Need {
     /// The read should wait, because at least one of the members that have not answered is correct.
@@ -122,8 +122,9 @@ impl<T: Proved> Freshest<T> {
         correct.clamp(1, self.faults() + 1)
     }
 
-    /// Returns the number of answers that confirm a read. It is at least two even if f is 0,
-    /// because a member can be cut off, and an old proof can hide that the committee has grown.
+    /// Returns how many members must answer before we trust that the newest answer is current. This
+    /// is at least two even if f is 0. A single member may be cut off from the others, and its old
+    /// proof would not show that the committee has grown.
     fn confirming(&self) -> usize {
         self.faults().max(1) + 1
     }
@@ -152,16 +153,17 @@ pub(super) struct Read<'a> {
 pub(super) enum State {
     /// The newest state. The client has already seen this height.
     Newest(Height),
-    /// A state at a height that the request names, so any proved answer is the right one.
+    /// The state at a height that the request specifies. Freshness does not matter then, so any
+    /// answer with a valid proof will do.
     Pinned,
 }
 
-/// Calls `prove` for several members and returns the newest verified answer. If too few members are
-/// listed to confirm it, `is_in_contact` asks the member that gave the answer whether it is in
-/// contact with a quorum.
+/// Calls `prove` for several members and returns the newest verified answer. The client may know
+/// too few members to confirm that this answer is current. In that case, `is_in_contact` asks the
+/// answering member whether it can reach a quorum.
 ///
-/// If no member proves anything, returns the members' errors, with failed proofs first and
-/// rejections next.
+/// If no member gives a valid proof, returns the members' errors. Invalid proofs are listed first,
+/// and rejections next.
 pub(super) async fn read<T: Proved, F, C>(
     how: Read<'_>,
     prove: impl Fn(usize, Duration) -> F,
@@ -203,7 +205,8 @@ struct Gathered {
     errors: Vec<AskError>,
 }
 
-/// Asks as many members as `freshest` wants, and others in place of those that fail or are silent.
+/// Collects answers until `freshest` has enough. If a member fails or does not respond, another
+/// member is asked instead.
 async fn gather<T: Proved, F>(
     Read { hedge, limit, .. }: Read<'_>,
     freshest: &mut Freshest<T>,

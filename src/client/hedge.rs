@@ -25,7 +25,8 @@ const FIRST_WAIT: Duration = Duration::from_millis(100);
 const WAIT_LEAST: Duration = Duration::from_millis(50);
 /// The maximum delay before a second member is asked.
 const WAIT_MOST: Duration = Duration::from_secs(1);
-/// The minimum time from the start of a request until we stop waiting for silent members.
+/// The minimum time that a request waits for members that have not responded, counted from its
+/// start.
 const OTHERS_LEAST: Duration = Duration::from_millis(350);
 /// A member counts as slow once it takes this many times as long as other responses.
 const TIMES: u32 = 4;
@@ -99,8 +100,8 @@ impl Hedge {
         }
     }
 
-    /// Asks all members concurrently, and returns their responses in member order. After the first
-    /// success, the others have only a short time left (see [`others_until`]).
+    /// Asks all members concurrently, and returns their responses in member order. Once one member
+    /// has succeeded, waits only briefly for the others (see [`others_until`]).
     pub(super) async fn every<T, F>(
         &self,
         limit: Duration,
@@ -196,8 +197,8 @@ impl Hedge {
     }
 }
 
-/// Returns the deadline for the remaining members of a request that began at `start`, after one
-/// member has just responded in the time `took`.
+/// Returns how long to wait for the other members, as a deadline, once one member has responded.
+/// That response took `took`, and the request began at `start`.
 pub(super) fn others_until(start: Instant, took: Duration) -> Instant {
     (start + OTHERS_LEAST).max(Instant::now() + took * TIMES)
 }
@@ -206,12 +207,13 @@ pub(super) fn others_until(start: Instant, took: Duration) -> Instant {
 struct Round {
     /// The members that have not been asked yet.
     waiting: VecDeque<usize>,
-    /// The delay that will follow the next request.
+    /// How long to wait after asking the next member before asking one more.
     wait: Duration,
     /// When the next member is asked.
     next_at: Instant,
     deadline: Instant,
-    /// When to give up. A rejection moves this before `deadline`.
+    /// When to give up. This starts as `deadline`, and is brought forward if a member rejects the
+    /// request.
     ends_at: Instant,
     /// The most informative error so far.
     heard: Option<AskError>,

@@ -143,16 +143,16 @@ impl Keystore {
         serde_json::from_str(&text).map(Some).map_err(damaged)
     }
 
-    /// Saves `fresh` unless its id is already in use, and returns the transaction that is now saved
-    /// under that id.
+    /// Saves the transaction `fresh` under its id, unless another one is already saved there.
+    /// Returns whichever transaction is saved under that id afterwards.
     ///
-    /// `present` is the chain's current height, which shows which ids have expired if the directory
-    /// is full.
+    /// `present` is the chain's current height. If the directory is full, it is used to find
+    /// expired transactions to delete.
     ///
     /// # Errors
     ///
-    /// [`ClientError::Home`] if the file cannot be written, or [`IDS_MAX`] ids have not expired
-    /// yet.
+    /// [`ClientError::Home`] if the file cannot be written, or if the directory already holds
+    /// [`IDS_MAX`] unexpired transactions.
     pub fn keep(
         &self,
         chain: &Digest,

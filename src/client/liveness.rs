@@ -25,8 +25,8 @@ const TIMES: u32 = 4;
 /// The bounds on the time after which a probe is overdue.
 const PATIENCE_LEAST: Duration = Duration::from_millis(50);
 const PATIENCE_MOST: Duration = Duration::from_millis(500);
-/// The client asks a member which peers its failure detector suspects. This is how long the answer
-/// is used, and the minimum interval between such requests.
+/// How long we rely on a member's list of the peers that it suspects to be down. This is also the
+/// minimum interval between requests for that list.
 const HEARSAY: Duration = Duration::from_secs(2);
 
 /// The probe results for all members. Clones share them.
@@ -63,8 +63,8 @@ struct Sight {
 }
 
 impl Sights {
-    /// Returns whether the probe of `member` is pending and no member has responded since it was
-    /// sent.
+    /// Returns whether `member` has not answered its latest probe, and no other member has
+    /// responded since that probe was sent.
     fn is_unmatched(&self, member: usize) -> bool {
         let sight = &self.members[member];
         sight.is_open && self.members.iter().all(|other| other.heard < sight.asked)

@@ -19,8 +19,9 @@ use crate::crypto::PublicKey;
 
 /// The number of concurrent proof requests to one member.
 const AT_ONCE: usize = 8;
-/// The maximum number of transactions that are looked up one by one. For more, it is cheaper to
-/// resend them all to further members until f + 1 members agree on the results.
+/// The maximum number of transactions whose proofs are fetched one by one. If more proofs are
+/// missing, it is cheaper to resend the transactions to other members until f + 1 members report
+/// the same results.
 pub(crate) const RECALLED_MAX: usize = 8;
 /// The number of retries, and the pause between them, for a member that may be a block behind.
 const TRIES: u32 = 10;
@@ -110,8 +111,8 @@ fn proof_of(told: Transaction) -> Option<TransactionProof> {
     }
 }
 
-/// Returns the position and sequence of each certified result that the response's own proof does
-/// not cover.
+/// Finds the results that the response reports as certified but does not prove. Returns the
+/// position and sequence number of each.
 fn unbound(answers: &ProvedAnswers) -> Vec<(usize, u64)> {
     let others = answers.proof.as_ref().map(|proof| &proof.others[..]);
     let is_bound = |at: usize| others.is_some_and(|all| all.iter().all(|o| *o as usize != at));

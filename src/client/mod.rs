@@ -87,8 +87,8 @@ pub use crate::renamed::client::*;
 
 /// The default number of blocks after which a transaction expires.
 ///
-/// Once a client has measured the block rate, it uses about a minute's worth of blocks if that is
-/// fewer, but at least 3,000.
+/// Once a client has measured the block rate, it lowers this to the number of blocks produced in
+/// about a minute, but not below 3,000.
 pub const EXPIRY_BLOCKS: u64 = 5_000;
 /// The capacity of a client's submission queue. When it is full, further submissions wait for room.
 pub const QUEUE_MAX: usize = 16_384;

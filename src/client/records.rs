@@ -85,9 +85,9 @@ impl Page {
         is_asked.then_some(page).ok_or_else(other)
     }
 
-    /// Returns two alternative requests for the next page. The first reads the same state as this
-    /// page. The second is a fallback if no member retains that state: it reads a newer state, and
-    /// asks for the versions that were current at this page's height.
+    /// Returns a request for the next page, and a fallback request. The first reads the same state
+    /// as this page. The fallback is used if no member still has that state. It reads a newer
+    /// state, and looks up in each key's history the value that the key had at this page's height.
     fn after(&self) -> Option<[Ask; 2]> {
         let query = self.query.after(&self.answer)?;
         let mut later = query.clone();

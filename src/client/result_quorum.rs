@@ -91,8 +91,9 @@ impl<'a> ResultQuorum<'a> {
         }
     }
 
-    /// Returns the stage to request from members. If fewer than f + 1 members are listed, their
-    /// signed replies cannot prove a result, so we wait for a certificate instead.
+    /// Returns the stage that members should wait for before they respond. Proving a result with
+    /// signed replies takes f + 1 members. If the client knows fewer, it waits for a block
+    /// certificate instead.
     pub(crate) fn wait(&self) -> Wait {
         let are_few = self.members_count < self.faults_and_one();
         match self.parcel.wait {
@@ -129,9 +130,10 @@ impl<'a> ResultQuorum<'a> {
         self.open.iter().all(|open| open.told.is_some())
     }
 
-    /// Returns the sequence numbers of all submitted transactions, provided that each unconfirmed
-    /// one has a result from some member. They have then probably executed, so other members can
-    /// look them up instead of being sent them again.
+    /// Returns the sequence numbers of all submitted transactions if they have probably executed,
+    /// and otherwise `None`. We assume that they have executed if each one is either settled or has
+    /// a result from at least one member. We can then ask other members to look them up, instead of
+    /// submitting them again.
     pub(crate) fn known(&self) -> Option<Vec<u64>> {
         let mut open = self.open.iter().filter(|open| open.told.is_none());
         let is_known = open.all(|open| !open.words.is_empty());
@@ -334,7 +336,8 @@ impl<'a> ResultQuorum<'a> {
         };
         let (rules, need) = (self.rules, self.faults_and_one());
         let open = &mut self.open[index];
-        // Count only the newest claim from each address and from each member.
+        // Keep only the newest claim per address and per member, so that no member is counted
+        // twice.
         let is_other = |word: &Word| word.door != door && word.voice.who != voice.who;
         open.words.retain(is_other);
         open.words.push(Word {

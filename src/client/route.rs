@@ -179,7 +179,8 @@ async fn ask(
 struct Routing<'a> {
     known: &'a Known,
     result_quorum: ResultQuorum<'a>,
-    /// How many members may be in `busy` and `helped` together.
+    /// The limit on the number of members in use, which is the combined length of `busy` and
+    /// `helped`.
     allowed: usize,
     /// The members with a request in flight.
     busy: Vec<usize>,
@@ -231,8 +232,8 @@ impl<'a> Routing<'a> {
         let known = self.result_quorum.known();
         Some(MemberRequest {
             member,
-            // A member has already claimed the results without proving them, so ask this one to
-            // wait for a certificate.
+            // Another member has already reported these results without a proof, so ask the new
+            // member to respond only once it has a certificate.
             wait: match known.is_some() {
                 true => self.result_quorum.wait().max(Wait::Durable),
                 false => self.result_quorum.wait(),

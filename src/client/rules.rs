@@ -101,8 +101,8 @@ impl Rules {
         }
     }
 
-    /// Replaces the verified history of committees with `walked`, if that reaches a newer view.
-    /// `walked` must extend a history that [`Rules::proved`] returned.
+    /// Replaces the verified history of committees with `walked`, if `walked` ends with a newer
+    /// committee. The caller must have built `walked` by extending a result of [`Rules::proved`].
     pub(crate) fn learn(&self, walked: ViewChain) {
         if let Trust::Proved(views) = &self.trust {
             let mut views = locked(views);
@@ -112,7 +112,8 @@ impl Rules {
         }
     }
 
-    /// Returns whether `view` is newer than the newest proved view.
+    /// Returns whether `view` is newer than every view (committee epoch) that this client has
+    /// verified.
     pub(super) fn is_behind(&self, view: ViewId) -> bool {
         match &self.trust {
             Trust::Proved(views) => locked(views).newest().view.id() < view,
@@ -226,8 +227,8 @@ impl Rules {
             return Err(unproved("its proof does not match the request"));
         }
         Ok(Submitted {
-            // The proof contains only the certified header, so it does not prove the digest of an
-            // earlier block.
+            // The proof contains only the header of the certified block. If the transaction
+            // executed in an earlier block, that block's digest is not proved.
             block: match told.height == header.height {
                 true => Some(block),
                 false => told.block,
@@ -380,8 +381,9 @@ fn shown(proof: &Proof, genesis: &Genesis, checked: &Checked) -> Result<Shown, C
                 .verify(&root, &proof.key, &proof.map)
                 .map_err(unproved)?;
             if plugin.name == records::PLUGIN.name && proof.key.is_empty() {
-                // The application cannot check a query's height against the header, so `Page::of`
-                // does. The certificate was already verified above.
+                // A query result must be for the height in the header. The application cannot check
+                // that, so `Page::of` does. The certificate was verified above and need not be
+                // verified again.
                 let rules = Rules::unchecked(header.chain, 1);
                 Page::of(Proof::State(proof.clone()), &rules)?;
             }

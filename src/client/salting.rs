@@ -77,9 +77,9 @@ impl Client {
 
     /// Chooses a salt for `value` and computes the salted digest.
     ///
-    /// With an idempotency id or in a write-once space, a retry cannot commit a different digest.
-    /// The salt is then derived from the secret key, so that a retry computes the same digest and
-    /// can still upload the value.
+    /// The salt is normally random. If the write has an idempotency id, or the key can be written
+    /// only once, a retry must produce the same digest as the first attempt. In those cases the
+    /// salt is derived from the client's secret key, so that a retry can still upload the value.
     pub(super) fn salt(
         &self,
         (space, id): (&Space, Option<&str>),
@@ -163,17 +163,19 @@ impl<'a> Salting<'a> {
         Ok(stand_in)
     }
 
-    /// Returns the bytes to sign for the condition that `key` has `value`. If the condition holds,
-    /// this is the salted digest that the ledger currently stores. Otherwise it is a digest that
-    /// matches nothing, so that the condition fails without revealing `value`.
+    /// Converts the condition "`key` has `value`" into a salted digest that is safe to sign. If
+    /// `key` does have that value, returns the digest that the ledger currently stores. Otherwise
+    /// returns a digest that matches nothing, so that the condition fails without revealing
+    /// `value`.
     async fn expected(&self, key: &[u8], value: &[u8]) -> Result<Bytes, ClientError> {
         let (client, key) = (self.client, Bytes::copy_from_slice(key));
         let Some(space) = self.space(&key, value) else {
             return Ok(Bytes::copy_from_slice(value));
         };
         let (versions, _) = client.versions(&key, client.shared.present()).await?;
-        // A retry with the same id must produce the same operation, so if our write has already
-        // executed, compare with the version before it.
+        // A retry with the same id must produce the same operation. If the first attempt has
+        // already overwritten the key, evaluate the condition against the value that the key had
+        // before that write.
         let is_ours = |held: &Bytes| self.values.iter().any(|ours| ours.stand_in == *held);
         let ours = { versions.iter() }.position(|it| it.value.as_ref().is_some_and(is_ours));
         let before = versions.get(ours.map_or(0, |index| index + 1));
@@ -188,7 +190,8 @@ impl<'a> Salting<'a> {
         Ok(client.salt((space, self.id), &other, value)?.stand_in)
     }
 
-    /// Returns the forgettable space of `key`, unless `value` is already a salted digest.
+    /// Returns the forgettable space (a key prefix with erasable values) that contains `key`.
+    /// Returns `None` if there is none, or if `value` is already a salted digest.
     fn space(&self, key: &[u8], value: &[u8]) -> Option<&'a Space> {
         space_of(self.spaces, key).filter(|_| digest_in(value).is_none())
     }
@@ -200,7 +203,8 @@ pub(crate) fn needs_salt(spaces: &[Space], operation: &[u8]) -> bool {
     !spaces.is_empty() && plain_keys(operation).iter().any(is_in_one)
 }
 
-/// Returns the space that contains `key`. `spaces` must be sorted by prefix and must not overlap.
+/// Returns the space (a registered key prefix) that contains `key`. `spaces` must be sorted by
+/// prefix and must not overlap.
 fn space_of<'a>(spaces: &'a [Space], key: &[u8]) -> Option<&'a Space> {
     let below = spaces.partition_point(|space| space.prefix[..] <= *key);
     let space = spaces[..below].last();

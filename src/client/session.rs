@@ -19,8 +19,8 @@ use super::{ClientError, QUEUE_MAX, Shared};
 use crate::api::Wait;
 use crate::blocks::{SignedGroup, Transaction};
 
-/// The encoding overhead of a group (its count), and of each transaction (its sequence, expiry and
-/// length).
+/// The encoding overhead in bytes. A group of transactions adds a count, and each transaction adds
+/// its sequence number, expiry and length.
 const GROUP_BYTES: usize = 8;
 const TRANSACTION_BYTES: usize = 24;
 

@@ -96,7 +96,8 @@ struct Current {
     member: usize,
     stream: EventStream,
     opened: Instant,
-    /// Whether this stream replaced a working one because its member claimed to have newer events.
+    /// Whether we switched to this stream from a working one, because this stream's member claimed
+    /// to have newer events.
     is_replacement: bool,
     batch: Batch,
     /// The error that ended the stream. It is handled after the events that arrived before it.
@@ -122,7 +123,7 @@ struct Verified {
     rest: VecDeque<Chosen>,
 }
 
-/// What happens first while a stream is read.
+/// The outcome of waiting on an event stream, which is whichever of these happens first.
 enum Met {
     Step(Chosen),
     Failed(AskError),
@@ -170,12 +171,14 @@ impl Tail {
         }
     }
 
-    /// Delivers only events that are verified against the genesis document of `rules`, so that no
-    /// member can invent or change an event, or leave one out of an unfiltered stream.
+    /// Verifies events against the genesis document in `rules` before delivering them. A member
+    /// then cannot invent or change an event. If the stream is unfiltered, it cannot omit one
+    /// either.
     ///
-    /// No proof covers [`signer`](crate::api::DetailedEvent::signer), nor the JSON form of an
-    /// operation if this program does not contain the application. Those are compared with the
-    /// other members. With [`Rules::unchecked`], only the chain id is checked.
+    /// Two things have no proof, and are instead compared with what other members report. One is
+    /// [`signer`](crate::api::DetailedEvent::signer). The other is the operation's JSON form, if
+    /// this program was built without the ledger's application. With [`Rules::unchecked`], only the
+    /// chain id is checked.
     pub fn verified(self, rules: &Rules) -> Self {
         let doors = Doors(self.source.doors().to_vec());
         let verifier = || Arc::new(EventVerifier::new(doors, rules.clone()));
@@ -193,8 +196,8 @@ impl Tail {
         self.next
     }
 
-    /// Returns the error of the last stream that failed since the last event, which tells a caller
-    /// that stops waiting why nothing came.
+    /// Returns the most recent stream error, if one has occurred since the last event. A caller
+    /// that gives up waiting can use it to explain why no event arrived.
     pub fn trouble(&self) -> Option<&AskError> {
         self.trouble.as_ref()
     }
@@ -215,8 +218,9 @@ impl Tail {
         }
     }
 
-    /// Like [`Tail::next`], but includes the time and the signer, and also reports how far events
-    /// were skipped. A reader that stores its position after each step reads nothing twice.
+    /// Like [`Tail::next`], but includes the time and the signer, and also reports when the filter
+    /// has skipped events. A reader that saves its position after each call never has to read an
+    /// event twice.
     pub async fn step(&mut self) -> Result<Chosen, AskError> {
         loop {
             if let Some(step) = self.ready.pop_front() {
@@ -348,7 +352,7 @@ impl Tail {
     }
 }
 
-/// Opens streams at the position of a [`Tail`].
+/// Opens a member's event stream at the next sequence number that a [`Tail`] needs.
 #[derive(Clone, Copy)]
 struct Opener<'a> {
     source: &'a dyn Source,

@@ -350,8 +350,8 @@ impl Api {
         read(status, &body)
     }
 
-    /// Requests proofs for as many of the first `keys` as fit into a URL that proxies accept
-    /// (`GET /v1/proofs`).
+    /// Requests proofs for `keys` (`GET /v1/proofs`). Proxies limit the length of a URL, so the
+    /// request includes only as many keys from the start of the list as fit.
     pub async fn proofs(&self, keys: &[Bytes], limit: Duration) -> Result<StateProofs, AskError> {
         let mut path = String::from("/v1/proofs?keys=");
         for (index, key) in keys.iter().take(PROOFS_KEYS_MAX).enumerate() {

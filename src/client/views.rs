@@ -58,7 +58,8 @@ pub(super) async fn follow(
     })
 }
 
-/// Returns whether `answers` has a certificate or a reply from a view that is not proved yet.
+/// Returns whether `answers` has a certificate or a reply from a newer committee than the client
+/// has verified.
 pub(super) fn is_ahead(rules: &Rules, answers: &ProvedAnswers) -> bool {
     let settled = answers.transactions.iter().filter_map(|one| match one {
         Settled::Done(submitted) => Some(submitted),

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::{Ballot, Height, Kind, Lock, Promise, Regency, Seat, StopData, Vote, Voter};
 use crate::crypto::Digest;
 
-/// A statement that a member has signed.
+/// A vote or report that a member has signed and must never contradict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Promised {
     /// A PROPOSE, WRITE, ACCEPT or PERSIST.
@@ -42,8 +42,8 @@ impl fmt::Display for Promised {
     }
 }
 
-/// A record that a member's log was rolled back, because it lacks a statement that the member
-/// signed.
+/// Evidence that our log was rolled back: another member holds a statement that we signed, but our
+/// log does not contain it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lapse {
     /// The committee member that showed us our own statement.

@@ -29,7 +29,8 @@ pub struct Risk {
     /// The additional fraction that belongs to crashed members, in parts per million. A crashed
     /// seat counts towards f like a Byzantine one.
     pub crashed_ppm: u32,
-    /// At most one in this many samples may have more than f faulty seats.
+    /// The acceptable failure probability, as 1 in N. A sampled committee fails if more than f of
+    /// its members are faulty.
     pub one_in: NonZeroU64,
 }
 
@@ -76,9 +77,9 @@ impl Risk {
 
     /// Returns the committee size for `candidates`.
     ///
-    /// With fewer than `everyone_below` candidates, all of them get a seat. Otherwise the result is
-    /// the smallest sample that meets the bound. If there is none, all candidates get a seat,
-    /// provided that there are at most [`SEATS_MAX`].
+    /// With fewer than `everyone_below` candidates, all of them form the committee. Otherwise the
+    /// result is the smallest size whose failure probability is acceptable. If no size is, all
+    /// candidates form the committee, provided that there are at most [`SEATS_MAX`].
     ///
     /// # Errors
     ///
@@ -181,7 +182,8 @@ impl Odds {
         }
     }
 
-    /// Updates the distribution for one more seat, after `seats` have been drawn.
+    /// Updates the probability distribution of the number of faulty members when one more member is
+    /// drawn. `seats` members have been drawn so far.
     fn draw_after(&mut self, seats: usize) {
         self.chances.push(0);
         for k in (0..=seats).rev() {
@@ -195,8 +197,8 @@ impl Odds {
         }
     }
 
-    /// Returns an upper bound on the faulty weight that remains after `k` faulty seats, or 0 if no
-    /// further faulty seat is possible.
+    /// Returns an upper bound on the total weight of the faulty members that are left after `k` of
+    /// them were drawn. Returns 0 if none can be left.
     fn faulty_left(&self, k: usize) -> u128 {
         match self.lightest[k + 1] <= self.faulty {
             true => (self.faulty - self.lightest[k]).into(),
@@ -204,7 +206,8 @@ impl Odds {
         }
     }
 
-    /// Returns a lower bound on the correct weight that remains after `k` correct seats.
+    /// Returns a lower bound on the total weight of the correct members that are left after `k` of
+    /// them were drawn.
     fn correct_left(&self, k: usize) -> u128 {
         self.correct.saturating_sub(self.heaviest[k]).into()
     }

@@ -120,8 +120,8 @@ pub enum ViewError {
     },
 }
 
-/// The reconfiguration block that started a view. The view votes only above it, and every voter has
-/// its certificate. For view 0, the height and digest are zero.
+/// The reconfiguration block that started a view. The view's committee votes only on later heights,
+/// and each of its voters has this block's certificate. For view 0, the height and digest are zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Opening {
     /// The height of the block.

@@ -237,8 +237,9 @@ impl Voter {
         self.secret.public()
     }
 
-    /// Returns this committee member's threshold signature share for `statement`. `place` is its
-    /// index among the receivers in the key generation. Returns `None` if a dealing is malformed.
+    /// Returns this committee member's threshold signature share for `statement`. `place` is the
+    /// member's index among the participants of the distributed key generation. Returns `None` if a
+    /// dealer's contribution to that key generation is malformed.
     pub fn share<'d>(
         &self,
         terms: &Terms<'_>,

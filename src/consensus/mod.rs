@@ -117,8 +117,8 @@ pub struct JournalRecord {
     pub bytes: Bytes,
 }
 
-/// An emission, which is the engine's output: an agreed item. It also finalizes all heights since
-/// the previous emission.
+/// The engine's output: an agreed item, usually a certified block. It also finalizes every height
+/// between the previous agreed item and this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Agreed {
     /// The lowest block height that this item finalizes, which is one above the previous agreed

@@ -1,8 +1,9 @@
 //! The registry entry for Mod-SMaRt, the default committee engine.
 //!
-//! The entry only provides the name, and creating the engine always fails. The replica drives
-//! `fsm::Ordering` directly, because those state machines work with verified messages and seats and
-//! are pruned by block certificates. The byte-oriented engine trait can express neither.
+//! The entry only provides the name, and creating an engine from it always fails. The replica runs
+//! `fsm::Ordering` directly instead. That state machine takes verified, typed messages, and
+//! discards old state when it is given a block certificate. The engine trait passes only raw bytes,
+//! so it supports neither.
 
 use super::{EnginePlugin, EngineRoles, Finality, MakeError};
 

@@ -41,9 +41,10 @@ pub enum Command {
     Accuse(Fault),
     /// Responds to [`Event::MakeKey`] with our new key, after its secret has been stored durably.
     Key(Box<NextKey>),
-    /// Responds to [`Event::View`], after the previous view's secret has been erased if required.
-    /// Carries our secret key for the new view if we are on its committee, and whether that key was
-    /// created by this process and has never signed.
+    /// Tells the replica to enter the next view, in response to [`Event::View`]. The driver sends
+    /// it after erasing the previous view's secret key, if that is required. It carries our new
+    /// secret key if we are on the new committee. The flag is true if this process created that key
+    /// and has never signed with it.
     Enter(ViewId, Option<Box<SecretKey>>, bool),
     /// A frame was rejected because its sender is in this other view.
     Elsewhere(MemberId, ViewId),
@@ -112,18 +113,19 @@ pub enum Timer {
     Fetch,
     /// The newest certificate and its blocks are broadcast through the overlay.
     Tell,
-    /// Observers are sent a certificate whose blocks the overlay should have delivered by now.
+    /// Observers are sent a recent certificate directly, so that they can fetch any blocks whose
+    /// broadcast they missed.
     Remind,
     /// A timer of the finality protocol that all members run (the group engine) fires.
     Engine(u64),
     /// A timer of the overlay fires.
     Overlay(u64),
-    /// Batches that are still in the pool are acknowledged to the whole committee.
+    /// We tell the whole committee which uncommitted batches we have recently received.
     Held,
     /// Our uncommitted batches are retransmitted.
     Spread,
-    /// Our key for the next view is retransmitted, and the leader may propose an empty block to
-    /// advance the view change's deadline, which is counted in blocks.
+    /// Our key for the next view is retransmitted. The leader may also propose an empty block,
+    /// because view change deadlines are counted in blocks and would never pass on an idle ledger.
     Key,
     /// Our vote for our snapshot is retransmitted.
     Snapshot,
@@ -252,7 +254,7 @@ pub enum Denied {
     /// The member is still starting, or has halted.
     #[error("this member is {state}")]
     NotReady {
-        /// The name of the member's current state in the state machine for normal operation.
+        /// The name of the member's current state, as reported by the `normal` state machine.
         state: &'static str,
     },
 }
@@ -287,13 +289,13 @@ pub enum Event {
     Serve(MemberId, Wanted),
     /// Reports a change that operators should see.
     Changed(Change),
-    /// We have been selected for the next committee. Asks the driver to create a consensus key for
-    /// this attempt to form the view, or to find the key that it already created. The driver must
-    /// respond with [`Command::Key`] once the key is durable.
+    /// We have been selected for the next committee. Asks the driver to create a consensus key, or
+    /// to load it if it has already created one for this selection. The driver must respond with
+    /// [`Command::Key`] once the key is durable.
     MakeKey(Call),
-    /// The certificate that ends the current view is durable, and this view is next. Asks the
-    /// driver to erase the old secret key, unless it is carried over, and to respond with
-    /// [`Command::Enter`].
+    /// The current view has ended, and its last block's certificate is durable. Carries the next
+    /// view. The driver must erase our old secret key, unless the next view reuses it, and respond
+    /// with [`Command::Enter`].
     View(Box<View>),
     /// Asks the driver to take a snapshot before it executes the next block. The driver responds
     /// with [`Command::Taken`] if the snapshot becomes durable before the next snapshot is due.
@@ -334,8 +336,8 @@ pub enum Wanted {
     Batches(Vec<Digest>),
     /// Certified blocks, starting at this height.
     Blocks(Height),
-    /// The certificate that ended this view. The search goes backwards from the reconfiguration
-    /// block at this height.
+    /// The certificate of the block that ended this view. To find it, follow the chain of
+    /// reconfiguration blocks backwards, starting at the given height.
     End(ViewId, Height),
     /// A request from a joining member that is bootstrapping. See
     /// [`crate::bootstrap::snapshot_source`].

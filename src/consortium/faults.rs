@@ -25,7 +25,8 @@ pub const EVIDENCE_BYTES_MAX: usize = 1 << 20;
 /// The maximum total size of all evidence. The total is limited because all evidence is saved again
 /// in each log file.
 pub const EVIDENCE_ALL_BYTES_MAX: usize = 16 << 20;
-/// The additional room, beyond [`FAULTS_MAX`], for each member's first fault of each kind.
+/// How many faults may be stored beyond [`FAULTS_MAX`]. This extra room is only for a member's
+/// first fault of each kind.
 pub const FIRST_FAULTS_MAX: usize = 4_096;
 /// The additional room, beyond [`EVIDENCE_ALL_BYTES_MAX`], for evidence of a member's first fault
 /// of each kind.

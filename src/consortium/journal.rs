@@ -12,8 +12,8 @@ use super::contract::Record;
 use crate::committee::{Height, ViewId};
 use crate::consensus::JournalRecord;
 
-/// The prefix of an encoded journal entry. Engines that outlive a view save their records without
-/// it, so it tells the two kinds of record apart.
+/// The prefix of an encoded journal entry. It distinguishes these per-view entries from the records
+/// of engines that run across views, which have no prefix.
 const MAGIC: &[u8] = b"consort/journal";
 
 /// The journal that one component (its [`Owner`]) writes during one view.

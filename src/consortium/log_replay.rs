@@ -146,7 +146,7 @@ impl LogReplay {
         let id = place.view.id();
         let promises = self.promises.remove(&id).unwrap_or_default();
         let voter = (beside.secret)(&place.view).and_then(|key| Voter::new(&place.view, key));
-        // Proposals and decisions above the view's last block are void.
+        // Discard proposals and decisions for heights after the view's last block.
         let last = place.ending.as_ref().map(|(opening, _)| opening.height);
         let is_open = |height: Height| last.is_none_or(|last| height <= last);
         let is_ours = |payload: &fsm::Payload| {

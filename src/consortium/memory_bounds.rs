@@ -32,9 +32,9 @@ impl MemoryUse {
     /// Returns the upper bounds for these parameters, which hold whatever peers send.
     pub(crate) fn most(parameters: &Parameters) -> Self {
         let (window, ahead) = (parameters.window as usize, parameters.ahead_max as usize);
-        // Consensus can run `ahead` heights past the last certificate, and one window of undecided
-        // heights can be open above that. The other two windows allow for certified blocks that are
-        // not applied yet.
+        // Consensus can decide up to `ahead` heights past the last certificate, and can have one
+        // more `window` of undecided heights in progress. Add two further windows for blocks that
+        // are certified but not applied yet.
         let heights = ahead + 3 * window;
         Self {
             heights,

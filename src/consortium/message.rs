@@ -434,9 +434,9 @@ impl FrameChecker {
             Message::Fetch(digests) => bounded(digests, "fetch").map(Heard::Fetch).map(plain),
             Message::Request(from) => Ok(plain(Heard::Request(from))),
             Message::Extent(extent) => self.extent(extent),
-            // The certificate that started our view was signed in the previous view, so receiving
-            // it does not mean that the sender lags. Do not return `HearError::OtherView`, because
-            // its handler would send this same certificate back.
+            // This is the certificate that started our view. The previous committee signed it, so
+            // it carries the old view number even if the sender is up to date. Do not return
+            // `HearError::OtherView`, because we would then send the same certificate back.
             Message::Certificate(Certificate { ballot, .. })
                 if ballot.view < self.view.id() && ballot.height == self.view.opening().height =>
             {

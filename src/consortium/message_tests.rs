@@ -1,4 +1,4 @@
-//! A proposal with a control body that nobody can check does not reach the replica.
+//! Tests that a proposal for a control block is rejected on arrival if its body cannot be verified.
 
 use crate::blocks::body::Freeze;
 use crate::blocks::{Body, FORMAT_VERSION, Parameters, Proposal};

@@ -212,9 +212,9 @@ impl Consortium {
         let list = List::of(ledger.register(), ledger.height()).map_err(PlugError::new)?;
         let mut pool = Pool::new(pool_options, &view);
         pool.remember(restored.committed);
-        // Keep the batches of every unapplied proposal, even if the batches would have no effect.
-        // The proposal may be decided, and on a committee of one there is no peer from which to
-        // fetch the batches again.
+        // Keep every batch that an unapplied proposal refers to, even if executing the batch would
+        // have no effect. The proposal may still be decided, and if we are the only committee
+        // member, no peer could send us the batch again.
         let mut named = BTreeSet::new();
         let open = held_by(&resumed.payloads).split_off(&ledger.height().next());
         for (height, digests) in open {
@@ -432,10 +432,10 @@ impl Consortium {
         }
     }
 
-    /// Handles a leader change. Batches of discarded proposals become available again. A follower
-    /// then acknowledges every batch that it holds to the new leader, and retransmits the batches
-    /// that it created. That includes small batches that it never sent because it meant to inline
-    /// them while it was the leader.
+    /// Handles a leader change. The batches of discarded proposals can be proposed again. A
+    /// follower tells the new leader which batches it holds, and retransmits the batches that it
+    /// created. If it was the previous leader, this includes small batches that it had never sent,
+    /// because it planned to embed them in its own proposals.
     fn on_regency(&mut self, regency: Regency, is_synchronised: bool, out: &mut Out) {
         let leader = self.view.member(self.view.leader(regency));
         let Some(leader) = leader else { return };
@@ -455,12 +455,13 @@ impl Consortium {
         self.tell_all_held(leader, out);
     }
 
-    /// Returns the batches, by height, that must not be proposed again after a leader change. They
-    /// belong to proposals that may have been decided, which the new leader must therefore repeat,
-    /// or that we made in this leader term before a restart.
+    /// Returns, by height, the batches that must not go into new proposals after a leader change,
+    /// because an existing proposal contains them. There are two kinds of such proposals: those
+    /// that may have been decided, which the new leader must repeat, and those that we made in this
+    /// leader term before a restart.
     ///
-    /// The result includes batches that pending proposals are still missing. The new leader may
-    /// have to repeat those proposals too, so the pool must accept their batches from any member.
+    /// The result also includes batches that we are still fetching for a proposal. The new leader
+    /// may have to repeat that proposal too, so the pool must accept its batches from any member.
     fn still_open(&self) -> BTreeMap<Height, Vec<Digest>> {
         let held = self.ordering.holdings().into_iter();
         let payloads = held.filter_map(|record| match record {
@@ -532,8 +533,8 @@ impl Consortium {
         }
     }
 
-    /// Does whatever the last input has made possible. `before` is the state that the normal
-    /// operation state machine had before that input.
+    /// Does the follow-up work after an input, such as applying or proposing the next block.
+    /// `before` is the state of the `normal` state machine before that input.
     pub(crate) fn settle(&mut self, now: Time, before: NormalState, out: &mut Out) {
         self.pass_gate(now, out);
         self.apply(now, out);
@@ -566,9 +567,9 @@ impl Consortium {
         }
         let state = self.ordering.normal_state();
         if state != before {
-            // Check whether the old state allowed voting, instead of matching a particular
-            // transition. A committee of one passes through all the startup states in a single
-            // input.
+            // Detect that we have just started voting by checking the previous state, and not by
+            // matching one transition. If we are the only committee member, a single input takes us
+            // through all the startup states.
             if !before.votes() {
                 self.seal_again(now, out);
             }

@@ -51,7 +51,7 @@ pub enum Domain {
     Header,
     /// A block body.
     Body,
-    /// A batch of signed groups.
+    /// A batch of signed client transactions.
     Batch,
     /// A client's group of transactions.
     Group,

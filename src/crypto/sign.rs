@@ -50,7 +50,8 @@ pub enum Tag {
     Overlay,
     /// The genesis document, as it is hashed into the chain ID.
     Genesis,
-    /// The committee's random beacon for a freeze block.
+    /// The committee's random beacon for drawing the next committee. It signs the block that fixed
+    /// the membership list for the draw.
     Beacon,
 }
 
@@ -119,7 +120,8 @@ impl SignBytes {
         Self::open(b"consort/engine\0\0", chain).bytes(engine.as_bytes())
     }
 
-    /// Starts a statement in which a client key consents to being given a name. It has its own tag.
+    /// Starts a statement by which a client agrees that the ledger may register a name for its key.
+    /// This statement has its own domain tag.
     pub(crate) fn of_client(chain: &Digest) -> Self {
         Self::open(b"consort/client\0\0", chain)
     }

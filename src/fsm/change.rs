@@ -84,12 +84,14 @@ impl RegencyChange {
             .arm(Timer::Progress(context.core.regency), after);
     }
 
-    /// Returns the duration of one half of the progress timer, which runs in two halves before we
-    /// ask for a new leader. The timer runs twice as fast while the leader is disconnected.
+    /// Returns the length of one phase of the progress timer. The timer has two equal phases, and
+    /// we ask for a new leader after the second. Both phases are halved while we are disconnected
+    /// from the leader.
     ///
-    /// This does not endanger a working leader. A change needs f + 1 committee members, and a
-    /// leader that has lost f + 1 members has no quorum if n is 3f + 1 or 3f + 2. If n is 3f + 3 it
-    /// may have exactly a quorum left, and may be replaced early.
+    /// The shorter timeout rarely removes a working leader, because a leader change needs f + 1
+    /// committee members. If n is 3f + 1 or 3f + 2, a leader that is disconnected from that many
+    /// has no quorum anyway. If n is 3f + 3, it may have exactly a quorum left, and may be replaced
+    /// early.
     fn half(&self, context: &Scene<'_>) -> Span {
         let is_lost = context.core.presence.has_lost(context.core.leader());
         let parts = if is_lost { 4 } else { 2 };
@@ -100,7 +102,8 @@ impl RegencyChange {
     /// extend it again, so a leader gains no time from a flapping connection.
     pub(super) fn hurry(&mut self, context: &mut Scene<'_>) {
         if self.watch == Watch::Off {
-            // Apply the timeout's idle decay up to now, before pausing it.
+            // The timeout shrinks over time while the ledger is idle. Apply the reduction that has
+            // accrued so far, before the reduction is paused.
             self.pace.earn(context.now);
         }
         self.pace.doubt(context.now);
@@ -312,8 +315,8 @@ impl RegencyChange {
             self.ignored += 1;
             return Handled;
         }
-        // An invalid SYNC is ignored here. It does not incriminate the leader, because a forwarder
-        // may have removed the certificates.
+        // Ignore an invalid SYNC without blaming the leader. A member that forwarded the message
+        // may have removed its certificates.
         self.start(sync, context).map_or(Handled, Transition)
     }
 
@@ -335,7 +338,7 @@ impl RegencyChange {
         context.core.sync = Some(sync);
         context.resume_votes();
         self.pace.adopt(context.now, settled.timeout_us);
-        // If we had already given up on this leader, retract that STOP.
+        // If we had already sent STOP to ask for this leader's replacement, retract that request.
         let has_given_up = context.core.asked > regency;
         context.core.asked = regency;
         if has_given_up {

@@ -71,8 +71,8 @@ impl Core {
         let base = self.certified();
         let mut held: BTreeMap<Height, (bool, Certificate)> = BTreeMap::new();
         for (height, promise) in self.voter.iter().flat_map(Voter::promises) {
-            // Include heights above the end of the view. Omitting a lock for which we sent ACCEPT
-            // would be evidence of a fault.
+            // Report locks even at heights after the view's last block. If we omitted a lock for
+            // which we sent ACCEPT, others could use our report as proof that we are faulty.
             if let Some(lock) = promise.lock.as_ref().filter(|_| height > base) {
                 held.insert(height, (false, lock.clone()));
             }

@@ -118,9 +118,9 @@ impl Core {
     /// Returns the promises, payloads and decisions that recovery would need.
     pub(super) fn holdings(&self) -> Vec<Record> {
         let promises = self.voter.iter().flat_map(Voter::records);
-        // The voter is dropped when a rollback of the log is detected, so its records do not
-        // include the rollback. Add that record here, so that voting stays disabled after a
-        // restart.
+        // If our log was rolled back, the record that says so must be kept, so that voting stays
+        // disabled after a restart. Add it here, because the voter that would normally supply it
+        // was dropped when the rollback was detected.
         let lapse = self.recall.lapse().map(VoterRecord::Lapsed);
         let mut records: Vec<Record> = promises.chain(lapse).map(Record::Voter).collect();
         for (height, instance) in &self.instances {
@@ -225,8 +225,9 @@ impl Core {
         height > self.decided && (height <= self.top() || mutants::is(Mutant::NoWindow))
     }
 
-    /// Returns whether any height above the decided prefix is in progress, decided or waiting to be
-    /// proposed again after a leader change. If so, the prefix is expected to grow.
+    /// Returns whether more decisions are expected. They are if some height above the contiguous
+    /// range of decided heights is being voted on, is already decided, or must be proposed again
+    /// after a leader change.
     pub(super) fn has_open(&self) -> bool {
         let mut above = self
             .instances
@@ -237,8 +238,9 @@ impl Core {
         is_bound || above.any(|instance| instance.is_open(join) || instance.decision().is_some())
     }
 
-    /// Returns whether `seat` is in our leader term but has not voted at the next undecided height.
-    /// It may have missed all messages for that height, in which case it would never ask for them.
+    /// Returns whether the committee member `seat` is in our leader term but has not voted at the
+    /// next undecided height. That member may have missed every message for the height, so it would
+    /// not know that it should ask for them.
     pub(super) fn is_unheard_by(&self, seat: Seat, status: &Status) -> bool {
         let next = self.instances.get(&self.decided.next());
         let is_silent = next.is_some_and(|instance| instance.votes_of(seat).next().is_none());

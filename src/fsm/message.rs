@@ -72,8 +72,8 @@ pub struct Status {
 /// The maximum number of votes in a [`Held`]. The lowest heights are omitted first.
 pub(super) const HELD_VOTES_MAX: usize = 1024;
 
-/// The signed votes and reports that one committee member holds from another. They are returned to
-/// their signer, which uses them to check whether its log was rolled back.
+/// The votes and reports that we have received from one committee member. We send them back when
+/// that member asks, so that it can check whether its own log has lost any of them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
     /// The requester's votes at the highest heights, at most 1024.
@@ -86,8 +86,8 @@ pub struct Held {
 /// is complete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Recall {
-    /// Requests the statements that the receiver holds from the sender. The number identifies the
-    /// request.
+    /// Asks the receiver to send back the signed votes and reports that it has received from the
+    /// requester. The number identifies the request.
     Ask(u64),
     /// The response, with the number of the request.
     Held(u64, Held),

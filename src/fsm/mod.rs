@@ -103,10 +103,10 @@ pub enum Command {
     Certified(Certificate, Height),
     /// The current backlog and progress. The replica sends this whenever either may have changed.
     Work(Work),
-    /// The leader of this term is censoring, because too many blocks have overtaken a pending
-    /// transaction. This acts like a timeout, at most once in a term, and is ignored if the term
-    /// has ended. Further blocks do not retract the complaint for a while, because a censoring
-    /// leader still produces them.
+    /// Reports that this term's leader is censoring: it has ordered too many blocks that omit a
+    /// pending transaction. The member then asks for a new leader, as after a timeout. This happens
+    /// at most once per term, and not if the term has ended. For a while, new blocks do not cancel
+    /// the request, because a censoring leader still produces blocks.
     Complain(Regency),
     /// The connection to a committee member went up (`true`) or down (`false`).
     Connected(Seat, bool),
@@ -327,8 +327,9 @@ impl Ordering {
     }
 
     /// Returns the lowest height at which this member may propose. The flag is `true` if the last
-    /// leader change requires a payload at a higher height. The gap below it must then be filled
-    /// even if there is no work.
+    /// leader change requires an earlier payload to be proposed again at a higher height. The
+    /// leader must then propose at the returned height even if it has no transactions, so that no
+    /// gap remains.
     pub fn next_height(&self) -> Option<(Height, bool)> {
         if self.is_leading() {
             self.core.next_height()

@@ -54,8 +54,8 @@ pub fn check(plugin: &EnginePlugin, seed: u64) -> Result<(), BrokenError> {
     Ok(())
 }
 
-/// Runs the suite with 1 to 1,000 `members`. An engine that does not agree skips only the fork
-/// scenarios.
+/// Runs the suite with 1 to 1,000 `members`. If the engine runs no agreement protocol, only the
+/// fork scenarios are skipped.
 ///
 /// # Errors
 ///
@@ -92,7 +92,8 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// Runs `scenarios`, and returns the engine's value of `agrees` if all of them pass.
+    /// Runs `scenarios`. If all of them pass, returns whether the engine runs an agreement
+    /// protocol.
     fn passes(self, scenarios: &[Scenario]) -> Result<bool, BrokenError> {
         scenarios
             .iter()

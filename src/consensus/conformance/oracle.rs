@@ -11,8 +11,8 @@ use crate::committee::MemberId;
 use crate::consensus::{Agreed, Conflict, EngineFault, EngineFaultKind, Item, Mark};
 use crate::crypto::Digest;
 
-/// The memory that an engine may use per participant. The backlog scenario submits twice as much
-/// data as four participants are allowed to hold.
+/// The memory that an engine may use per participant. The backlog scenario has four participants,
+/// and submits twice their combined allowance.
 const HELD_BYTES_MAX: usize = 256 << 10;
 
 /// The history against which outputs are checked.

@@ -17,7 +17,7 @@ pub(super) struct Scenario {
     pub(super) crashes: Crashes,
     pub(super) faulty: Faulty,
     pub(super) fork: Option<Fork>,
-    /// The percentage of correct members on the second side.
+    /// The percentage of correct members that are on the second side of a partition or fork.
     pub(super) second_percent: usize,
     /// The height at which the view ends. One member then leaves and two join.
     pub(super) view_end: Option<u64>,
@@ -71,7 +71,8 @@ pub(super) enum Faulty {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fork {
     SamePlaces,
-    /// The branches use different heights, so no member can prove the fork.
+    /// The two branches never have a certified block at the same height, so no member can prove the
+    /// fork.
     OtherPlaces,
 }
 

@@ -34,8 +34,8 @@ const LAG: Span = Span::from_ms(2_000);
 /// shorter time in the next constant.
 const DEADLINE: Span = Span::from_ms(600_000);
 const FORK_DEADLINE: Span = Span::from_ms(15_000);
-/// An engine is considered not to terminate after this many events times the cube of the member
-/// count.
+/// Limits the length of a run. With n members, an engine is considered not to terminate after
+/// `STEPS_MAX` × n³ events.
 const STEPS_MAX: u64 = 10_000;
 
 /// One run of a scenario.
@@ -125,8 +125,8 @@ impl<'a> World<'a> {
     /// Chooses the faulty members and assigns simulated nodes to sides.
     fn cast(&mut self, finality: Finality) {
         let (count, scenario) = (self.subject.members, self.scenario);
-        // A probabilistic engine tolerates fewer Byzantine members, but they can do harm only at a
-        // fork.
+        // A probabilistic engine tolerates fewer Byzantine members. They can do harm only when the
+        // chain forks, so reduce their number only in fork scenarios.
         let bears_few = finality != Finality::Certificate && scenario.fork.is_some();
         let correct = match scenario.faulty {
             Faulty::None => count,
@@ -378,8 +378,9 @@ impl<'a> World<'a> {
     fn send(&mut self, i: usize, peer: usize, bytes: &Bytes) {
         let (sender, receiver) = (&self.hosts[i], &self.hosts[peer]);
         let crosses = sender.is_second != receiver.is_second;
-        // A twin (one of two copies of a Byzantine member) mostly sends to its own side.
-        // Occasionally it crosses over, so that a member hears both copies.
+        // A Byzantine member runs as two copies, one on each side of the network. Each copy mostly
+        // sends to its own side, but occasionally also to the other, so that some members hear from
+        // both copies.
         let is_withheld = crosses && !sender.is_correct && self.rng.random_ratio(9, 10);
         if sender.member == receiver.member || sender.view != receiver.view || is_withheld {
             return;
@@ -447,7 +448,8 @@ pub(super) struct Host {
     timers: BTreeMap<u64, Time>,
     /// The number of times that the simulated node has started.
     life: u32,
-    /// Whether the simulated node will crash partway through its next outputs.
+    /// Whether the simulated node will crash after performing only some of its engine's next
+    /// outputs.
     is_doomed: bool,
     /// The longest causal chain of messages that has reached this simulated node.
     depth: u32,

@@ -38,8 +38,8 @@ pub(super) struct Backing {
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct Word {
-    /// The signer states that the item extends the block that was finalized at height `base - 1`. A
-    /// value of 0 makes no such claim.
+    /// If this is not 0, the signer also states that its block descends from the finalized block at
+    /// height `base - 1`.
     base: u64,
     signature: Signature,
 }
@@ -89,8 +89,9 @@ impl Candidate {
         })
     }
 
-    /// Returns the sort key. The lowest conflict comes first, and otherwise the highest item, so
-    /// that the engine keeps up with the committee.
+    /// Returns the key by which candidate blocks are sorted, best first. Candidates that prove a
+    /// fork come first, starting with the lowest height. The others follow, starting with the
+    /// greatest height, so that the engine keeps up with the committee.
     fn rank(&self) -> (bool, u64) {
         match self.rival {
             Some(_) => (false, self.item.place),
@@ -123,8 +124,8 @@ impl Candidate {
 /// The items that each participant has signed, above the last finalized height.
 pub(super) struct Backings {
     by: BTreeMap<Index, BTreeMap<u64, Backing>>,
-    /// The heights that directly follow a finalized block that is known to be on our replica's
-    /// chain.
+    /// For each finalized block that we know to be on our replica's chain, that block's height plus
+    /// one.
     pub(super) bases: BTreeSet<u64>,
 }
 
@@ -179,8 +180,8 @@ impl Backings {
         Ok(true)
     }
 
-    /// Signs again those of our items that conflict with another item at the same height. The new
-    /// signature states that the item extends the last finalized block.
+    /// Signs our block again at each height where we have seen a competing block. The new signature
+    /// also states that our block descends from the last finalized block.
     pub(super) fn contest(&mut self, group: &Group, next: u64, out: &mut Vec<EngineOutput>) {
         let stale = self.ours(group).filter(|ours| {
             ours.word.base != next

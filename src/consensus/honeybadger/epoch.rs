@@ -66,8 +66,9 @@ struct Terms {
 }
 
 impl Epoch {
-    /// Starts an epoch by proposing `contribution`. One is required, because the crate would
-    /// otherwise propose an empty one, and could agree on empty batches forever.
+    /// Starts an epoch by proposing `contribution`. An epoch never starts without a contribution,
+    /// because the hbbft crate would then propose an empty one and could agree on empty batches
+    /// forever.
     pub(super) fn new(
         group: &Group,
         keys: NetworkInfo<Node>,
@@ -283,9 +284,10 @@ impl Epoch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 pub(super) struct Node(pub(super) Index);
 
-/// Always fails. The crate deserializes a node id only inside a contribution, as the signer of a
-/// membership vote or a key generation step. Rejecting those stops peers from changing its member
-/// list or making it verify useless signatures.
+/// Deserialization always fails, on purpose. The hbbft crate deserializes a node id only when a
+/// peer's contribution contains a membership vote or a key generation step. We use neither.
+/// Rejecting them stops peers from changing the crate's member list or making it verify useless
+/// signatures.
 impl<'de> Deserialize<'de> for Node {
     fn deserialize<D: Deserializer<'de>>(_: D) -> Result<Self, D::Error> {
         Err(serde::de::Error::custom("membership votes are disabled"))
@@ -299,8 +301,8 @@ impl Distribution<Node> for Standard {
     }
 }
 
-/// A transaction queue that empties itself into the first proposal, so that there is never a
-/// second.
+/// A transaction queue for the hbbft crate. It puts all its contents into the first proposal, so
+/// the crate never makes a second proposal.
 #[derive(Debug, Default)]
 struct Once(Vec<Bytes>);
 

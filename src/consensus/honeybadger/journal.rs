@@ -26,7 +26,7 @@ pub(super) enum Entry {
     /// The digests of the agreed contributions. This entry is written after the contributions
     /// themselves.
     Decided(Names),
-    /// The block that was finalized just below this height is on our replica's chain.
+    /// Records that the finalized block at this height minus one is on our replica's chain.
     Base(u64),
     /// Enough other participants have stored the outcome, so we may move on to the next agreement.
     Closed,
@@ -34,7 +34,7 @@ pub(super) enum Entry {
     Dealt(Index, Sealed),
     /// The threshold public key and our share.
     Share(Sealed),
-    /// The evidence of a fork, which stops work on this slot and all later ones.
+    /// The evidence of a fork. The engine runs neither this agreement nor any later one.
     Dead(Bytes),
 }
 

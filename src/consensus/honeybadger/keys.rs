@@ -34,8 +34,8 @@ use crate::crypto::{SignBytes, Signature};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum KeyMessage {
-    /// Requests our row of the receiver's polynomial, encrypted to this key. It also requests a
-    /// signed receipt for the row that we dealt to the receiver.
+    /// Asks the receiver, as a dealer, to send us our row of its bivariate polynomial, encrypted to
+    /// this key. Also asks it to sign a receipt for the row that we sent it.
     WantRow(Bytes),
     Row(Sealed),
     Receipt(Signature),
@@ -66,8 +66,8 @@ struct Peer {
     gave_row: bool,
 }
 
-/// An agreed dealing whose polynomial row we did not receive, and the points collected so far to
-/// interpolate that row.
+/// The state of recovering a polynomial row that a dealer never sent us. We interpolate the row
+/// from points that other participants send.
 struct Lacking {
     row: Commitment,
     points: BTreeMap<u64, Fr>,
@@ -85,7 +85,8 @@ struct Sum {
 #[derive(Default)]
 pub(super) struct Keys {
     own: Option<(BivarPoly, Dealing)>,
-    /// The encrypted rows that we signed receipts for, by dealer. `rows` caches them decrypted.
+    /// The encrypted polynomial row that each dealer sent us and that we signed a receipt for.
+    /// `rows` caches the decrypted rows.
     dealt: BTreeMap<Index, Sealed>,
     rows: BTreeMap<Index, Poly>,
     peers: BTreeMap<Index, Peer>,
@@ -277,9 +278,10 @@ impl Keys {
         Some(KeyMessage::Receipt(group.secret.sign(&receipt)))
     }
 
-    /// Returns the encrypted points from which `peer` can recover its missing rows. Caching them is
-    /// safe, because a correct peer asks only after the dealings are agreed. By then we have every
-    /// row for which we signed a receipt in those dealings.
+    /// Returns the encrypted points from which `peer` can interpolate the polynomial rows that it
+    /// never received. The response can be cached, because it never changes for a correct peer.
+    /// Such a peer asks only after the set of dealers is agreed, and by then we hold every row that
+    /// we acknowledged to those dealers.
     fn points_for(&mut self, group: &Group, peer: Index, key: &[u8]) -> Option<Bytes> {
         if self.peers.entry(peer).or_default().points.is_none() {
             let key = wire::decode(key)?;
@@ -342,7 +344,8 @@ fn journal(group: &Group) -> Journal {
 }
 
 fn network(group: &Group, key: Commitment, mut share: Fr) -> NetworkInfo<Node> {
-    // The hbbft crate requires keys for membership votes, but never gets to read one (see `Node`).
+    // The hbbft crate requires keys for membership votes. They are never used, because we reject
+    // such votes when decoding (see `Node`).
     let unused = SecretKey::from_mut(&mut Fr::one());
     let public = unused.public_key();
     let voters = group.all().map(|index| (Node(index), public)).collect();

@@ -76,8 +76,9 @@ pub fn subsets_of(setup: EngineSetup, bytes_max: usize) -> Result<Box<dyn Engine
     make(setup, Rule::Subsets { bytes_max })
 }
 
-/// Returns the height that the sender of `message` claims to be working on. Returns `None` for key
-/// generation, and for a sender that has proposed nothing and only asks whether it lags.
+/// Returns the height that the sender of `message` claims to be working on. Returns `None` for a
+/// key generation message. Also returns `None` if the sender has proposed nothing and is only
+/// checking whether it has fallen behind.
 pub fn open_place(message: &[u8]) -> Option<u64> {
     let (head, body) = wire::split(message)?;
     let is_idle = wire::bytes_of(&Body::Ask(Want::Backings)) == body;

@@ -50,8 +50,8 @@ pub(super) fn name_of(part: &[u8]) -> Digest {
 /// The other participants' reports that an agreement has ended.
 #[derive(Default)]
 pub(super) struct Tally {
-    /// The outcome that each participant reported in `Done`, as digests. `None` means that it sent
-    /// `Past`: it has moved on and no longer has the outcome.
+    /// Each participant's report. `Some` holds the digests of the outcome from its `Done` message.
+    /// `None` means that it sent `Past`, because it has moved on and no longer has the outcome.
     said: BTreeMap<Index, Option<Names>>,
     /// The outcome reported by f + 1 participants, and therefore by a correct one.
     vouched: Option<Names>,
@@ -59,8 +59,9 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    /// Counts a `Done`, or a `Past` if `names` is `None`. Returns true if this report establishes
-    /// the outcome's digests.
+    /// Records a participant's report that the agreement has ended. `names` holds the digests of
+    /// the outcome, or is `None` if the participant no longer has them. Returns true when f + 1
+    /// participants have reported the same digests for the first time.
     pub(super) fn count(&mut self, from: Index, names: Option<Names>, f: usize) -> bool {
         let said = self.said.entry(from).or_default();
         if said.is_some() || names.is_none() {

@@ -60,8 +60,8 @@ impl Peers {
         due
     }
 
-    /// Returns whether to respond to a request, which we do after a pause or if the peer has made
-    /// progress.
+    /// Rate-limits a peer's requests. Returns true if enough time has passed since our last
+    /// response, or if the peer has made progress since then.
     pub(super) fn admit(&mut self, from: Index, slot: Slot, want: Want, now: Time) -> bool {
         let answered = &mut self.0.entry(from).or_default().answered;
         take_turn(answered, (slot, want == Want::Parts), now)

@@ -12,8 +12,8 @@ use super::outcome::{Outcome, name_of};
 use super::wire;
 use crate::consensus::{EngineOutput, Item, ItemJudge, Mark, PAYLOAD_BYTES_MAX, RECENT_PLACES_MAX};
 
-/// When the engine orders for the committee, contributions are accepted up to this many heights
-/// above the last agreed one.
+/// When the engine orders blocks for a leaderless committee, it accepts contributions at most this
+/// many heights above the last agreed height.
 const PLACES_AHEAD_MAX: u64 = 16;
 
 /// How an agreed batch of contributions is turned into the engine's output.
@@ -21,7 +21,8 @@ pub(super) enum Rule {
     /// When finalizing the committee's blocks for all members: output the best candidate block in
     /// the batch.
     Gate(Option<ItemJudge>),
-    /// When ordering for the committee: output the whole batch at the next height.
+    /// The engine orders blocks for a leaderless committee. It outputs all agreed contributions
+    /// together, at the next height.
     Subsets { bytes_max: usize },
 }
 
@@ -63,7 +64,8 @@ impl Rule {
 pub(super) struct Items {
     /// The height directly above the last agreed item.
     pub(super) next: u64,
-    /// When ordering for the committee, our pending contributions by height.
+    /// Our contributions that wait to be proposed, by height. Used only when the engine orders
+    /// blocks for a leaderless committee.
     waiting: BTreeMap<u64, Bytes>,
     /// When finalizing blocks for all members, the blocks that participants have signed.
     pub(super) backings: Backings,

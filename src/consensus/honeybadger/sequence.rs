@@ -118,8 +118,8 @@ impl Sequence {
     }
 
     fn start(&mut self, now: Time, out: &mut Out) {
-        // On the first start in a view, every block that the replica submits extends its last
-        // finalized block.
+        // When the engine first starts in a view, every block that the replica submits is known to
+        // descend from the last finalized block. Journal that fact.
         let (next, bases) = (self.items.next, &mut self.items.backings.bases);
         if self.group.rule.is_gate() && bases.is_empty() {
             bases.insert(next);
@@ -218,9 +218,9 @@ impl Sequence {
             );
             out.extend(wire::bundles(epoch.said_to(to)).map(send));
         }
-        // Send our signed items only if the peer is in the same agreement as we are. Otherwise it
-        // could evade the rate limit by naming ever later agreements. If we are in different ones,
-        // one of us catches up first.
+        // Send the blocks that we have signed only if the peer is working on the same agreement as
+        // we are. Otherwise it could evade the rate limit by increasing the agreement number in
+        // each request. If the numbers differ, whoever is behind must catch up first.
         if want == Want::Backings && slot == self.open.slot && slot != Slot::KEYS {
             let ours = self.items.backings.ours(&self.group);
             out.extend(ours.cloned().map(Body::Backs).map(send));
@@ -327,8 +327,8 @@ impl Sequence {
         let above = place.saturating_add(1);
         let mut journal = Journal::new(self.group.chain, slot, above);
         if let Some(candidate) = candidate {
-            // Journal a conflict before `Done`, so that f + 1 correct participants refuse to run
-            // later agreements, however they reach them.
+            // Journal the fork before sending `Done`. That way, f + 1 correct participants will
+            // refuse to run any later agreement, even after they restart or catch up.
             if let Some(rival) = candidate.rival() {
                 self.die(above, backing::conflict(&candidate.item, rival), out);
             }
@@ -354,7 +354,8 @@ impl Sequence {
         let Some(outcome) = self.outcomes.get(&slot).filter(|_| may_leave) else {
             return false;
         };
-        // Without encryption, a batch can be empty only if more than f participants are faulty.
+        // An empty outcome means that decryption failed. Retries and key generation use no
+        // encryption, so their outcome can be empty only if more than f participants are faulty.
         let is_void = outcome.parts.is_empty();
         if is_void && (slot.is_retry || slot == Slot::KEYS) {
             return false;

@@ -1,9 +1,12 @@
-//! Filters erasure-coded shards that would let one participant decode a value that others cannot.
+//! Filters out erasure-coded shards that would let one participant decode a value that others
+//! cannot.
 //!
-//! The crate reconstructs only the shards that it lacks before it checks the Merkle root. A root
-//! over a codeword with one altered shard would therefore convince exactly those participants that
-//! received that shard. This filter passes only shards that lie on one codeword per root. A correct
-//! proposer's shards always pass.
+//! The hbbft crate reconstructs only its missing shards before it checks the Merkle root. A faulty
+//! proposer could therefore alter one shard and compute the root over the altered set. Participants
+//! that received the altered shard would accept the value, and the others would reject it.
+//!
+//! To prevent that, this filter passes shards with the same root only if they belong to one
+//! Reed-Solomon codeword. A correct proposer's shards always pass.
 
 use std::collections::BTreeMap;
 

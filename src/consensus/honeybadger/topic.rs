@@ -67,10 +67,12 @@ impl Topic {
     }
 }
 
-/// Rewrites a `Term` message to round 0, and returns any other message unchanged.
+/// Rewrites a `Term` message (the sender's final value in binary agreement) to round 0. Returns any
+/// other message unchanged.
 ///
-/// The crate queues a `Term` until it reaches that round, which it may skip or never reach without
-/// the sender. A decided value can safely be counted in any round.
+/// The hbbft crate holds back a `Term` until it reaches the round in the message. It may skip that
+/// round, or be unable to reach it because the sender has stopped voting. Changing the round is
+/// safe, because a decided value is valid in every round.
 pub(super) fn with_early_term(message: Bytes) -> Bytes {
     if message.len() < wire::FRAME_BYTES
         && let Some(Message::Subset(proposer, Step::Agreement(_, term @ Vote::Term(_)))) =

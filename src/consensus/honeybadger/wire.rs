@@ -23,10 +23,10 @@ const HEAD_BYTES: usize = 17;
 /// Identifies one agreement. Slots run in the order of this type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Slot {
-    /// The block height directly above the last agreed one.
+    /// The height of the last agreed block, plus one.
     pub(super) place: u64,
-    /// Whether this is the second attempt, after the first agreed on something that could not be
-    /// decrypted.
+    /// Whether this is the second attempt at this height. A second attempt runs if the
+    /// contributions agreed in the first could not be decrypted.
     pub(super) is_retry: bool,
 }
 
@@ -69,7 +69,8 @@ pub(super) enum Body {
 /// responds with `Done` or `Past`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Want {
-    /// The items that the receiver has signed, because the sender has nothing to propose yet.
+    /// Requests the blocks that the receiver has signed. The requester needs them because it has
+    /// nothing to propose yet.
     Backings,
     /// All hbbft messages that the receiver has produced for the requester in this epoch. The
     /// number says how many the requester already has, and nothing is resent if it has them all.

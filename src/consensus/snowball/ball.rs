@@ -32,9 +32,9 @@ impl<T: Copy + Eq> Ball<T> {
     /// Records a round, given the item with the most votes and its vote count.
     pub(super) fn record(&mut self, leader: Option<(T, usize)>, parameters: Parameters) {
         let (leader, votes) = leader.map_or((None, 0), |(it, votes)| (Some(it), votes));
-        // A participant without a preference at this height may be on either branch of a fork.
-        // Require `alpha` votes, so that a bare majority cannot pull it off the branch that it
-        // supported at other heights.
+        // A participant that has no preference at this height may already support one branch of a
+        // fork at other heights. Require `alpha` votes, so that a bare majority cannot move it to
+        // the other branch.
         let enough = match self.preference {
             Some(_) => parameters.k / 2 + 1,
             None => parameters.alpha,

@@ -9,10 +9,11 @@ use std::ops::RangeInclusive;
 
 use super::ball::Parameters;
 
-/// The number of polling rounds between two competing blocks for which the error bound holds.
+/// The error bound holds for up to this many polling rounds in which two blocks compete for one
+/// height.
 pub(super) const ROUNDS_COVERED: u32 = 128;
-/// The smallest error probability that we claim, in bits. A smaller one would be meaningless,
-/// because the assumptions behind the bound are more likely than that to fail.
+/// We never claim an error probability below `2^-ERROR_BITS_MAX`. A smaller figure would be
+/// meaningless, because the risk that our assumptions are wrong is already greater.
 const ERROR_BITS_MAX: u32 = 64;
 /// A safety factor that is far larger than any accumulated rounding error.
 const MARGIN: f64 = 1.000_001;
@@ -36,7 +37,8 @@ pub(super) fn error_bits(parameters: Parameters, members: usize) -> u32 {
     (1..=ERROR_BITS_MAX).rfind(holds).unwrap_or(0)
 }
 
-/// Returns the bound if an item counts as having won once `threshold` correct members prefer it.
+/// Computes the error bound for one choice of `threshold`. The analysis treats a block as the
+/// winner once that many correct members prefer it.
 fn chance(parameters: Parameters, members: usize, threshold: usize) -> f64 {
     let Parameters { k, alpha, beta } = parameters;
     let liars = liars_max(members);
@@ -48,8 +50,8 @@ fn chance(parameters: Parameters, members: usize, threshold: usize) -> f64 {
     f64::from(ROUNDS_COVERED) * (2.0 * correct as f64 * decides_early + win_is_lost)
 }
 
-/// Returns the probability that a sample of `drawn` out of `all` contains at least `least` of the
-/// `marked`.
+/// Returns the probability of drawing at least `least` marked elements. The sample has `drawn`
+/// elements, taken without replacement from `all` elements of which `marked` are marked.
 fn hypergeometric(all: usize, marked: usize, drawn: usize, least: usize) -> f64 {
     let possible = drawn.saturating_sub(all - marked)..=drawn.min(marked);
     tail(possible, least, |i| {

@@ -140,8 +140,9 @@ impl Census {
         }
     }
 
-    /// Tries to enter the next round of voting between two competing blocks. This runs on a
-    /// timeout, when all participants have probably seen the same votes and the lowest conflict.
+    /// Tries to start the next round of voting between two competing blocks. It is called on a
+    /// timeout. By then, all participants have probably seen the same votes and agree on the lowest
+    /// height that has competing blocks.
     fn turn(&mut self, voting: &mut Voting, out: &mut Out) {
         let (round, sizes) = (self.round(), voting.sizes());
         let tally = &self.rounds[&round];
@@ -156,9 +157,9 @@ impl Census {
                 && voting.payload(*id).is_some()
                 && tally.count_with(&self.emissions, *id) > sizes.n - sizes.q + liars_max(sizes.n)
         });
-        // If the last round allows both items, alternate between them from round to round.
-        // Otherwise faulty members could keep alive an item that only some participants consider
-        // allowed.
+        // If the last round's votes make both blocks safe to vote for, alternate between them from
+        // round to round. With a fixed choice, faulty members could keep the vote split by making
+        // that block look safe to only some participants.
         let chosen = if round % 2 == 0 {
             safe.next()
         } else {

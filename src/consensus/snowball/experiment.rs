@@ -30,7 +30,8 @@ pub struct Experiment {
 pub struct Outcome {
     /// The number of decisions made by correct members.
     pub decisions: u64,
-    /// The number of decisions for the block that the minority chose in the same simulated fork.
+    /// The number of wrong decisions. A decision is wrong if most deciding members in the same
+    /// simulated fork chose the other block.
     pub wrong: u64,
     /// The number of correct members that did not decide within the rounds that the bound covers.
     pub undecided: u64,

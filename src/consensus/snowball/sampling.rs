@@ -31,7 +31,8 @@ pub(super) struct Sampling {
     /// again.
     silent: VecDeque<usize>,
     round: Option<Round>,
-    /// Each asker's latest query, if it is for a height that our replica has not reached.
+    /// Queries that we cannot answer yet, because our replica has not reached their height. Only
+    /// the latest query from each participant is kept.
     held: BTreeMap<usize, Query>,
     /// Our latest switch of preference. After [`ROUNDS_COVERED`] switches we only respond to
     /// queries.
@@ -126,8 +127,8 @@ impl Sampling {
         }
     }
 
-    /// Handles a timeout. A round without a winner ends only here, so that a lasting split
-    /// generates little traffic.
+    /// Handles a timeout. A polling round in which no block gets enough votes ends only on a
+    /// timeout. That keeps traffic low if the members stay divided for a long time.
     fn time_out(&mut self, voting: &mut Voting, out: &mut Out) {
         let Some(round) = &self.round else { return };
         if !round.waiting.is_empty() && voting.timeouts() < TRIES_MAX {

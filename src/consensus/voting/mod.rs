@@ -30,8 +30,9 @@ const TIMER: u64 = 0;
 /// The initial retransmission timeout. It doubles on each expiry.
 const PATIENCE: Span = Span::from_ms(200);
 const DOUBLINGS_MAX: usize = 4;
-/// Evidence of a conflict is forwarded to this many participants that follow us in the list. It
-/// also goes to those further on whose distance from us is a power of two.
+/// Evidence of a fork is forwarded to the next `NEIGHBOURS` participants after us in the
+/// participant list. Beyond those, it goes to the participants that are 16, 32, 64, … positions
+/// after us.
 const NEIGHBOURS: usize = 8;
 
 pub(super) type Out = Vec<EngineOutput>;
@@ -144,7 +145,8 @@ impl Voting {
         self.conflict.as_ref().map(|conflict| conflict.place)
     }
 
-    /// Returns whether `place` is above a conflict.
+    /// Returns whether two conflicting blocks were seen below the height `place`. If so, that
+    /// height can never be finalized.
     pub(super) fn is_dead(&self, place: u64) -> bool {
         self.contested().is_some_and(|contested| place > contested)
     }

@@ -56,9 +56,9 @@ pub(crate) struct Chain {
     /// The decided or fetched blocks above the tip. Their number is bounded by the consensus window
     /// and by the limits on fetching blocks.
     pub(crate) pending: BTreeMap<Height, Source>,
-    /// Set while a block is executing. Says whether the block is sealed (the committee signs its
-    /// header) and, if the block was fetched, gives the header digest that execution must
-    /// reproduce.
+    /// Set while a block is executing. The flag says whether the committee will sign the block's
+    /// header. The digest is present if the block was fetched from a peer, and is the header digest
+    /// that our execution must reproduce.
     under_way: Option<(bool, Option<Digest>)>,
     /// For each applied block at or above the newest certified height, its header digest and
     /// whether it is sealed (the committee signs its header).
@@ -276,7 +276,8 @@ impl Consortium {
         };
         match expected {
             None => self.look_back(now, &block, out),
-            Some(_) => self.pool.excuse(), // A fetched block says nothing about the leader.
+            // A fetched block is no evidence of censorship by the leader.
+            Some(_) => self.pool.excuse(),
         }
         self.catch_up(now, Input::Applied, out);
         if is_sealed {
@@ -299,7 +300,9 @@ impl Consortium {
         let patience = self.ordering.timeout();
         let overtaken = self.pool.measure(now, patience, block);
         if self.ordering.has_lost_leader() {
-            return self.pool.excuse(); // The leader cannot receive our reminders.
+            // The leader cannot receive retransmitted batches, so do not blame it for omitting
+            // them.
+            return self.pool.excuse();
         }
         if self.ordering.is_leading() || self.view.seat_of(&self.options.me).is_none() {
             return;
@@ -361,14 +364,14 @@ impl Consortium {
     /// be decided, that height gets a proposal even if the block is empty.
     pub(crate) fn lead(&mut self, now: Time, out: &mut Out) {
         while let Some((height, must_close)) = self.ordering.next_height() {
-            // While we apply a range of fetched blocks, consensus still considers their heights
-            // undecided, because it learns the certificate only after the last block. Do not
-            // propose for those heights.
+            // Do not propose at a height that is already applied. This can happen while we apply a
+            // range of fetched blocks, because consensus treats those heights as undecided until
+            // the last block's certificate is processed.
             if height <= self.chain.ledger.height() {
                 return;
             }
             if self.handover.is_ending() && !must_close {
-                return; // Anything above the view's last block would be void.
+                return; // A block after the view's last block would be discarded.
             }
             let control = self.control_due();
             if self.is_early(control.as_ref(), height) && !must_close {
@@ -402,8 +405,8 @@ impl Consortium {
                 view: self.view.id(),
                 height,
                 timestamp_us: self.timestamp(now),
-                // Ask the committee to sign this block's header if there is no backlog, because no
-                // later block's certificate would then cover it soon.
+                // Normally a later block's certificate also covers this block. Without a backlog,
+                // no later block will come soon, so ask the committee to sign this block's header.
                 is_sealed: !self.pool.has_choice(),
                 body,
                 carried: self.certificate().cloned(),
@@ -448,12 +451,14 @@ impl Consortium {
         rest == Span(0)
     }
 
-    /// Returns whether the last block needs a successor even though there is no work.
+    /// Returns whether the leader must propose another block even though no transactions are
+    /// waiting. There are two such cases:
     ///
-    /// That is the case if the block is not sealed, which means that only a later block's
-    /// certificate can cover it. This happens if its leader saw a backlog that has since
-    /// disappeared. A checkpoint block also needs a successor, because pruning and joining members
-    /// can only use the checkpoint once a later header links to it.
+    /// - The committee was not asked to sign the last block's header, so only a later block's
+    ///   certificate can cover it. This happens if the leader expected more transactions, but they
+    ///   have since left the pool.
+    /// - The last block is a checkpoint. The checkpoint can be used for pruning or by joining
+    ///   members only after a later header links to it.
     pub(crate) fn needs_successor(&self) -> bool {
         let ledger = &self.chain.ledger;
         let tip = ledger.height();

@@ -35,8 +35,9 @@ pub(crate) struct Seals {
     ahead: BTreeMap<Height, Verified<Certificate>>,
 }
 
-/// The maximum number of certificates kept above our tip. At the limit, a newer certificate
-/// replaces the newest stored one, and any other is dropped.
+/// The maximum number of stored certificates for blocks that we have not applied yet. At the limit,
+/// a certificate that is higher than all stored ones replaces the highest of them. Any other new
+/// certificate is dropped.
 pub(crate) const AHEAD_MAX: usize = 1024;
 
 impl Seals {
@@ -176,8 +177,9 @@ impl Consortium {
             return;
         }
         if self.gate.is_some() || self.witnessed.fork.is_some() {
-            // If there is a finality gate, it decides which blocks are final. Without a gate, no
-            // block becomes final after a fork.
+            // The committee has certified two different blocks at one height. If the ledger runs a
+            // finality protocol (see `gate`), that protocol decides which blocks are final.
+            // Otherwise no further block becomes final.
             return;
         }
         match self.chain.recent.get(&ballot.height) {

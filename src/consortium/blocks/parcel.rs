@@ -34,7 +34,7 @@ const PUSHED_CHARGE_BYTES: usize = 256;
 /// The content of one broadcast by the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Parcel {
-    /// Encoded batches, to which the blocks in this broadcast or in a following one refer.
+    /// Encoded batches. The blocks that refer to them are in this broadcast or in a later one.
     pub(super) batches: Vec<Bytes>,
     /// The certified blocks. They are sent only in the last broadcast, after all their batches.
     pub(super) extent: Option<Extent>,

@@ -123,8 +123,9 @@ impl Plugins {
             emitted,
             journal,
         };
-        // The log no longer says when these records may be dropped, so keep them. That is cheap,
-        // because an engine of this kind writes at most one record per view.
+        // The log does not record when these journal records expire, so keep them forever. That is
+        // cheap, because an engine without an agreement protocol writes at most one record per
+        // view.
         let kept = setup.journal.iter().map(|bytes| (u64::MAX, bytes.clone()));
         let kept = kept.collect();
         let choice = EngineChoice::parse(&genesis.parameters.group_engine);

@@ -25,12 +25,13 @@ use crate::machine::{Span, Time};
 /// The backlog at which a block is proposed without delay, because the fixed cost of a block is
 /// small by comparison.
 pub(crate) const BLOCK_BYTES_GOAL: usize = 512 << 10;
-/// The longest wait for the previous block to complete, meaning to be certified or, if it needs no
-/// certificate of its own, applied. It is about ten times the cost of making a block.
+/// The longest time that the leader delays a proposal while waiting for its previous block to
+/// complete. A block completes when it is certified, or when it is applied if it gets no
+/// certificate of its own. The value is about ten times the time that it takes to make a block.
 const PAUSE_MAX: Span = Span::from_ms(100);
-/// The longest wait for the previous block's clients to submit again. It applies when the last
-/// block was delayed by queueing, and not when the leader is merging two sets of clients into one
-/// block.
+/// The longest time that the leader delays a proposal so that the previous block's clients can
+/// submit their next transactions. This limit applies if the previous block was slowed by queueing.
+/// The wait for two alternating sets of clients has its own limit (see `rest`).
 const RETURN_MAX: Span = Span::from_ms(10);
 /// A block with more bytes than this is assumed to serve several clients.
 const CROWD_BYTES: usize = 2048;
@@ -81,10 +82,11 @@ impl Pacing {
         let until = match self.open.is_empty() {
             _ if !is_queued && !is_crowded => return Span(0),
             false => made + PAUSE_MAX.min(most),
-            // The clients have split into two sets that take turns: those whose block has just
-            // completed, and those that waited meanwhile. To merge both sets into one block, wait
-            // for 7/8 of their combined size, but at most for half of the last block's latency. The
-            // missing eighth allows for clients that do not submit again.
+            // Two sets of clients are alternating: one set was served by the block that just
+            // completed, and the other has been waiting. To serve both with one block, wait until
+            // the backlog reaches 7/8 of their combined size in bytes. We do not wait for the full
+            // size, because some clients will not submit again. Wait at most half of the last
+            // block's latency.
             true if is_crowded && waited > 0 && ready < (bytes + waited) / 8 * 7 => {
                 answered + Span(self.laps.last().0 / 2).min(most)
             }

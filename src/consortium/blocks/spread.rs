@@ -47,9 +47,10 @@ pub(crate) struct Spreading {
 }
 
 impl Consortium {
-    /// Returns whether `member` receives blocks through the overlay. No member does if all members
-    /// run a finality protocol (see `gate`). A certificate alone then does not make a block final,
-    /// and that protocol distributes the certificates itself.
+    /// Returns whether `member` receives blocks by overlay broadcast. This is always false if the
+    /// ledger runs a finality protocol among all members (see `gate`). In that case a certificate
+    /// alone does not make a block final, and the finality protocol distributes the certificates
+    /// itself.
     fn is_pushed_to(&self, member: &MemberId) -> bool {
         let carries = self.plugins.overlay.offers().observers && self.gate.is_none();
         carries && self.plugins.overlay.shares(member)

@@ -81,8 +81,8 @@ impl Consortium {
         }
     }
 
-    /// Returns whether the newest known certificate is further ahead than execution can normally
-    /// lag. If so, the transactions in our pool may have executed long ago.
+    /// Returns whether we are further behind the newest known certificate than normal execution
+    /// delay can explain. If so, the transactions in our pool may have executed long ago.
     pub(crate) fn is_lagging(&self) -> bool {
         let parameters = &self.options.genesis.parameters;
         let most = u64::from(parameters.ahead_max) + u64::from(parameters.window);

@@ -135,17 +135,18 @@ pub(crate) struct CatchUp {
     /// Whether blocks have arrived by broadcast since the last scheduled poll, which makes the next
     /// poll unnecessary.
     pub(super) is_fed: bool,
-    /// Whether we have requested batches since the last time that no pending block was missing any.
+    /// Whether we are in the middle of fetching batches. It is set when we request batches, and
+    /// cleared once the pending blocks have all of theirs.
     pub(super) is_pulling: bool,
     /// Whether a request for blocks is outstanding.
     pub(super) awaits_blocks: bool,
     /// Whether we are waiting for the current peer to respond. The timer ends that peer's turn.
     pub(super) is_turn: bool,
-    /// Whether batches were requested partway through the current peer's turn. If so, they get one
-    /// more turn to arrive before another peer is asked.
+    /// Whether we requested batches while the response timer was already running. If so, the
+    /// current peer gets one more timeout period to respond before we ask another peer.
     pub(super) is_fresh: bool,
-    /// Counts the peers' turns in which we requested a pending block's batches and none arrived.
-    /// Any progress resets the count.
+    /// The number of timeouts in a row after which none of the batches that we requested for
+    /// pending blocks had arrived. Any progress resets it.
     pub(super) barren: usize,
 }
 
@@ -204,8 +205,9 @@ impl CatchUp {
             Input::Blocks { are_first } => {
                 self.awaits_blocks = false;
                 if are_first {
-                    // Fetched blocks count as progress only if none were pending. Further blocks
-                    // are useless while no peer supplies the batches for the earlier ones.
+                    // New blocks count as progress only if no earlier blocks were waiting to be
+                    // applied. If earlier blocks are stuck because no peer supplies their batches,
+                    // more blocks do not help.
                     self.progress();
                 }
             }

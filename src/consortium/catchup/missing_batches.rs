@@ -49,8 +49,8 @@ impl MissingBatches {
         self.lacking = lacking;
     }
 
-    /// Records the arrival of a batch. Returns whether the last request asked for it on behalf of a
-    /// decided block.
+    /// Records the arrival of a batch. Returns whether the batch was in our last request and
+    /// belongs to a decided block.
     pub(super) fn arrive(&mut self, digest: &Digest, bytes: usize) -> bool {
         self.lacking.remove(digest);
         let is_answer = self.fetching.remove(digest);

@@ -9,8 +9,8 @@ use crate::committee::{MemberId, SEATS_MAX};
 
 /// The maximum number of peers in the rotation, including members that were added from later views.
 const PEERS_MAX: usize = 2 * SEATS_MAX;
-/// A peer that the overlay suspects is still asked in one of this many rounds, because the overlay
-/// may be wrong about the only peer that can help.
+/// A peer that the failure detector suspects is still asked once every `DOUBT_ROUNDS` rounds. The
+/// suspicion may be wrong, and that peer may be the only one that has the data.
 const DOUBT_ROUNDS: usize = 4;
 
 /// The rotation of peers, and their connection state.

@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 use super::peers::Peers;
 use crate::committee::{Height, MemberId};
 
-/// The minimum pace once more than f peers have reported pruning. Within `PACE_TURNS` turns per
-/// peer, we must reduce our lag by `PACE_BLOCKS` or by half. Otherwise a faulty peer could stall us
-/// by supplying blocks no faster than they are produced.
+/// The minimum catch-up speed, which applies once more than f peers have said that they pruned
+/// blocks that we need. Our lag must shrink by `PACE_BLOCKS` blocks, or by half, in the time that
+/// it takes to ask each peer `PACE_TURNS` times. Otherwise a faulty peer could keep us behind
+/// forever by supplying blocks only as fast as new ones are produced.
 const PACE_BLOCKS: u64 = 256;
 const PACE_TURNS: usize = 16;
 
@@ -22,12 +23,12 @@ const PACE_TURNS: usize = 16;
 pub(crate) struct PrunedPeers {
     /// The peers that have reported pruning, each with the lowest height that it still has.
     pruned: BTreeMap<MemberId, Height>,
-    /// The number of peers' turns to respond that have passed without progress since a peer first
-    /// reported pruning.
+    /// How many times a peer's response time has ended without progress. Counting starts when a
+    /// peer first reports that it has pruned blocks that we need.
     turns: usize,
-    /// Tracks whether we are catching up fast enough, while more than f peers have reported
-    /// pruning. Holds the number of turns since our lag last shrank sufficiently, and the lag in
-    /// blocks at that time.
+    /// Measures our catch-up speed while more than f peers have pruned blocks that we need. The
+    /// first number counts the response timeouts since our lag last shrank enough. The second is
+    /// the lag at that time, in blocks.
     pace: Option<(usize, u64)>,
     /// Whether the driver has been told that it must fetch a checkpoint.
     is_told: bool,
@@ -65,16 +66,17 @@ impl PrunedPeers {
         self.is_told = false;
     }
 
-    /// Records an applied block, and forgets the reports of peers that still have the following
-    /// block.
+    /// Records that the block at `height` was applied. A peer that still has the next block can
+    /// help us again, so its report of pruning is discarded.
     pub(crate) fn applied(&mut self, height: Height) {
         self.progressed();
         self.pruned.retain(|_, first| *first > height.next());
     }
 
-    /// Returns true, once, if we should stop fetching blocks and load a checkpoint. That requires
-    /// more than f connected peers to have reported pruning. Any other peers must have had two
-    /// turns each without progress, or must be supplying blocks too slowly (see [`PACE_BLOCKS`]).
+    /// Returns whether we should stop fetching blocks and load a checkpoint instead. It returns
+    /// true only once. More than f connected peers must have reported that they pruned the blocks
+    /// that we need. In addition, the remaining peers must each have been asked twice without
+    /// progress, or must be supplying blocks too slowly (see [`PACE_BLOCKS`]).
     pub(crate) fn tell(&mut self, peers: &Peers, faulty: usize, distance: u64) -> bool {
         let reachable = peers.reachable();
         let (pruned, others): (Vec<_>, Vec<_>) = reachable.partition(|peer| self.has_pruned(peer));

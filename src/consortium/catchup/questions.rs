@@ -62,11 +62,13 @@ impl CatchUp {
         }
     }
 
-    /// Returns a peer to ask for the next block if the batches of pending blocks are not arriving.
-    /// We already have that block, but asking for it reveals pruning: a peer ignores requests for
-    /// pruned batches, but reports pruning when it is asked for a pruned block. The cause may just
-    /// be a slow connection, so each connected peer is asked only in the second of every eight
-    /// rounds.
+    /// Checks whether requested batches are not arriving because peers have pruned them. Returns
+    /// the peer to probe, if a probe is due.
+    ///
+    /// A peer silently ignores requests for pruned batches, but does report pruning when it is
+    /// asked for a pruned block. The probe therefore requests the next block, although we already
+    /// have it. The cause may just be a slow connection, so we probe only on every eighth pass
+    /// through the connected peers, starting with the second pass.
     fn doubted(&mut self) -> Option<MemberId> {
         if !self.batches.is_unanswered() {
             return None;
@@ -91,9 +93,10 @@ impl CatchUp {
     /// Requests missing batches. If only proposals are waiting, asks the leader, because it
     /// proposed them.
     pub(super) fn ask_batches(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
-        // While a peer's turn is running, do not request a proposal's batches until the timer
-        // fires, because they are usually already in transit. A member that is catching up gets no
-        // batches unless it asks, so it asks again as soon as the last response is complete.
+        // If we are already waiting for a peer's response, delay requests for a proposal's batches
+        // until the timer fires, because those batches are usually in transit anyway. Batches of
+        // decided blocks are different: a member that is catching up receives them only on request,
+        // so it asks for more as soon as the last response is complete.
         let missing = if !self.is_turn {
             self.batches.next()
         } else if self.batches.is_answered() && here.follows {

@@ -92,7 +92,7 @@ pub fn answer(archive: &dyn Archive, wanted: &Wanted) -> Vec<Message> {
             let asked = digests.iter().take(DIGESTS_MAX);
             let held = asked.filter_map(|digest| archive.batch(digest));
             let mut bytes = 0;
-            // The member will request the batches that do not fit again.
+            // If some batches do not fit in this response, the member will request them again.
             let fit = held.take_while(|batch| {
                 let is_room = bytes < BATCHES_BYTES_MAX;
                 bytes += batch.len();

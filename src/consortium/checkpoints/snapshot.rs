@@ -31,8 +31,8 @@ const VERSION: u8 = 1;
 /// An upper bound on the encoded size of one remembered transaction, including the list's overhead.
 const ENTRY_BYTES: usize = 512;
 
-/// The number of length-prefixed fields in the ledger's section: one for the chain state
-/// ([`Parts`]), and one for each row of the membership register.
+/// The number of length-prefixed fields in the ledger's section of a snapshot. There is one for the
+/// chain state ([`Parts`]), and one for each part of the on-chain membership state.
 const HEAD_PARTS: usize = 1 + ROW_KEYS.len();
 
 /// The reason why a snapshot could not be split into segments.

@@ -117,8 +117,8 @@ impl Consortium {
         self.submit_to_engine(now, out);
     }
 
-    /// Passes the certificate that we last recorded as submitted to the engine, unless the engine
-    /// has already output that height.
+    /// Passes our most recently submitted certificate to the engine, unless the engine has already
+    /// output a block at that height.
     pub(super) fn submit_to_engine(&mut self, now: Time, out: &mut Out) {
         let newest = self.gate().newest;
         let item = self.witnessed.get(newest.submitted).map(item_of);

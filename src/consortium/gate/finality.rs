@@ -54,8 +54,8 @@ impl Gate {
             || self.count(&self.tally.vouchers(block)) > f
     }
 
-    /// Returns whether f + 1 participants have responded about `block`, counting those that have
-    /// pruned it.
+    /// Returns whether f + 1 participants have either confirmed `block` as final or reported that
+    /// they have pruned it.
     fn is_forgotten(&self, block: BlockId) -> bool {
         let pruned = self
             .tally
@@ -73,9 +73,9 @@ impl Consortium {
     /// earlier agreed block.
     fn agree(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
         let (me, block) = (self.options.me, block_of(certificate));
-        // A member that lags announces only the blocks that its own engine has output. The other
-        // members do not need it to echo their announcements, and the saved records of those echoes
-        // would pile up.
+        // While we lag, announce a block only if our own engine has output it, and do not echo the
+        // announcements of others. They do not need our echoes, and each echo would add a record to
+        // our log.
         let is_lagging = self.is_lagging();
         let gate = self.gate_mut();
         let before = gate.newest.agreed;
@@ -97,8 +97,8 @@ impl Consortium {
     /// Advances the newest agreed block and the newest final block, according to the announcements
     /// that we have received.
     pub(super) fn count_words(&mut self, now: Time, out: &mut Out) {
-        // The engine may emit a block that a faulty member supplied, so wait for the headers that
-        // show whether it extends the agreed chain.
+        // Our engine may output a block that came from a faulty member. Before we accept it, wait
+        // for the headers that show whether it descends from the last agreed block.
         let Newest {
             emitted, agreed, ..
         } = self.gate().newest;
@@ -141,8 +141,9 @@ impl Consortium {
         if gate.is_final(block) || gate.tally.extends(gate.newest.settled, block) == Some(true) {
             return true;
         }
-        // Too few participants of an old view may still be reachable, so after a while one
-        // confirmation is enough in the following two cases.
+        // Normally f + 1 members must confirm that a block is final. For an old view, fewer may
+        // still be reachable. After a timeout, we therefore accept a single confirmation in the two
+        // cases below.
         let is_overdue = ticks.max(gate.ticks.doubtful) >= PATIENCE_TICKS;
         if !is_overdue || self.witnessed.fork.is_some() || gate.tally.vouchers(block).is_empty() {
             return false;

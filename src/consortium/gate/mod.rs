@@ -174,13 +174,13 @@ impl Gate {
         Sizes::of(self.participants.len())
     }
 
-    /// Returns whether `block` descends from both the newest agreed block and the last block that
-    /// we submitted to the engine.
+    /// Returns whether `block` descends from the newest agreed block, and also from the last block
+    /// that we submitted to the engine.
     fn may_submit(&self, block: BlockId) -> bool {
         let (submitted, agreed) = (self.newest.submitted, self.newest.agreed);
-        // If our last submission is below the agreed block, we may lack the headers that link
-        // `block` to that submission. It is then enough that `block` descends from the agreed
-        // block.
+        // If the last block that we submitted is older than the newest agreed block, we may lack
+        // the headers that link it to `block`. In that case, only require that `block` descends
+        // from the agreed block.
         let follows_own = self.tally.extends(block, submitted);
         follows_own.unwrap_or(submitted.0 < agreed.0)
             && self.tally.extends(block, agreed) == Some(true)
@@ -315,8 +315,8 @@ struct Ticks {
     is_armed: bool,
     /// The number of ticks in which a certified block was waiting and no block became final.
     still: u64,
-    /// The number of ticks in which our engine was behind the newest final block that we have
-    /// executed, and output nothing.
+    /// The number of timer ticks for which our engine has lagged without producing output. It lags
+    /// if we have already executed a final block above its last output.
     outrun: u64,
     /// The number of ticks in which some members had reported a block as final, but too few for us
     /// to accept it.

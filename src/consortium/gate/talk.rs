@@ -116,8 +116,9 @@ impl Consortium {
         gate.ticks.outrun += u64::from(is_outrun);
         gate.ticks.doubtful += u64::from(vouched.is_some());
         let (still, outrun) = (gate.ticks.still, gate.ticks.outrun);
-        // The other members may have restarted their engines below the block that ours has output.
-        // They can agree on that block again only if our engine restarts too.
+        // Our engine has output a block that is still not final. The other members may have
+        // restarted their engines and lost their progress on it. They can agree on that block again
+        // only if our engine restarts too.
         let is_alone = is_open && still == ALONE_TICKS && gate.newest.emitted > gate.newest.settled;
         if (outrun >= OUTRUN_TICKS || is_alone) && !self.is_lagging() {
             self.renew_engine(now, out);

@@ -74,8 +74,9 @@ impl Tally {
         said.truncate(FINALS_MAX);
     }
 
-    /// Returns whether `who` contradicts `block`: it has reported a different block as final at
-    /// that height, or its agreed block shows that it has not reached `block`.
+    /// Returns whether the member `who` contradicts the claim that `block` is final. It does if it
+    /// has reported a different final block at that height. It also does if its own announcements
+    /// show that it has not agreed on `block` yet.
     pub(super) fn denies(&self, who: &MemberId, block: BlockId) -> bool {
         let mut finals = self.finals.get(who).into_iter().flatten();
         match finals.find(|said| said.0 == block.0) {

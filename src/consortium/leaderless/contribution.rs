@@ -48,9 +48,10 @@ pub(super) fn timestamp_us(all: &[Contribution]) -> u64 {
     times.get(times.len() / 2).copied().unwrap_or_default()
 }
 
-/// Selects the batches that more than `faults` committee members have listed. A batch's rank is its
-/// position in a member's list. The batches are sorted by their (`faults` + 1)-th best rank, so
-/// that faulty members alone cannot move a batch forward.
+/// Selects the batches that more than `faults` committee members have listed, and orders them. Each
+/// member lists batches by priority, so a batch has a position in each list that contains it. We
+/// ignore a batch's `faults` best positions and sort by the next best. Faulty members alone
+/// therefore cannot move a batch forward.
 pub(super) fn batches(all: &[Contribution], faults: usize) -> Vec<BatchRef> {
     let mut ranks: BTreeMap<(Digest, u64), Vec<usize>> = BTreeMap::new();
     for one in all {

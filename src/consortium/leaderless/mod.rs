@@ -293,8 +293,8 @@ impl Consortium {
             codec::decode(&item.payload, ENCODED_BYTES_MAX);
         let all = all.expect("the agreed contributions must decode within the size limit");
         let all: Vec<_> = all.iter().map(|(_, one)| Contribution::read(one)).collect();
-        // Several members may have contributed different valid control blocks, so rotate by height
-        // which member's is tried first.
+        // Members may have contributed different valid control blocks, such as reconfigurations.
+        // The member whose block we try first rotates with the height.
         let in_turn = all
             .iter()
             .cycle()

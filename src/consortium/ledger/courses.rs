@@ -1,8 +1,9 @@
-//! Routes each executing transaction to the application or to the ledger's own membership register.
+//! Routes each transaction of a block either to the application or to the ledger's own membership
+//! state (the *register*).
 //!
-//! The rules are in `membership::register`. Some of the ledger's own operations are evaluated at
-//! once, on a draft of the register, and the rest when the block is finished. The ledger itself
-//! does not change here.
+//! The rules for membership operations are in `membership::register`. Some of these operations are
+//! evaluated immediately, on a temporary copy of the register. The others are evaluated when the
+//! block is finished. Nothing in this module modifies the ledger.
 
 use std::sync::Arc;
 
@@ -17,11 +18,12 @@ use crate::membership::register::{Course, Draft, Drafted};
 /// The transactions of a block that the ledger handles itself.
 #[derive(Clone, Debug)]
 pub(super) struct Own {
-    /// The indexes of these transactions among the block's executing transactions, in ascending
-    /// order. Each index comes with the outcome, if that is already known. The membership register
-    /// executes the remaining transactions when the block is finished.
+    /// The position of each such transaction among those that execute in the block, in ascending
+    /// order. The outcome is included if it is already known. Transactions without an outcome are
+    /// executed against the membership state when the block is finished.
     pub(super) places: Vec<(usize, Option<Outcome>)>,
-    /// The changes to the register made by the transactions whose outcome is known.
+    /// The uncommitted changes to the membership state, made by the transactions that have already
+    /// been evaluated.
     pub(super) drafted: Option<Drafted>,
 }
 

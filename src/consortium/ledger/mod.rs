@@ -117,7 +117,7 @@ pub struct Ledger {
     parameters: Parameters,
     verifier: Verifier,
     register: Arc<Register>,
-    /// The names of the members that can vote on ballots.
+    /// The names of the members that can vote on governance proposals (ballots).
     voters: Arc<BTreeSet<Arc<str>>>,
     parts: Parts,
     tip_digest: Digest,
@@ -128,8 +128,8 @@ pub struct Ledger {
     due: Option<Due>,
     /// The next committee's threshold key, once its generation has succeeded.
     made: Option<Arc<ThresholdKey>>,
-    /// If this ledger continues an earlier one, the transactions that the earlier ledger had
-    /// executed. Each has the height up to which it must not execute here.
+    /// The transactions that a predecessor ledger executed, if this ledger continues one. To
+    /// prevent a replay, each is rejected here up to the height stored with it.
     inherited: Arc<BTreeMap<Name, Height>>,
 }
 
@@ -267,7 +267,8 @@ impl Ledger {
         self.memory.lend(&(*client, sequence))
     }
 
-    /// Returns the register, which contains the members, ballots and clients.
+    /// Returns the on-chain membership state (the register): the members, governance ballots and
+    /// clients.
     pub fn register(&self) -> &Arc<Register> {
         &self.register
     }
@@ -365,9 +366,9 @@ impl Ledger {
 }
 
 impl Applied {
-    /// Returns the remembered transactions that this block added or updated. A store must write
-    /// them after it has deleted those in `forgotten`. A repeated transaction can appear more than
-    /// once, with the same value.
+    /// Returns the entries that this block added to or updated in the duplicate detection table. A
+    /// store must first delete the entries in `forgotten`, and then write these. A repeated
+    /// transaction can appear more than once, with the same value.
     pub fn entries(&self) -> impl Iterator<Item = (Name, Executed)> {
         self.answers.iter().filter_map(|answer| {
             let name = (answer.client, answer.sequence);

@@ -55,8 +55,8 @@ impl Ledger {
     /// extend its remembered expiry.
     pub(in crate::consortium) fn has_ended(&self, group: &Group) -> bool {
         let height = self.height();
-        // An entry that expires at the current height is forgotten before the next block, so a
-        // different operation with its sequence number would no longer be a conflict.
+        // Ignore an entry that expires at the current height. It is deleted before the next block,
+        // so its sequence number could then be reused for a different operation without a conflict.
         let settles = |before: &Entry, transaction: &Transaction| {
             let is_taken = || before.expiry > height && before.operation != transaction.digest();
             transaction.expiry <= before.expiry || is_taken()
@@ -68,9 +68,11 @@ impl Ledger {
         group.transactions.iter().all(is_over) && !mutants::is(Mutant::TakenAgain)
     }
 
-    /// Returns whether ordering `batch` would have no effect. This check is also used after a
-    /// restart. A batch that was written to the log after its block looks uncommitted, and
-    /// retransmitting it would be futile because no other member would accept it again.
+    /// Returns whether ordering `batch` would have no effect.
+    ///
+    /// This is also checked after a restart. If a batch was logged later than the block that
+    /// committed it, the log makes it look uncommitted. Retransmitting it would be futile, because
+    /// no other member would accept it again.
     pub(in crate::consortium) fn has_settled(&self, batch: &CheckedBatch) -> bool {
         batch.groups.iter().all(|group| self.has_ended(group))
     }

@@ -20,8 +20,8 @@ use crate::membership::register::Register;
 /// member cannot force one after every block.
 const ASKED_BLOCKS_MIN: u64 = 8;
 
-/// How many blocks the latest snapshot has to become a checkpoint before a snapshot that a member
-/// requests may replace it.
+/// A member's request cannot replace the latest snapshot for this many blocks, unless that snapshot
+/// has become a checkpoint. This gives the committee time to certify it.
 const TRY_BLOCKS: u64 = 1024;
 
 /// The state of the snapshot schedule.
@@ -34,7 +34,8 @@ pub struct Snapshots {
     pub bytes: u64,
     /// Whether a member has requested a snapshot.
     pub is_asked: bool,
-    /// The block of the snapshot that can still become a checkpoint.
+    /// The block at which the latest snapshot was taken, while that snapshot can still become a
+    /// checkpoint.
     pub open: Option<Link>,
 }
 
@@ -97,9 +98,10 @@ impl Snapshots {
         self.open == Some(named)
     }
 
-    /// Returns the height at which the next snapshot is due at the latest, and the number of
-    /// further bytes after which it is due. Either is `None` if that trigger is inactive. A
-    /// requested snapshot can come earlier, once the previous snapshot has become a checkpoint.
+    /// Returns the two triggers for the next snapshot: the height at which it is due, and how many
+    /// more bytes of operations make it due. A trigger that is inactive is `None`. If a member
+    /// requests a snapshot, it can come earlier, once the previous snapshot has become a
+    /// checkpoint.
     pub fn due(&self, rules: &CheckpointRules) -> (Option<Height>, Option<u64>) {
         let count = u64::from(rules.every_blocks);
         let by_count = (count > 0).then(|| self.last.plus(count));

@@ -139,7 +139,9 @@ impl Bench<'_> {
             if before.operation != digest {
                 return Fate::Refused(Verdict::Conflict);
             }
-            // Extend the expiry. Otherwise this copy could execute after the first is forgotten.
+            // Remember the transaction until this copy's later expiry. Otherwise the ledger would
+            // forget the first execution while this copy is still valid, and could execute it
+            // again.
             if expiry > before.expiry {
                 self.judgement.extended.push((name, expiry));
             }

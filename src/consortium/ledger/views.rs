@@ -26,11 +26,11 @@ use crate::crypto::{Digest, Domain, Hasher, threshold};
 use crate::membership::register::{Footing, Register, Stage, ThresholdKey};
 use crate::mutants::{self, Mutant};
 
-/// Returns the next committee if a sample is needed but no beacon is available to draw it.
+/// Chooses the next committee when it should be drawn at random but no random beacon is available.
 ///
-/// The current committee members that are still eligible stay on the committee. If more than f are
-/// no longer eligible, all eligible members form the committee instead. Returns `None` if that
-/// would exceed the maximum committee size, and the current view then continues.
+/// The current committee members stay, except those that are no longer eligible. If that would
+/// remove more than f of them, the next committee consists of all eligible members of the ledger
+/// instead. If those are too many for a committee, returns `None`, and the current view continues.
 fn kept(register: &Register, footing: &Footing) -> Option<Vec<MemberId>> {
     let seats = register.seats().iter().map(|seat| seat.member);
     let sizes = Sizes::of(seats.len());
@@ -260,11 +260,13 @@ impl Ledger {
         self.parts.views.drawn(signature, &self.register)
     }
 
-    /// Returns `body`, or an empty body if it belongs to a control block, such as a
-    /// reconfiguration, that cannot take effect.
+    /// Returns the body that the block is applied with. This is normally `body` itself. An invalid
+    /// or outdated control block, such as a reconfiguration that is not due, gets an empty body
+    /// instead.
     ///
-    /// Such a body was voted on without the ledger's state, and could name any committee. If the
-    /// header committed to it, its certificate would look like proof that the view had ended.
+    /// Members vote on control blocks without consulting the ledger's state, so a faulty leader can
+    /// get one decided that names any committee. If the header committed to that body, the block's
+    /// certificate would look like proof that the view had ended.
     pub(crate) fn effective(&self, body: Body) -> Body {
         let (views, register) = (&self.parts.views, &self.register);
         let has_effect = match (&body, &self.due) {

@@ -164,17 +164,18 @@ impl Consortium {
                 self.note_held(digest, out);
                 self.on_arrived(now, &digest, out);
             }
-            // The batch's sender is retransmitting because nothing commits the batch, so the leader
-            // may be down. All members must learn that a quorum holds the batch. Otherwise only the
-            // sender would ask for a new leader.
+            // We already have this batch, so its sender is retransmitting it because it has not
+            // been committed. The leader may be down. Acknowledge the batch to all members, so that
+            // they learn that a quorum holds it. Otherwise only the sender would ask for a new
+            // leader.
             pool::Taken::Known => self.note_held(digest, out),
             pool::Taken::Late | pool::Taken::OverQuota => {}
         }
     }
 
-    /// Records a member's acknowledgement of `digests`. If we lead, or there is no leader, also
-    /// fetches batches that we dropped as redundant but that other members still expect to be
-    /// ordered (see `duplicates`).
+    /// Records that a member has acknowledged the batches in `digests`. We may have dropped one of
+    /// them as redundant while other members still wait for it to be ordered (see `duplicates`). If
+    /// we are the leader, or the committee has no leader, we then fetch that batch again.
     pub(crate) fn on_held(&mut self, now: Time, from: MemberId, digests: &[Digest], out: &mut Out) {
         let Some(seat) = self.view.seat_of(&from) else {
             return;

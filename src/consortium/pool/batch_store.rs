@@ -111,9 +111,9 @@ impl BatchStore {
         self.used.len()
     }
 
-    /// Estimates how much of other members' work is ordered before our own backlog is done. `own`
-    /// is the cost of our backlog. A fair leader takes no more from any other member than from `me`
-    /// in that time.
+    /// Estimates how much work from other members will be ordered before our own backlog is
+    /// cleared. `own` is the amount of work in our backlog. A fair leader serves all members
+    /// equally, so each other member adds at most `own`.
     pub(super) fn before(&self, me: &MemberId, own: u64) -> u64 {
         let others = self.used.iter().filter(|(origin, _)| *origin != me);
         others.map(|(_, used)| cost(*used).min(own)).sum()

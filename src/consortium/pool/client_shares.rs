@@ -1,16 +1,19 @@
 //! Divides this member's admission capacity between clients, so that one client cannot lock out the
 //! others.
 //!
-//! A client's *fair share* is 1/[`FAIR_SHARE`] of the capacity, divided by the number of active
-//! clients in its class. A client that exceeds its fair share is admitted only while the pool is
-//! less than [`CROWDED`] full. The k-th active client's fair share is 1/k of the first one's, so
-//! the fair shares of a class form a harmonic series, whose sum stays below 12/64 of the capacity.
-//! The room above [`CROWDED`] is 24/64, which is enough for both classes.
+//! Clients fall into two classes: *known* clients, which had a transaction executed recently, and
+//! *new* clients. A client's *fair share* is 1/[`FAIR_SHARE`] of the capacity, divided by the
+//! number of active clients in its class. A client may exceed its fair share only while the pool is
+//! less than [`CROWDED`] full.
+//!
+//! The remaining 24/64 of the capacity always has room for all fair shares. The k-th client to
+//! become active gets 1/k of the first client's share, so one class's shares form a harmonic series
+//! whose sum stays below 12/64 of the capacity.
 //!
 //! Invariants:
-//! - The total admitted weight stays within the capacity.
+//! - The admitted transactions never exceed the capacity.
 //! - A client within its fair share is never rejected because of other clients.
-//! - A group is counted once, from its admission until it is released.
+//! - A group of transactions is counted once, from its admission until it is released.
 
 use std::collections::BTreeMap;
 
@@ -182,7 +185,8 @@ impl Admitted {
         let (signed, group) = checked.into_inner();
         let queued = Queued { signed, group };
         let (class, mut weight) = (self.class(&queued.group.client), queued.weight());
-        // Cap the charge for expected reads, so that any transaction group fits into an empty pool.
+        // Expected reads count against the pool's capacity. Cap that amount, so that any group of
+        // transactions fits into an empty pool.
         let charge_max = self.bound.share(1, NEW_SHARE).bytes;
         weight.read_bytes = read_bytes.min(charge_max.saturating_sub(weight.bytes));
         // Check the queue's size separately. A group that was committed through another member no

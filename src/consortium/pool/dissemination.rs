@@ -128,9 +128,10 @@ impl Consortium {
         }
     }
 
-    /// Sends our batches to a committee member that has reconnected and may be needed for their
-    /// quorum, or to the whole committee after a leader change. Sends at most [`FETCH_BYTES`], and
-    /// leaves the rest to retransmission.
+    /// Sends our uncommitted batches to `to`. This is called for a committee member that has
+    /// reconnected, because the batches may need its acknowledgement to reach a quorum. It is also
+    /// called for the whole committee after a leader change. At most [`FETCH_BYTES`] are sent now,
+    /// and periodic retransmission sends the rest.
     pub(crate) fn give_batches(&self, to: To<MemberId>, out: &mut Out) {
         let mut bytes = 0;
         for batch in self.to_spread() {

@@ -31,10 +31,10 @@ use crate::crypto::{Digest, Verified};
 use crate::machine::{Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// How long after we drop a redundant batch its copies and acknowledgements are ignored as late
-/// arrivals. After this time, they show that the sender is still waiting for the batch to be
-/// ordered. It is shorter than the delay before members acknowledge a batch to the whole committee,
-/// so that those acknowledgements are not ignored.
+/// A grace period after we drop a redundant batch. During it, copies and acknowledgements of the
+/// batch are ignored as late arrivals. After it, they mean that the sender is still waiting for the
+/// batch to be ordered. The period must end before members broadcast their delayed acknowledgements
+/// to the committee, or we would ignore those too.
 const ECHO_ENDS: Span = Span::from_ms(100);
 
 /// How long after a batch's arrival we expect to have all its holders' acknowledgements. This is
@@ -97,8 +97,8 @@ impl Pool {
     /// for. Prefers a batch that is already proposed, and otherwise takes the earliest.
     pub(super) fn elsewhere(&self, group: &Group) -> Option<Digest> {
         let places = self.group_index.of(group).iter();
-        // A batch that was already committed is only here because a proposal names it again, and
-        // will be removed with that proposal.
+        // Skip batches that are already committed. Such a batch is still in the pool only because a
+        // new proposal refers to it, and it is removed together with that proposal.
         let places = places.filter(|digest| !self.committed.contains(digest));
         let mut places = places.filter(|digest| self.may_adopt(digest)).copied();
         let first = places.next()?;
@@ -152,9 +152,9 @@ impl Pool {
         (now - entry.since >= ECHOED).then_some(true)
     }
 
-    /// Moves a batch from its sender's queue to the queue of `by`, another member that wants it
-    /// ordered, if that queue is shorter. Otherwise a faulty sender could delay a client's
-    /// transactions by placing them behind a flood of its own batches.
+    /// Moves a batch from its sender's queue to the queue of the member `by`, if that queue is
+    /// shorter. `by` also wants the batch ordered. Without this, a faulty sender could delay a
+    /// client's transactions by queueing them behind a flood of its own batches.
     pub(super) fn shorten(&mut self, digest: &Digest, by: MemberId) {
         let Some(entry) = self.batch_store.get(digest) else {
             return;
@@ -185,8 +185,9 @@ impl Pool {
         while let Some(queued) = self.own.next(&open, most) {
             let found = self.elsewhere(&queued.group);
             if found.is_some() || ledger.has_ended(&queued.group) {
-                // Adopt the batch now, so that it counts against the limit on adopted batches when
-                // the next group is checked.
+                // Take responsibility for the other member's batch now. The number of bytes that we
+                // adopt in this way is limited, and the check for the next transaction group must
+                // include this batch.
                 adopted.extend(found.and_then(|digest| self.adopt(&digest, now)));
                 self.own.release(std::slice::from_ref(&queued.group));
             } else {
@@ -280,10 +281,10 @@ impl Pool {
     /// Returns whether to accept an incoming batch that is not in the pool. `is_settled` says that
     /// ordering it would have no effect on the ledger.
     ///
-    /// A batch can be committed and yet not settled, if its transactions got
-    /// [`Verdict::Busy`](crate::consortium::Verdict::Busy) and can still execute. A member that
-    /// skipped that block by loading a checkpoint keeps retransmitting the batch, so we then allow
-    /// it to be ordered again.
+    /// Ordering a committed batch again can still have an effect, if its transactions were rejected
+    /// with [`Verdict::Busy`](crate::consortium::Verdict::Busy) the first time. A member that
+    /// loaded a checkpoint may never have seen that block, and then keeps retransmitting the batch.
+    /// In that case we allow the batch to be ordered again.
     pub fn wants(&mut self, digest: &Digest, is_settled: bool, now: Time) -> bool {
         if !is_settled && !self.committed.contains(digest) {
             return true;
@@ -309,9 +310,10 @@ impl Pool {
         is_wanted
     }
 
-    /// Records that `by` has acknowledged a batch that we dropped a while ago. Returns how many
-    /// committee members have done so, and therefore still wait for the batch to be ordered.
-    /// Returns 0 for any other batch, and for a repeated acknowledgement.
+    /// Records that the committee member `by` has acknowledged a batch that we dropped a while ago.
+    /// This shows that the member is still waiting for the batch to be ordered. Returns the number
+    /// of such waiting members. Returns 0 if we did not drop the batch or dropped it only just now,
+    /// or if `by` was already counted.
     pub fn miss(&mut self, digest: &Digest, by: Seat, now: Time) -> usize {
         let is_known = self.batch_store.get(digest).is_some() || self.committed.contains(digest);
         let dropped = self.superfluous.get_mut(digest).filter(|_| !is_known);

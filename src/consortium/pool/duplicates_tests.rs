@@ -1,5 +1,5 @@
-//! Asking again: a transaction is in one batch, and a member that is asked for it spreads
-//! that batch.
+//! Tests for transactions that a client submits to several members. A member that finds the
+//! transaction in another member's batch retransmits that batch instead of creating its own.
 
 use super::tests::{
     FAR, NOW, admit, apply, batch, flush, group, groups_of, hold_by, ledger, member, one, picked,
@@ -7,7 +7,7 @@ use super::tests::{
 };
 use super::*;
 
-/// Batches that are here and that this member spreads.
+/// Returns the digests of the batches that this member is responsible for retransmitting.
 fn own(pool: &Pool) -> Vec<Digest> {
     pool.own().map(|batch| batch.digest).collect()
 }
@@ -33,7 +33,8 @@ fn a_group_in_a_batch_of_another_is_not_taken_in_and_that_batch_is_ours_too() {
     for _ in 0..3 {
         admit(&mut pool, group(1, 1, FAR, 10)).expect("it is under way");
         assert!(flush(&mut pool).is_empty(), "no second copy");
-        // Its origin may have given it to nobody else: we spread it, and replace leaders for it.
+        // The batch's creator may not have sent it to anyone else. We must therefore retransmit it,
+        // and ask for a new leader if it is not ordered.
         assert_eq!(own(&pool), [theirs.digest]);
         assert!(pool.has_work());
     }
@@ -161,7 +162,7 @@ fn a_batch_whose_groups_executed_in_others_leaves_and_comes_back_for_who_insists
         !pool.insists(&copy.digest, NOW),
         "a dropped batch must not be restored at once, because its sender may only be lagging"
     );
-    // A member of an earlier release waits for a block that names it.
+    // A member that runs an older release keeps waiting for the batch to appear in a block.
     let later = NOW + Span::from_ms(150);
     let said = [1, 1, 2].map(|seat| pool.miss(&copy.digest, Seat(seat), later));
     assert_eq!(said, [1, 0, 2], "each counts once");
@@ -176,7 +177,8 @@ fn a_batch_whose_groups_executed_in_others_leaves_and_comes_back_for_who_insists
 #[test]
 fn a_committed_batch_that_can_still_execute_is_ordered_again_for_who_insists() {
     let mut pool = pool();
-    let busy = one(1, 1, 10); // It met a full memory.
+    // Its transaction was rejected because the duplicate detection table was full.
+    let busy = one(1, 1, 10);
     pool.commit(Height(1), &[busy.digest]);
     assert!(!pool.wants(&busy.digest, false, NOW), "a late copy");
     let later = NOW + Span::from_ms(150);
@@ -188,7 +190,7 @@ fn a_committed_batch_that_can_still_execute_is_ordered_again_for_who_insists() {
         !pool.wants(&busy.digest, false, later),
         "once more is enough"
     );
-    // Where it executed nobody takes it, whoever insists.
+    // Once the batch has executed, the pool rejects it even if a member keeps sending it.
     assert!(pool.wants(&busy.digest, true, later + Span::from_ms(150)));
     assert_eq!(pool.add(member(1), busy, later), Taken::Late);
 }
@@ -237,7 +239,8 @@ fn a_member_sees_to_no_more_batches_of_others_than_it_may() {
     }
     let ours = own(&pool).len();
     assert_eq!(ours, most / size);
-    // Nor where all of them come while the groups wait.
+    // Repeat the check with the other members' batches arriving while our transactions are still
+    // queued.
     let mut waiting = super::tests::pool();
     for sequence in 0..20 {
         admit(&mut waiting, group(1, sequence, FAR, 10)).expect("there is room");
@@ -285,7 +288,7 @@ fn an_origin_delays_a_group_behind_its_own_flood_no_longer_than_another_brings_i
     }
     let held_back = ready(&mut pool, 1, &one(1, 1, 10));
     assert!(!picked(&pool, 2_000_000).contains(&held_back));
-    // The member that was asked for it as well spreads it.
+    // The client also submitted the transaction to member 2, which now retransmits the batch.
     assert_eq!(pool.add(member(2), one(1, 1, 10), NOW), Taken::Known);
     assert!(picked(&pool, 2_000_000).contains(&held_back));
     assert_eq!(pool.batch_store.used(&member(2)).transactions, 1);
@@ -307,7 +310,9 @@ fn an_origin_delays_a_group_behind_its_own_flood_no_longer_than_another_brings_i
 fn a_batch_that_was_committed_before_and_is_proposed_again_is_no_place_for_a_group() {
     let mut pool = pool();
     let before = one(1, 1, 10);
-    pool.commit(Height(1), &[before.digest]); // It met a full memory.
+    // The batch is committed, but its transaction was rejected because the duplicate detection
+    // table was full.
+    pool.commit(Height(1), &[before.digest]);
     pool.mark_proposed(Height(2), &[before.digest]);
     assert_eq!(pool.add(member(1), before, NOW), Taken::New);
     admit(&mut pool, group(1, 1, FAR, 10)).expect("there is room");

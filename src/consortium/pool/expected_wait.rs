@@ -30,8 +30,8 @@ struct Stretch {
     since: Time,
     /// The estimated work, in bytes, of the blocks applied in the interval.
     cost: u64,
-    /// Whether there was a backlog throughout: after each block, at least as much work remained as
-    /// the block contained.
+    /// Whether the ledger was under load for the whole interval. It was if, after every block, the
+    /// remaining backlog was at least as large as that block.
     is_loaded: bool,
 }
 

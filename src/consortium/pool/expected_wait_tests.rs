@@ -1,4 +1,5 @@
-//! What a pool refuses: nothing where little waits, and the rest of an overload before a timer.
+//! Tests for admission control. The pool must admit everything under light load, and must reject
+//! excess load before the backlog can cause a leader timeout.
 
 use super::tests::{
     FAR, NOW, admit_within, flush, group, groups_of, hold_by, member, one, pool, ready,
@@ -6,33 +7,33 @@ use super::tests::{
 use super::*;
 use crate::crypto::PublicKey;
 
-/// The progress timeout of these tests, and half of it.
+/// The progress timeout in these tests. `PATIENCE`, the longest acceptable wait, is half of it.
 const TIMEOUT: Span = Span::from_ms(500);
 const PATIENCE: Span = Span::from_ms(250);
-/// Transactions in a group, and what it has of a block.
+/// The number of transactions that a client submits together, and their size in a block.
 const GROUP: u64 = 50;
 const GROUP_BYTES: usize = 6_300;
-/// What a block takes beside its groups.
+/// The fixed time that each block takes, in addition to the time for its transactions.
 const BLOCK: Span = Span::from_ms(8);
 
-/// A group under way: whose, since when, and how many transactions it has.
+/// A submission in flight: its client, its submission time and its number of transactions.
 type Sent = (u16, Time, usize);
 
-/// A ledger with a server that does `capacity` groups of [`GROUP`] per second, and a pool before
-/// it.
+/// A simulated ledger that takes its transactions from a real pool. It executes `capacity` groups
+/// of [`GROUP`] transactions per second.
 pub(super) struct Model {
     pub(super) pool: Pool,
     now: Time,
     capacity: u64,
     height: Height,
-    /// What executes, until when.
+    /// The time at which the executing block finishes, and the digests of its batches.
     block: Option<(Time, Vec<Digest>)>,
     sent: BTreeMap<(PublicKey, Digest), Sent>,
     pub(super) offered: u64,
     pub(super) admitted: u64,
-    /// Transactions that executed, by client.
+    /// The number of executed transactions, by client.
     pub(super) executed: BTreeMap<u16, usize>,
-    /// How long each client's groups took.
+    /// The latency of each submission, by client.
     pub(super) took: BTreeMap<u16, Vec<Span>>,
     retry_most: u64,
 }
@@ -54,7 +55,8 @@ impl Model {
         }
     }
 
-    /// Runs `ms` milliseconds while clients offer `rate` groups per second, each from another key.
+    /// Simulates `ms` milliseconds with `rate` submissions per second, each from a different
+    /// client.
     fn run(&mut self, ms: u64, rate: u64) {
         let (start, before) = (self.now, self.offered);
         for _ in 0..ms {
@@ -66,13 +68,14 @@ impl Model {
         }
     }
 
-    /// A millisecond passes.
+    /// Advances the simulation by one millisecond.
     pub(super) fn tick(&mut self) {
         self.now.0 += 1_000;
         self.serve();
     }
 
-    /// `client` offers a group of so many transactions; whether it was admitted.
+    /// Submits a group of `transactions` transactions from `client`, and returns whether the pool
+    /// admitted it.
     pub(super) fn offer(&mut self, client: u16, transactions: u64) -> bool {
         self.offered += 1;
         let first = self.offered * GROUP;
@@ -94,12 +97,13 @@ impl Model {
         }
     }
 
-    /// The same, whatever comes of it.
+    /// Like `offer`, but ignores whether the pool admitted the transactions.
     pub(super) fn flood(&mut self, client: u16, transactions: u64) {
         self.offer(client, transactions);
     }
 
-    /// Ends the block whose time is over, and begins the next with all that fits.
+    /// Finishes the executing block if its time is up, and starts the next block with as many
+    /// batches as fit.
     fn serve(&mut self) {
         if let Some((_, batches)) = self.block.take_if(|(end, _)| *end <= self.now) {
             self.end(&batches);
@@ -143,7 +147,7 @@ impl Model {
         self.pool.measure(self.now, TIMEOUT, &block);
     }
 
-    /// Transactions that executed.
+    /// Returns the total number of executed transactions.
     pub(super) fn all(&self) -> usize {
         self.executed.values().sum()
     }
@@ -194,7 +198,7 @@ fn a_batch_that_a_faulty_origin_gave_to_us_alone_makes_no_ledger_look_slow() {
     let mut model = Model::new(200);
     let alone = one(60_000, 1, 900_000);
     assert_eq!(model.pool.add(member(3), alone, NOW), Taken::New);
-    model.run(30_000, 1); // Little is asked of it.
+    model.run(30_000, 1); // A long period of light load.
     let admitted = (0..20).filter(|client| model.offer(*client, GROUP));
     assert_eq!(admitted.count(), 20);
 }
@@ -219,7 +223,7 @@ fn a_member_admits_what_keeps_the_ledger_busy_whatever_was_measured_and_little_m
     pool.expected_wait.applied(NOW, 1, 1);
     for step in 1..100 {
         pool.expected_wait
-            .applied(Time(NOW.0 + step * 1_000_000), 1, 1); // a byte a second
+            .applied(Time(NOW.0 + step * 1_000_000), 1, 1); // One byte per second.
     }
     assert!(pool.expected_wait.wait(1) >= PATIENCE);
     let size = 20_000;
@@ -242,9 +246,10 @@ fn a_ledger_that_was_slow_for_long_is_found_out_when_it_is_fast_again() {
     pool.expected_wait.applied(NOW, 1, 1);
     for step in 1..100 {
         pool.expected_wait
-            .applied(Time(NOW.0 + step * 1_000_000), 1, 1); // a byte a second
+            .applied(Time(NOW.0 + step * 1_000_000), 1, 1); // One byte per second.
     }
-    // From now on each block takes all there is, which is little: more is refused.
+    // From now on, each block is small and leaves no backlog, because the pool rejects further
+    // transactions.
     for step in 0..100 {
         pool.expected_wait
             .applied(Time(NOW.0 + 100_000_000 + step * 10_000), 6_000, 0);
@@ -281,8 +286,8 @@ fn a_pause_of_the_ledger_measures_nothing() {
     assert_eq!(pool.expected_wait.wait(1 << 20), before);
 }
 
-/// The whole path counts: what others have on their way, ordered or not, and not only our own
-/// queue.
+/// The predicted wait must include other members' unapplied batches, whether or not they are
+/// ordered yet, and not only our own queue.
 #[test]
 fn what_all_origins_have_on_their_way_makes_a_member_refuse_what_would_come_too_late() {
     let backlog = |origins: u8| {

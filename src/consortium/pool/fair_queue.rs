@@ -37,8 +37,9 @@ impl Queued {
     }
 }
 
-/// How many idle clients keep their position in the fair queue, beyond one for each queued
-/// transaction group. If there are more, all idle clients are forgotten.
+/// Limits how many idle clients keep their position in the fair queue. The limit is this number
+/// plus the number of queued transaction groups. When it is exceeded, the positions of all idle
+/// clients are discarded.
 const RESTING_MAX: usize = 1_024;
 
 /// The totals for one client's queued transaction groups.

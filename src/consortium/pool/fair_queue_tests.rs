@@ -1,4 +1,5 @@
-//! Fairness between clients: a client that floods waits for itself, however many keys it has.
+//! Tests for fairness between clients. A client that floods the pool must mainly delay its own
+//! transactions, even if it uses many keys.
 
 use proptest::prelude::*;
 
@@ -6,14 +7,16 @@ use super::expected_wait_tests::Model;
 use super::tests::{FAR, admit, groups_of, pool};
 use super::*;
 
-/// Groups that the model's ledger does in a second.
+/// The number of transaction groups that the simulated ledger executes per second.
 const CAPACITY: u64 = 400;
-/// A client that asks for little, and its first rival.
+/// The IDs of a client that submits little, and of the first client that floods the pool.
 const POLITE: u16 = 1;
 const FLOODER: u16 = 100;
 
-/// Ten seconds in which the polite client sends a transaction every 20 ms, and others as `flood`
-/// says for each millisecond. Gives how many of its own were refused, and the p99 of the others.
+/// Simulates ten seconds in which a well-behaved client submits one transaction every 20 ms.
+/// `flood` is called every millisecond to add load from other clients. Returns how many of the
+/// well-behaved client's transactions were rejected, the p99 latency of its executed transactions,
+/// and the model.
 fn beside(flood: impl Fn(&mut Model, u64)) -> (u64, Span, Model) {
     let mut model = Model::new(CAPACITY);
     assert!(model.offer(POLITE, 1));
@@ -37,7 +40,7 @@ fn a_client_beside_the_flood_of_another_is_never_refused_and_waits_little_longer
     let (refused, alone, _) = beside(|_, _| {});
     assert_eq!(refused, 0);
     let (refused, beside, model) = beside(|model, _| {
-        // Five times what the ledger can do.
+        // Submit five times as much as the ledger can execute.
         (0..2).for_each(|_| model.flood(FLOODER, 50));
     });
     assert_eq!(refused, 0, "for what another queued");
@@ -91,7 +94,8 @@ fn clients_that_flood_alike_are_served_alike_whatever_the_size_of_their_groups()
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// The property: whatever others have here, and in whichever order they came.
+    /// A client within its fair share is always admitted, whatever other clients have submitted and
+    /// in whatever order.
     #[test]
     fn nobody_within_its_fair_share_is_refused_for_what_others_have(
         offers in prop::collection::vec((0..200u16, 1..250u64), 1..600),

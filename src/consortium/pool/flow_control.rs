@@ -21,15 +21,16 @@ const TARGET: Span = Span::from_ms(60);
 /// The target latency, as a multiple of the latency of a batch that did not queue behind our other
 /// batches. It applies only if the result exceeds [`TARGET`].
 const LONES: u64 = 2;
-/// The cap on the target that results from [`LONES`]. A batch that is this slow without any queue
-/// of our own may be waiting behind other members' batches. If every member then aimed for twice
-/// that latency, they would keep lengthening the shared queue.
+/// A cap on the target latency that is computed by multiplying the baseline latency by [`LONES`]. A
+/// baseline this high may be caused by waiting behind other members' batches. If every member then
+/// aimed for twice its baseline, the shared queue would keep growing.
 const DOUBLED_MAX: Span = Span::from_ms(1_000);
 /// The highest target latency.
 const TARGET_MAX: Span = Span::from_ms(5_000);
-/// Bounds on the work in flight, in bytes. `FIRST` is the initial limit, `LEAST` the minimum and
-/// `MOST` the maximum. Near the target latency the limit grows by `STEP`, and far below it by half.
-/// At the minimum limit, less than `LITTLE` in flight counts as nothing.
+/// The limit on the work in flight, in bytes, starts at `FIRST` and stays between `LEAST` and
+/// `MOST`. It grows by `STEP` if the measured latency is near the target, and by 50% if the latency
+/// is far below the target. When the limit is `LEAST`, a new batch is sent only if less than
+/// `LITTLE` is in flight.
 const FIRST: u64 = 128 << 10;
 const LEAST: u64 = 32 << 10;
 const LITTLE: u64 = LEAST / 8;
@@ -41,8 +42,8 @@ const STEP: u64 = 32 << 10;
 struct Probe {
     batch: Digest,
     since: Time,
-    /// Whether the batch did not queue behind our other batches, so that it measures the baseline
-    /// latency.
+    /// Whether this batch had none of our other batches ahead of it. If so, its latency is the
+    /// baseline latency.
     is_lone: bool,
 }
 

@@ -295,8 +295,9 @@ impl Pool {
         let own = self.own.before(&group.0, &group.1);
         let others = self.batch_store.before(&self.options.me, own);
         let wait = self.expected_wait.wait(own + others);
-        // Always admit up to twice the flow control limit. That limit only grows while transactions
-        // are queued, so without a queue we would never find out that the ledger can handle more.
+        // Always admit transactions until we hold twice as much work as flow control allows in
+        // flight. The flow control limit grows only while transactions are queued, so without this
+        // surplus we would never discover that the ledger can handle more.
         let is_idle = self.own.total() == Weight::default() || own <= 2 * self.flow_control.limit();
         if wait > patience && !is_idle {
             let late = Span(wait.0 - patience.0).as_ms();
@@ -311,8 +312,9 @@ impl Pool {
     /// Returns how long to collect transactions before building a batch.
     ///
     /// If none of our batches is in flight, a transaction is normally sent at once. Otherwise the
-    /// delay grows with the time that our batches spend in queues. Under such load, a member with
-    /// several clients also waits briefly for the clients that its last batch has just served.
+    /// delay grows with the queueing delay that our batches experience. Under such load, a member
+    /// with several clients also waits briefly after a batch commits, because that batch's clients
+    /// are likely to submit again.
     pub fn gathers_for(&self) -> Span {
         let queued = self.flow_control.queued();
         match self.has_own() {
@@ -334,11 +336,12 @@ impl Pool {
     }
 
     /// Builds batches from the queued transaction groups, as far as flow control allows. Returns
-    /// the new batches, which the caller must save and send, and the batches that were [`Adopted`]
-    /// because they already contain some of the groups.
+    /// the new batches, which the caller must save and send. Also returns other members' batches
+    /// that already contain some of the groups (see [`Adopted`]).
     ///
-    /// If a new batch would be identical to a committed one and is too large to be padded, its
-    /// groups are dropped, and their clients must sign them again.
+    /// Members ignore a batch that is identical to a committed one, so such a batch is padded to
+    /// change its digest. If it is too large to pad, its transactions are dropped, and their
+    /// clients must sign them again.
     pub fn flush(
         &mut self,
         ledger: &Ledger,

@@ -9,8 +9,9 @@ use crate::committee::MemberId;
 
 /// The total size of batches at which a leader closes a block.
 pub const BLOCK_BYTES_TARGET: usize = 2 << 20;
-/// A lower bound on the average size of full blocks. It is half the target, because the size of a
-/// full block plus the size of the batch that did not fit into it exceeds the target.
+/// A lower bound on the average size of full blocks. A block is full when the next batch would take
+/// it over the target size. That batch goes into a later block, so blocks average at least half the
+/// target.
 const FULL_BLOCK_BYTES: u64 = BLOCK_BYTES_TARGET as u64 / 2;
 /// How many blocks may omit a batch that a quorum holds before we suspect censorship. Twice the
 /// consensus window, and an allowance for the sender's backlog, are added to this.
@@ -45,14 +46,15 @@ impl Options {
         }
     }
 
-    /// Returns how many blocks may omit a batch that a quorum holds before the leader is suspected
-    /// of censorship. `queue` is the backlog of the member that sent the batch (its origin), and
-    /// `origins` is the number of members with a backlog.
+    /// Returns how many blocks may omit a batch that a quorum holds before we suspect the leader of
+    /// censorship. `queue` is the backlog of the member that sent the batch, and `origins` is the
+    /// number of members with a backlog.
     ///
-    /// Two consensus windows and a margin are always allowed, because those blocks may have been
-    /// proposed before the acknowledgements reached the leader. We add the blocks that a fair
-    /// leader needs for `queue`. The leader may have a longer queue for this origin than we do, up
-    /// to the origin's quota, but that can only explain blocks that were full.
+    /// The base allowance is two consensus windows plus a margin, because those blocks may have
+    /// been proposed before the leader received the acknowledgements. We add the number of blocks
+    /// that a fair leader needs to order `queue`. The sender may also have sent the leader more
+    /// batches than it sent us, up to its quota. Those would fill the blocks, so they raise only
+    /// the allowance for full blocks.
     pub(super) fn allowance(&self, queue: Weight, origins: usize) -> Allowance {
         let origins = origins.max(self.members_count) as u64;
         let drain = |queue: Weight| {

@@ -40,8 +40,8 @@ pub struct Overtaken {
 /// How many blocks may be ordered without a batch before we suspect the leader of censoring it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Allowance {
-    /// The number of blocks until we first retransmit the batch as a reminder. After that reminder,
-    /// the same number of non-full blocks leads to a complaint about the leader.
+    /// After this many blocks have omitted the batch, we retransmit it to remind the leader. If the
+    /// same number of blocks then omit it although they have room, we complain about the leader.
     pub(super) blocks: u64,
     /// The number of full blocks that may follow the first reminder before we complain about the
     /// leader.

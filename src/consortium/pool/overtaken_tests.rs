@@ -1,15 +1,17 @@
-//! A leader that passes over a batch is reminded and then blamed; a correct one never is.
+//! Tests for censorship detection. If a leader keeps omitting a batch, members first retransmit the
+//! batch and then complain. They never complain about a correct leader.
 
 use super::tests::{NOW, hold_by, one, pool, ready};
 use super::*;
 
 const WINDOW: u64 = 8;
-/// Blocks that pass before the first reminder of a small batch.
+/// The number of blocks that may omit a small batch before it is first retransmitted.
 const HALF: u64 = 2 * WINDOW + TURN_BLOCKS_LEAST + 1;
-/// No reminder is on its way for longer.
+/// The longest time that a retransmitted batch takes to reach the leader.
 const PATIENCE: Span = Span::from_ms(500);
 
-/// Applies a block of `batches` long after the one before and gives what it leads to.
+/// Applies a block that contains `batches`, at least `PATIENCE` after the previous block. Returns
+/// the retransmissions and the complaint that the block triggers, if any.
 fn apply(pool: &mut Pool, height: u64, batches: &[Digest]) -> Overtaken {
     let bytes = batches.iter().filter_map(|digest| pool.get(digest));
     let bytes = bytes.map(|batch| batch.bytes.len()).sum();
@@ -21,7 +23,7 @@ fn apply(pool: &mut Pool, height: u64, batches: &[Digest]) -> Overtaken {
     )
 }
 
-/// Applies a block of `batches` with so many bytes.
+/// Applies a block at the time `now`. The block contains `batches` and has a size of `bytes`.
 fn apply_at(
     pool: &mut Pool,
     now: Time,
@@ -37,7 +39,8 @@ fn apply_at(
     pool.measure(now, PATIENCE, &block)
 }
 
-/// Heights of `heights` at which empty blocks lead to reminders, and to complaints.
+/// Applies an empty block at each of `heights`. Returns the heights that triggered a
+/// retransmission, and those that triggered a complaint.
 fn events(pool: &mut Pool, heights: impl Iterator<Item = u64>) -> (Vec<u64>, Vec<u64>) {
     let (mut reminders, mut complaints) = (Vec::new(), Vec::new());
     for height in heights {
@@ -109,7 +112,7 @@ fn blocks_that_were_proposed_before_the_batch_was_ready_count_for_nothing() {
 
 #[test]
 fn a_leader_that_drains_a_deep_queue_fairly_is_never_blamed() {
-    // Four origins, each with a queue of full batches, and one that arrives all the time.
+    // Members 1 and 2 start with a backlog of large batches, and members 2 and 3 keep sending more.
     let mut pool = pool();
     let mut sequence = 0;
     let mut add = |pool: &mut Pool, origin: u8| {
@@ -148,7 +151,8 @@ fn reminders_of_one_block_are_bounded_and_none_is_forgotten() {
 #[test]
 fn full_blocks_excuse_a_leader_that_got_a_batch_last_of_all_that_its_origin_may_have_there() {
     let mut pool = pool();
-    // Its origin gave everybody this one first, and the leader all else that it may have there.
+    // The sender gave this batch to all members, but first filled its quota at the leader with
+    // other batches that we never see.
     ready(&mut pool, 1, &one(1, 1, 10));
     let share = pool.options.share();
     let queues = share.bytes as u64 * 4 / BLOCK_BYTES_TARGET as u64;

@@ -95,9 +95,10 @@ impl Consortium {
         }
     }
 
-    /// When a member reconnects, discards its old declaration that it cannot vote. The member will
-    /// repeat the declaration if it is still true. A declaration made since the disconnection is
-    /// kept, because it can arrive before we learn of the new connection.
+    /// Handles a member's reconnection by discarding its earlier declaration that it cannot vote.
+    /// The member repeats the declaration if it is still true. A declaration that arrived after the
+    /// disconnection is kept, because it came over the new connection before we were notified of
+    /// that connection.
     pub(crate) fn forget_vacancy(&mut self, of: &MemberId) {
         if self.vacancies.declared.get(of) == Some(&true) {
             self.vacancies.declared.remove(of);
@@ -120,8 +121,9 @@ impl Consortium {
         let (mut lost, mut reachable) = (Vec::new(), 0);
         for seat in self.view.seats() {
             let member = seat.member;
-            // A changed key shows that the member has rejoined, but only if the membership register
-            // is still in our view. In the next view, the keys differ anyway.
+            // If the member's registered key differs from its key in this view, it has rejoined and
+            // lost the old key. This test is valid only while the ledger's membership state is for
+            // our view, because keys change with every view.
             let rejoined = register.view() == self.view.id()
                 && register
                     .get(&member)

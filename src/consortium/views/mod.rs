@@ -40,8 +40,9 @@ const KEYS_EVERY: Span = Span::from_ms(250);
 /// How many [`KEYS_EVERY`] ticks may pass without a block during a view change before we expect the
 /// leader to propose one, even if it is empty.
 const WAITS_MAX: u32 = 8;
-/// How many blocks a leader may order instead of a required control block, such as a
-/// reconfiguration, before we complain. The first consensus window of blocks is not counted.
+/// How many ordinary blocks a leader may order while a control block, such as a reconfiguration, is
+/// due. After that, we complain. Blocks within one consensus window after the control block became
+/// due are not counted.
 const OWED_MAX: u64 = 8;
 
 /// Counts the blocks that the current leader has ordered although a control block, such as a
@@ -50,9 +51,9 @@ const OWED_MAX: u64 = 8;
 struct Passed {
     /// The number of consecutive blocks during which a control block has been required.
     run: u64,
-    /// The total number of blocks in this leader's term that took the place of a required control
-    /// block. The first consensus window of each run is excluded, because those blocks may have
-    /// been proposed before the control block was required.
+    /// How many ordinary blocks this leader has ordered during its term while a control block, such
+    /// as a reconfiguration, was due. Each time one becomes due, the next consensus window of
+    /// blocks is not counted, because those blocks may have been proposed earlier.
     owed: u64,
     since: Option<Time>,
 }
@@ -231,8 +232,8 @@ impl Consortium {
         // Allow for one retransmission, because the keys or votes that the leader needs may reach
         // it later than they reached us.
         let patience = self.ordering.timeout().max(KEYS_EVERY);
-        // The count accumulates over the leader's whole term, to catch a leader that announces one
-        // committee after another and never lets any of them start.
+        // Keep counting over the leader's whole term. Otherwise a leader could reset the count by
+        // selecting one next committee after another without ever installing any of them.
         let passed = &mut self.handover.passed;
         passed.run = if is_due { passed.run + 1 } else { 0 };
         if passed.run <= u64::from(self.options.genesis.parameters.window) {

@@ -133,8 +133,9 @@ impl Terms<'_> {
         parts.is_some_and(|parts| scheme::is_dealing(self.context, dealer, &parts))
     }
 
-    /// Returns whether `opening` proves that the receiver at index `place` got a wrong value. The
-    /// dealing must have passed [`Terms::is_dealing`], which has about the same cost.
+    /// Returns whether a receiver's complaint (`opening`) proves that the dealer sent it a wrong
+    /// secret share. `place` is the receiver's index. The dealing must already have passed
+    /// [`Terms::is_dealing`]. Both checks take about the same time.
     pub fn convicts(&self, dealer: u16, dealing: &[u8], place: usize, opening: &[u8]) -> bool {
         let parts = self.parts(dealing).filter(|_| place < self.receivers.len());
         parts.is_some_and(|parts| scheme::convicts(self, (dealer, &parts), place, opening))
