@@ -40,8 +40,8 @@ plants! {
     LockLost = "lock-lost",
     /// The current leader term is not restored after a crash.
     RegencyForgotten = "regency-forgotten",
-    /// A leader change selects the lock from the earliest leader term at a height, instead of the
-    /// latest.
+    /// If members report several locks for one height, a leader change selects the lock from the
+    /// earliest leader term instead of the latest.
     LowestLock = "lowest-lock",
     /// A claimed lock is accepted without its certificate.
     UnprovedLock = "unproved-lock",
@@ -88,7 +88,7 @@ plants! {
     EagerPersist = "eager-persist",
     /// A missing proposal or batch is never fetched.
     NoFetch = "no-fetch",
-    /// State is kept for heights outside the window, without any limit.
+    /// Consensus state is kept for heights arbitrarily far ahead, so memory use has no limit.
     NoWindow = "no-window",
     /// The signatures of votes are not verified.
     UncheckedVote = "unchecked-vote",
@@ -106,12 +106,13 @@ plants! {
     EndIgnored = "end-ignored",
     /// A bootstrapping member accepts a segment that does not match the manifest.
     AnySegment = "any-segment",
-    /// A bootstrapping member accepts a peer's report of its latest block even if the header
-    /// differs from the signed one.
+    /// A bootstrapping member accepts a peer's report of its latest block even if the reported
+    /// header is not the one that the peer signed.
     AnyAnchor = "any-anchor",
     /// A lagging member switches to fetching a checkpoint on the advice of a single peer.
     LoneHint = "lone-hint",
-    /// Advice to fetch a checkpoint still counts after the member has passed that checkpoint.
+    /// A member acts on peers' advice to fetch a checkpoint even after it has passed that
+    /// checkpoint.
     PassedHint = "passed-hint",
 }
 

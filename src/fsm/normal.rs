@@ -1,8 +1,9 @@
 //! The role of a member, which determines whether it votes and proposes.
 //!
 //! A starting member replays its log and then *synchronises*. It waits until a quorum, including
-//! itself, has reported its status and answered the rollback check. It then becomes a follower or
-//! the leader, and this machine dispatches consensus messages to `voting` and `repair`.
+//! itself, has reported its status and answered our check that our log was not rolled back, for
+//! example by a restore from a backup. It then becomes a follower or the leader, and this machine
+//! dispatches consensus messages to `voting` and `repair`.
 //!
 //! Invariants:
 //! - Only the states `follower`, `leader` and `checkpointing` send WRITE and ACCEPT.
@@ -82,9 +83,10 @@ pub(super) enum Event {
     Settle,
     /// A verified message from a committee member.
     Heard(Seat, Heard),
-    /// The replica has a payload for us to propose.
+    /// The replica asks us to propose this payload at this height.
     Propose(Height, Payload),
-    /// The replica has validated or rejected a payload.
+    /// The replica has checked the payload with this height and digest. The flag says whether it is
+    /// valid.
     Checked(Height, Digest, bool),
     /// The resend timer fired.
     Resend,
@@ -340,7 +342,8 @@ impl Normal {
         }
     }
 
-    /// Handles a peer's status by sending what it lacks, and by querying it if it is ahead.
+    /// Handles a peer's status. Sends the peer the messages that it is missing, and queries the
+    /// peer if it is ahead of us.
     fn on_status(&mut self, from: Seat, status: &Status, context: &mut Scene<'_>) {
         context.core.heard.insert(from, *status);
         if status.is_question {
@@ -357,8 +360,9 @@ impl Normal {
             }
         }
         let is_ahead = status.decided > context.core.decided && !context.core.has_open();
-        // Query a committee member that is ahead at most once until there is activity or the timer
-        // fires. Its response includes another status, which would otherwise cause a loop.
+        // If a committee member is ahead, query it once, and not again until there is activity or
+        // the timer fires. Its response includes another status, so querying on every status would
+        // loop.
         if is_ahead && self.asked_at != Some(context.core.moves) {
             self.asked_at = Some(context.core.moves);
             let question = context.core.status(true);

@@ -1,11 +1,11 @@
-//! Tracks whether a quorum of seats is able to vote.
+//! Tracks whether a quorum of committee members is able to vote.
 //!
 //! Time spent without a quorum says nothing about the leader's speed, so `progress_timeout`
 //! excludes it from its measurements.
 //!
-//! A seat counts as able from its first message that only a voting seat sends, until it disconnects
-//! or restarts. A seat whose log was rolled back sends no such message, so it is never counted
-//! again.
+//! Some messages are sent only by a member that can vote. A member is counted from the first such
+//! message until it disconnects or restarts. A member whose log was rolled back sends no such
+//! message, so it is never counted again.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +48,7 @@ impl Presence {
             // A member that cannot vote yet sends its status only as a query, so any other status
             // shows that it can vote.
             Message::Status(status) if !status.is_question => self.count(seat, true, now),
-            // Signed by another member.
+            // The sender only forwarded this message, so it does not show that the sender can vote.
             Message::Propose(..) | Message::Vote(_) | Message::StopData(..) => {}
             Message::Status(_) | Message::Stop(_) | Message::Sync(_) => {}
             Message::Decision(..) | Message::Fetch(..) | Message::Payload(..) => {}
@@ -69,7 +69,7 @@ impl Presence {
         }
     }
 
-    /// Records that the connection to `seat` went up (`stands`) or down.
+    /// Records that the connection to the member `seat` went up (if `stands` is true) or down.
     pub(super) fn link(&mut self, seat: Seat, stands: bool) {
         if stands {
             self.lost.remove(&seat);
@@ -84,7 +84,8 @@ impl Presence {
         self.lost.contains(&seat)
     }
 
-    /// Returns the last time at which there was no quorum, which is `now` if there is none.
+    /// Returns the last time at which fewer than a quorum of members could vote. Returns `now` if
+    /// that is still the case.
     pub(super) fn short_until(&self, now: Time) -> Time {
         if self.has_quorum() { self.since } else { now }
     }

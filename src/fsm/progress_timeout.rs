@@ -4,13 +4,13 @@
 //! leaders indefinitely. The timeout therefore follows a latency estimate, and backs off
 //! exponentially when that proves too low:
 //!
-//! - The estimate is three times a high percentile of the recent *laps*, the times between
-//!   successive advances of the decided prefix. It measures progress and not the age of requests,
-//!   so overload alone does not cause a leader change.
-//! - Each leader change at least doubles the timeout. If the old leader was alive, the expired wait
-//!   also counts as a lap, so the same false alarm does not recur.
-//! - Each advance halves the timeout, down to the estimate. It also decays while the ledger is
-//!   idle, so it recovers within seconds even under light load.
+//! - The estimate is three times a high percentile of the recent *laps*, where a lap is the time
+//!   between two increases of the height up to which all blocks are decided. It measures progress
+//!   and not the age of requests, so overload alone does not cause a leader change.
+//! - Each leader change at least doubles the timeout. If the old leader was alive, the time that we
+//!   waited for it also counts as a lap, so the same false alarm does not recur.
+//! - Each increase of that height halves the timeout, down to the estimate. It also decays while
+//!   the ledger is idle, so it recovers within seconds even under light load.
 //!
 //! The result is always within the bounds in [`PaceOptions`].
 
@@ -19,13 +19,13 @@ use std::collections::VecDeque;
 use crate::machine::{Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// The number of laps that are remembered. A lap is the time between two advances of the decided
-/// prefix.
+/// The number of latency measurements (laps) that are remembered. Each is the time between two
+/// consecutive decisions.
 const LAPS_MAX: usize = 100;
 /// Only latency measurements (laps) newer than this contribute to the percentile.
 const RECENT: Span = Span::from_ms(10_000);
-/// This many of the latest latency measurements count regardless of age, because a quiet ledger may
-/// have no recent ones.
+/// The number of newest latency measurements that are always used, however old they are. A quiet
+/// ledger may have no recent ones.
 const LAPS_LEAST: usize = 4;
 /// The slowest of the last [`LAPS_LEAST`] latency measurements is discarded as an outlier if it
 /// took this many times as long as the next slowest.
@@ -37,8 +37,9 @@ const HALVING: Span = Span::from_ms(500);
 const DOUBT: Span = Span::from_ms(2_000);
 /// The factor by which the timeout estimate exceeds the measured time between decisions.
 const MARGIN: u64 = 3;
-/// The expected duration of a leader change, as a multiple of the time that the STOP round took. It
-/// covers STOP-DATA, SYNC, PROPOSE, WRITE and ACCEPT, and the disk syncs between them.
+/// The expected duration of a leader change, as a multiple of the time that it took to collect a
+/// quorum of STOP messages. It covers STOP-DATA, SYNC, PROPOSE, WRITE and ACCEPT, and the disk
+/// syncs between them.
 const CHANGE_STEPS: u64 = 8;
 /// The maximum factor by which the timeout grows when a quorum of STOP messages was slow to form.
 /// The growth is capped because we may simply have sent our STOP long before the others.
@@ -56,12 +57,13 @@ pub struct PaceOptions {
     pub most: Span,
 }
 
-/// The current progress timeout and the measurements behind it.
+/// The current progress timeout and the latency measurements (laps) from which it is derived.
 ///
-/// A lap is the time since the previous advance of the decided prefix, or since work arrived. If
-/// the slowest height in the advance took longer from its first message to its decision, that time
-/// is used instead. Heights that one late message decides together thus count as one slow lap and
-/// not as many fast ones. Laps include disk and execution time.
+/// A lap ends whenever the height up to which all blocks are decided increases. It starts at the
+/// end of the previous lap, or when work arrives. If one of the newly decided blocks took longer
+/// than that from its first message to its decision, the longer time is used. So if one late
+/// message decides several blocks, they count as one slow lap and not as many fast ones. Laps
+/// include disk and execution time.
 #[derive(Clone, Debug)]
 pub(super) struct ProgressTimeout {
     options: PaceOptions,
@@ -70,7 +72,8 @@ pub(super) struct ProgressTimeout {
     set_at: Time,
     /// The time until which the timeout must not decrease.
     doubted_until: Time,
-    /// The end time and duration of each lap (the time between two advances of the decided prefix).
+    /// The end time and duration of each latency measurement (the time between two consecutive
+    /// decisions).
     laps: VecDeque<(Time, Span)>,
     /// When the current wait for a decision started.
     since: Option<Time>,
@@ -119,17 +122,18 @@ impl ProgressTimeout {
         self.doubted_until = now + DOUBT;
     }
 
-    /// Excludes the time up to `until`, when there was no quorum, from the current latency
-    /// measurement.
+    /// Excludes the time before `until` from the current latency measurement, because no quorum was
+    /// available during that time.
     pub(super) fn excuse(&mut self, until: Time) {
         self.since = self.since.map(|since| since.max(until));
     }
 
-    /// Records an advance of the decided prefix and halves the timeout, down to the estimate.
-    /// `slowest` is the longest time that one of the heights took to decide.
+    /// Records that more blocks have been decided, and halves the timeout, but not below the value
+    /// that the measured latency suggests.
     ///
-    /// It is `None` if the blocks were fetched from peers. Such a measurement is discarded, because
-    /// it measures our own absence and not the leader.
+    /// `slowest` is the longest time that one of these blocks took to decide, or `None` if they
+    /// were fetched from peers. Fetched blocks are ignored, because their delay shows how long we
+    /// were away and not how fast the leader is.
     pub(super) fn progress(&mut self, now: Time, slowest: Option<Span>) {
         let since = self.since.replace(now);
         let Some(slowest) = slowest else {
@@ -152,7 +156,8 @@ impl ProgressTimeout {
     /// that has become much slower.
     ///
     /// If the old leader had made progress and still responded when we queried it (`was_silent` is
-    /// false), the change may have been a false alarm. The expired wait is then recorded as a lap.
+    /// false), the change may have been a false alarm. The time that we waited is then recorded as
+    /// a latency measurement, which raises later timeouts.
     pub(super) fn ended(&mut self, now: Time, change: Span, was_silent: bool) {
         let before = self.timeout.0;
         let teaches = self.is_fruitful && !was_silent;

@@ -1,14 +1,18 @@
 //! Replaces a leader that has stopped ordering (the synchronization phase of Mod-SMaRt).
 //!
+//! A *regency* is a leader term, and a *seat* is a committee member.
+//!
 //! 1. A seat broadcasts STOP if its progress timer expires, a transaction is being censored, or the
 //!    leader is unusually slow. It keeps voting in the current regency, and retracts its STOP if
 //!    the problem goes away.
 //! 2. A seat joins the change after f + 1 STOPs, because at least one of them comes from a correct
 //!    seat.
-//! 3. After q STOPs, a seat durably installs the next regency. It sends the new leader a signed
-//!    STOP-DATA with its latest block certificate and its locks and decisions above that.
-//! 4. The leader broadcasts n − f STOP-DATA as SYNC. Every seat computes from it which heights are
-//!    *bound* to an earlier payload (`sync`), and the leader proposes those payloads again.
+//! 3. After a quorum (q) of STOPs, a seat durably installs the next regency. It sends the new
+//!    leader a signed STOP-DATA with its latest block certificate and its locks and decisions for
+//!    later heights.
+//! 4. The leader collects STOP-DATA from n − f seats and broadcasts them in one SYNC message. Every
+//!    seat computes from it which heights are *bound* to an earlier payload (`sync`), and the
+//!    leader proposes those payloads again.
 //!
 //! If no SYNC arrives in time, the same steps replace the new leader, with a longer timeout. STOP
 //! and STOP-DATA are retransmitted until then. The actions are implemented in `change`.
@@ -74,8 +78,8 @@ use crate::machine::{Span, Time};
 /// An input to the `regency` machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// One half of the progress timer for this leader term has expired. The timer runs in two
-    /// halves.
+    /// The progress timer of this leader term has fired. It fires twice: halfway through the
+    /// timeout, and at its end.
     Timeout(Regency),
     /// The transaction pool accuses the leader of the given term of censorship.
     Complain(Regency),
@@ -129,7 +133,8 @@ pub(super) struct RegencyChange {
     pub(super) questioned_at: Time,
     /// When we first sent STOP for the leader term that we currently want.
     pub(super) asked_at: Time,
-    /// The time until which progress does not retract our request for a leader change (STOP).
+    /// Until this time, we keep asking for a leader change (STOP) even if the leader makes
+    /// progress.
     pub(super) insists_until: Time,
     /// The number of events that did not apply in their state.
     pub(super) ignored: u64,
@@ -168,8 +173,9 @@ impl RegencyChange {
     #[state(superstate = "synchronised")]
     fn steady(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
-            // Send STOP after the second half of the timer, unless f + 1 committee members are
-            // ahead of us. In that case the leader is working, and we need to catch up.
+            // Once the whole timeout has passed, send STOP to ask for a new leader. The exception
+            // is when f + 1 committee members are ahead of us: then the leader is working, and we
+            // need to catch up.
             Event::Timeout(regency) if *regency == context.core.regency => {
                 if self.pass_half(context) || context.core.is_behind() {
                     return Handled;

@@ -18,8 +18,8 @@ use crate::machine::Span;
 /// An idle member announces its status once in this many resend periods.
 const REST_FACTOR: u64 = 16;
 
-/// A response to a lagging committee member is limited to about four times this many messages. The
-/// member asks again if it needs more.
+/// Limits the response to a lagging committee member, which contains at most about four times this
+/// number of messages. The member asks again if it needs more.
 const DECISIONS_PER_ANSWER: usize = 8;
 /// A response ends once its payloads exceed this size.
 const ANSWER_BYTES: usize = 1 << 20;
@@ -56,7 +56,8 @@ impl Scene<'_> {
         }
     }
 
-    /// Sends `seat` the decisions, proposals and votes above the decided prefix in its `status`.
+    /// Sends the member `seat` our decisions, proposals and votes for the heights after
+    /// `status.decided`, up to which it has decided everything.
     pub(super) fn answer(&mut self, seat: Seat, status: &Status) {
         let from = status.decided.next();
         let mut messages = Vec::new();
@@ -162,8 +163,9 @@ impl Scene<'_> {
         }
     }
 
-    /// As the new leader, proposes again the payloads that the leader change requires, as far as
-    /// the window allows. Payloads that we lack are fetched.
+    /// As the new leader, proposes again the payloads that may have been decided under an earlier
+    /// leader, and fetches those that we lack. Heights that are too far ahead to vote on are left
+    /// for later.
     pub(super) fn propose_bound(&mut self) {
         if !self.core.is_leading() {
             return;

@@ -1,12 +1,12 @@
 //! Detects at startup that our log has been rolled back, for example by a restore from a backup.
 //!
 //! A member that has forgotten its votes could equivocate without knowing it. Before it votes, it
-//! therefore asks the other seats for the statements that they hold from it. Votes are durable
-//! before they are sent, so a statement that the log cannot account for (`committee::Memory`)
-//! proves a rollback.
+//! therefore asks the other committee members to send back the statements (such as votes) that it
+//! signed earlier. Votes are durable before they are sent, so a statement that the log cannot
+//! account for (`committee::Memory`) proves a rollback.
 //!
-//! The statements carry our own signature, so a faulty seat cannot forge a rollback and can only
-//! omit statements. The check is not complete: it finds a rollback only if a responding seat
+//! The statements carry our own signature, so a faulty member cannot forge a rollback and can only
+//! omit statements. The check is not complete: it finds a rollback only if a responding member
 //! presents a lost statement.
 //!
 //! Invariants:
@@ -54,15 +54,16 @@ pub(super) struct Recall {
 pub(super) enum Verdict {
     /// The outcome has not changed.
     Same,
-    /// A quorum has now responded, and our log accounts for all statements.
+    /// A quorum has now responded, and our log is consistent with every statement of ours that they
+    /// sent back.
     Cleared,
     /// Our log was rolled back.
     Lapsed(Lapse),
 }
 
 impl Recall {
-    /// Prepares the check from the recovered voter. It is skipped if the key `is_fresh`, because
-    /// such a key has signed nothing.
+    /// Prepares the rollback check from the voting state that was recovered from our log. The check
+    /// is skipped if `is_fresh` is true, because a newly created key has signed nothing.
     pub(super) fn new(voter: Option<&Voter>, certified: Height, is_fresh: bool) -> Self {
         Self {
             is_fresh,
@@ -81,7 +82,8 @@ impl Recall {
         self.lapse
     }
 
-    /// Records a vote for its signer's future rollback check.
+    /// Remembers a vote, so that we can show it to its signer when that member checks whether its
+    /// log was rolled back.
     pub(super) fn note(&mut self, vote: &Vote) {
         let place = |vote: &Vote| (vote.ballot.height, vote.ballot.regency);
         let held = self
@@ -93,8 +95,9 @@ impl Recall {
         }
     }
 
-    /// Records a STOP-DATA for its signer's future rollback check. Returns evidence if it
-    /// contradicts that committee member's earlier STOP-DATA or ACCEPT.
+    /// Remembers a STOP-DATA message, so that we can show it to its signer when that member checks
+    /// whether its log was rolled back. Returns evidence of a fault if the message contradicts the
+    /// member's earlier STOP-DATA or ACCEPT.
     pub(super) fn note_stop_data(&mut self, data: &StopData) -> Option<Evidence> {
         let held = self.stop_data.get(&data.seat);
         let twice = held.filter(|held| held.regency == data.regency && *held != data);
@@ -116,8 +119,9 @@ impl Core {
         is_answered || self.recall.is_fresh || mutants::is(Mutant::NoQuestion)
     }
 
-    /// Collects the statements that we hold from `seat`, from open instances, certificates and its
-    /// latest votes. The highest heights are preferred.
+    /// Collects the statements that the member `seat` signed, preferring the highest heights. They
+    /// come from running consensus instances, from certificates and from that member's latest
+    /// votes.
     fn held_of(&self, seat: Seat) -> Held {
         let mut votes: BTreeMap<(Height, Kind, Digest), Vote> = BTreeMap::new();
         let locks = self.voter.iter().flat_map(Voter::promises);
@@ -147,8 +151,8 @@ impl Core {
     fn unknown_of(&self, held: &Held) -> Option<Promised> {
         let voter = self.voter.as_ref()?;
         let own = voter.seat();
-        // Once the check has passed, compare with the current voter, because a late response may
-        // include votes that we have cast since startup.
+        // Once the check has passed, compare with our current voting state and not the one from
+        // startup, because a late response may include votes that we have cast since then.
         let now = self
             .is_cleared()
             .then(|| Memory::of(voter, self.certified()));
@@ -184,7 +188,8 @@ impl Core {
         }
     }
 
-    /// Durably records a rollback and drops the voter.
+    /// Durably records that our log was rolled back, and discards our voting state so that we stop
+    /// voting.
     pub(super) fn lapse(&mut self, lapse: Lapse, out: &mut Outbox<super::Ordering>) {
         let record = VoterRecord::Lapsed(lapse);
         out.save(super::Record::Voter(record));
@@ -195,7 +200,7 @@ impl Core {
 }
 
 impl Scene<'_> {
-    /// Sends our request to every committee member that has not responded.
+    /// Sends our rollback check request to every committee member that has not responded to it.
     pub(super) fn ask_recall(&mut self) {
         for index in 0..self.core.view.sizes().n {
             let seat = Seat(u16::try_from(index).expect("a committee index must fit in a u16"));
@@ -203,7 +208,8 @@ impl Scene<'_> {
         }
     }
 
-    /// Sends our request to `seat`, unless it has responded or the check has passed.
+    /// Sends our rollback check request to the member `seat`, unless it has responded or the check
+    /// has passed.
     pub(super) fn ask_recall_of(&mut self, seat: Seat) {
         let Some(own) = self.core.seat().filter(|_| !self.core.is_cleared()) else {
             return;

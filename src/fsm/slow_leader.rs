@@ -2,7 +2,7 @@
 //!
 //! This is the performance attack described for Prime (Amir et al., 2011). As in Aardvark (Clement
 //! et al., 2009), a member compares the leader's throughput with the best throughput of the last n
-//! regencies, and complains if it is much lower. Only intervals with a continuous backlog are
+//! leader terms, and complains if it is much lower. Only intervals with a continuous backlog are
 //! compared, because otherwise the clients limit the throughput.
 //!
 //! Each complaint doubles the measuring interval. The number of complaints therefore grows only
@@ -15,19 +15,20 @@ use crate::machine::{Span, Time};
 
 /// A leader must reach this percentage of the best recent throughput.
 const SHARE_PERCENT: u64 = 80;
-/// The leader counts as having a backlog if the oldest pending work has waited this many times as
-/// long as the last block took to decide. Work that old could have been included in that block.
+/// The threshold for detecting a backlog. The leader has one if the oldest pending work has waited
+/// `STANDING` times as long as the last block took to decide. Work that old could have been
+/// included in that block.
 const STANDING: u64 = 2;
 
 /// The initial measuring interval, in progress timeouts.
 const TIMEOUTS: u64 = 8;
 
-/// One advance of the decided prefix.
+/// One step of progress, in which one or more consecutive heights were decided.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Step {
-    /// The number of transactions and control blocks that it added.
+    /// The number of transactions and control blocks that were decided in this step.
     pub(super) ordered: u64,
-    /// The longest time that one of its heights took to decide.
+    /// The longest time that one of this step's blocks took to decide.
     pub(super) lap: Span,
     /// The age of the oldest work that is still pending.
     pub(super) oldest: Span,
@@ -40,7 +41,8 @@ pub(super) struct Step {
 pub(super) struct SlowLeaderGuard {
     /// The number of past leader terms that are remembered.
     turns: u64,
-    /// The number of complaints so far, each of which has doubled the interval.
+    /// How often we have complained about a slow leader. Each complaint doubles the interval over
+    /// which throughput is measured.
     complaints: u32,
     /// The start of the current interval.
     since: Option<Time>,
@@ -61,8 +63,8 @@ impl SlowLeaderGuard {
         }
     }
 
-    /// Records an advance of the decided prefix and returns whether it ends an interval in which
-    /// the leader of `regency` was too slow.
+    /// Records newly decided blocks. Returns true if a measuring interval has just ended and the
+    /// leader of the term `regency` was too slow during it.
     pub(super) fn is_slow(&mut self, now: Time, regency: Regency, step: &Step) -> bool {
         if step.oldest.0 < step.lap.0.saturating_mul(STANDING) {
             self.rest(); // The leader is keeping up with the load.

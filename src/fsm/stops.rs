@@ -1,8 +1,8 @@
 //! Counts STOP messages, which are requests for a leader change.
 //!
-//! Only each seat's latest STOP counts, so a seat can retract one. A STOP also expires unless it is
-//! retransmitted. Without that, unrelated timeouts at different times would eventually add up to a
-//! leader change.
+//! Only each committee member's latest STOP counts, so a member can retract one. A STOP also
+//! expires unless it is retransmitted. Without that, unrelated timeouts at different times would
+//! eventually add up to a leader change.
 
 use std::collections::BTreeMap;
 

@@ -1,17 +1,18 @@
-//! Computes the starting state of a regency from its SYNC.
+//! Computes the starting state of a leader term from the new leader's SYNC message.
 //!
-//! Every seat runs this pure function, so it does not have to trust the leader. The *base* is the
-//! highest block certificate in the n − f STOP-DATA. A height above the base is *bound* to a
-//! claimed decision if there is one, and otherwise to the claimed lock with the highest regency.
-//! Seats send WRITE at a bound height only for that digest. At other heights, the leader may
-//! propose anything.
+//! A SYNC contains reports (STOP-DATA) from n − f committee members. Every member runs this pure
+//! function on them, so it does not have to trust the leader. The *base* is the highest block
+//! certificate in the reports. A later height is *bound* to a payload if a report has a decision or
+//! a lock for that height. A decision takes precedence, and otherwise the lock from the latest term
+//! wins. At a bound height, members send WRITE only for that payload. At other heights, the leader
+//! may propose anything.
 //!
-//! This preserves decisions. A payload that was decided in regency r was locked by q seats, and at
-//! least one correct seat among them is in the set. By induction, every lock from regency r or
-//! later is for that payload.
+//! This preserves decisions. A payload that was decided in term r was locked by a quorum, and at
+//! least one correct member of that quorum is among the reporters. By induction, every lock from
+//! term r or later is for that payload.
 //!
-//! A SYNC is invalid if it lacks the certificate for its base, for a claimed decision or for a
-//! highest lock. Otherwise a faulty seat could invent a lock that overrides a decision.
+//! A SYNC is invalid if it lacks the certificate for its base, for a reported decision or for a
+//! winning lock. Otherwise a faulty member could invent a lock that overrides a decision.
 
 use std::collections::BTreeMap;
 
@@ -40,7 +41,8 @@ pub(super) enum SyncError {
     /// The highest certified block that a member reported comes without its certificate.
     #[error("base {0} has no certificate")]
     Base(Height),
-    /// The certificate for a decision or a highest lock is missing.
+    /// A member reported a decision, or the latest lock at a height, without the certificate that
+    /// proves it.
     #[error("the decision or lock reported for height {0} has no certificate")]
     Claim(Height),
 }
@@ -77,7 +79,8 @@ pub(super) fn settle(sync: &Sync, view: &View) -> Result<Settled, SyncError> {
     })
 }
 
-/// Selects from `proofs` the certificates that a SYNC over `set` must contain.
+/// Selects from `proofs` the certificates that a SYNC message must contain to prove the members'
+/// reports in `set`.
 pub(super) fn needed(set: &[StopData], proofs: &[Certificate], view: &View) -> Vec<Certificate> {
     let mut needed = Vec::new();
     let base = base_of(set.iter(), proofs, view.opening().height);

@@ -1,9 +1,10 @@
 //! Tracks the life cycle of a view and collects the keys of the next committee.
 //!
-//! A view change takes two blocks. An *assemble* block announces the next committee, whose members
-//! create fresh consensus keys and send them to the current one. The leader then proposes a
-//! *reconfiguration* block with those keys, which ends the view. It waits for all keys until a
-//! deadline and then settles for n − f, so that f unresponsive members cannot block the change.
+//! A view is the period during which one committee serves (an epoch). A view change takes two
+//! blocks. An *assemble* block announces the next committee, whose members create fresh consensus
+//! keys and send them to the current one. The leader then proposes a *reconfiguration* block with
+//! those keys, which ends the view. It waits for all keys until a deadline and then settles for n −
+//! f, so that f unresponsive members cannot block the change.
 //!
 //! `consortium::ledger` decides when a change is due and who is on the next committee.
 //!
@@ -45,7 +46,7 @@ use crate::mutants::{self, Mutant};
 /// A request for fresh consensus keys, made by the block that announces the next committee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assembly {
-    /// The view and block to which the keys must be bound.
+    /// The view and block that each new key's proof must refer to.
     pub call: Call,
     /// The members of the next committee, in order.
     pub committee: Vec<MemberId>,
@@ -141,8 +142,9 @@ impl ViewGeneration {
         State::assembling()
     }
 
-    /// Accepts a key for the current request, unless its member already has one or another member
-    /// has offered the same key.
+    /// Accepts a member's fresh key for the next view. The key is ignored if it does not answer the
+    /// current request, if that member has already sent a key, or if another member has sent the
+    /// same one.
     fn take(&mut self, key: &NextKey) {
         let member = key.member();
         let is_asked = self.assembly.as_ref().is_some_and(|a| {

@@ -4,12 +4,12 @@
 //! `try_` functions then take whichever steps have become possible.
 //!
 //! Invariants:
-//! - We send WRITE only for a validated payload that the current leader proposed and the SYNC
-//!   allows.
+//! - We send WRITE only for a validated payload from the current leader. If the last leader change
+//!   requires a certain payload at that height, it must be that one.
 //! - The payload is durable before our WRITE is sent. Otherwise a power loss could leave a lock on
 //!   a payload that no member has, and block the height permanently.
 //! - We send ACCEPT only after the WRITE certificate is durable as our lock.
-//! - We count votes only for heights within the window.
+//! - We count votes only for heights within a bounded window ahead of the decided blocks.
 
 use super::core::Scene;
 use super::instance::{Counted, Decided, Instance};
@@ -275,7 +275,8 @@ impl Scene<'_> {
         }
     }
 
-    /// Extends the decided prefix over all consecutive decided heights.
+    /// Advances the height up to which all blocks are decided, stopping before the first undecided
+    /// height.
     pub(super) fn grow(&mut self) {
         let (before, top) = (self.core.decided, self.core.top());
         while self.core.is_decided(self.core.decided.next()) {
@@ -287,7 +288,8 @@ impl Scene<'_> {
         }
     }
 
-    /// Processes the heights above the old limit `top` that have just entered the window.
+    /// Processes the heights that we may now vote on because the window of open heights has moved.
+    /// `top` is the window's previous upper limit.
     fn wake_above(&mut self, top: Height) {
         if self.core.top() <= top {
             return;

@@ -16,7 +16,7 @@ pub(crate) static EXPERIMENTS: &[Experiment] = &[Experiment {
     run: flood,
 }];
 
-/// How many times as much a faulty member sends as a correct one.
+/// A faulty member sends this many times as many messages as a correct one.
 const FLOOD: usize = 10;
 const FAULTY_PERCENT: usize = 30;
 const VIEW: usize = 50;
@@ -46,8 +46,8 @@ fn flood(bench: &mut Bench<'_>) {
         ..brahms
     };
     let near = Target::AtMost(1.15 * FAULTY_PERCENT as f64);
-    // BASALT runs for longer, to cover the whole time for which an entry of its view keeps one
-    // random seed.
+    // BASALT periodically replaces the random seed of each entry in its view. Run it for longer, so
+    // that the experiment covers the whole lifetime of a seed.
     let worlds = [
         ("BASALT", flooded(n), 320, ["0", "41 in round 54"], near),
         ("Brahms, tickets", brahms, 20, ["", ""], near),

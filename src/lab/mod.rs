@@ -54,8 +54,8 @@ pub(crate) struct Findings {
     pub(crate) charts: Vec<Chart>,
 }
 
-/// Runs `experiments` in order. `progress` receives the total of completed steps, [`STEPS`] per
-/// experiment.
+/// Runs `experiments` in order. `progress` is called with the number of steps completed so far,
+/// where each experiment counts as [`STEPS`] steps.
 pub(crate) fn run(
     experiments: &[&Experiment],
     options: Options,
@@ -109,8 +109,8 @@ impl Bench<'_> {
         full.min(self.options.trials_max)
     }
 
-    /// Records a measurement. `what` should include the number of members that was run. `paper` is
-    /// the published value, and may be empty.
+    /// Records a measurement. `what` should include the number of simulated members. `paper` is the
+    /// published value, and may be empty.
     pub(crate) fn figure(&mut self, what: impl Into<String>, ours: f64, paper: &str, to: Target) {
         let figure = Figure::new(self.experiment, what.into(), ours, paper, to);
         self.findings.figures.push(figure);

@@ -26,8 +26,8 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    /// Charges one message of `bytes` against `share`. Returns false, and charges nothing, if that
-    /// would exceed the limit.
+    /// Counts a message of size `bytes` against the rate limit `share`. Returns false, and counts
+    /// nothing, if the message would exceed the limit.
     pub(super) fn take(&mut self, now: Time, bytes: usize, share: Share) -> bool {
         let message = Span(1_000_000 / share.messages.max(1));
         let bytes = Span((bytes as u64).saturating_mul(1_000_000) / share.bytes.max(1));

@@ -1,4 +1,5 @@
-//! The consistency guarantee of a membership list, which follows from the engine that agrees on it.
+//! How strongly the members' copies of a membership list are guaranteed to match. This depends on
+//! the consensus engine that is used to agree on the list.
 
 use std::fmt;
 
@@ -8,8 +9,8 @@ use crate::consensus::{Engine, Finality};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Consistency {
-    /// Lists can differ if two different lists were proposed. In a ledger, the committee makes the
-    /// proposals.
+    /// Correct members can hold different lists, but only if two different lists were proposed. In
+    /// a ledger, the committee makes the proposals.
     AsProposed,
     /// Lists can differ with a bounded probability, provided that the engine's assumptions hold.
     Probable {

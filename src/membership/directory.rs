@@ -13,9 +13,9 @@ pub(crate) type Place = u32;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Directory {
     members: Vec<(MemberId, PublicKey)>,
-    /// A lookup table that splits the id space into one equal range per member. It stores the first
-    /// index in each range, followed by the end. Ids are digests, so a range contains about one
-    /// member.
+    /// An index for fast lookups by id. The id space is split into as many equal ranges as there
+    /// are members. This table holds the position of the first member in each range, and finally
+    /// the total number of members. Ids are digests, so a range contains about one member.
     parts: Vec<Place>,
 }
 

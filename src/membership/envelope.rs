@@ -28,9 +28,9 @@ pub(super) type Name = (MemberId, u64);
 pub(super) enum Kind {
     /// A broadcast.
     Payload,
-    /// An offer: the sender has the named broadcasts.
+    /// An offer: the sender has the broadcasts whose ids the message lists.
     Have,
-    /// A request: the sender is missing the named broadcasts.
+    /// A request: the sender is missing the broadcasts whose ids the message lists.
     Want,
 }
 
@@ -56,8 +56,8 @@ pub struct Accusation {
     pub accuser: MemberId,
     /// The member that did not respond.
     pub accused: MemberId,
-    /// The latest incarnation of the accused that the accuser knew. The accused refutes the
-    /// statement by signing a higher one.
+    /// The accused member's latest incarnation number (as in SWIM) that the accuser knew. The
+    /// accused refutes the accusation by signing a higher number.
     pub incarnation: u64,
     /// The signature by the accuser's identity key.
     pub signature: Signature,
@@ -170,8 +170,8 @@ impl Seal {
         self.verifier.is_valid(key, &statement, &e.signature)
     }
 
-    /// Signs an overlay-specific statement. The encoding of `words` must distinguish the overlay's
-    /// kinds of statement.
+    /// Signs a statement whose format the overlay defines. If the overlay has several kinds of
+    /// statement, it must encode `words` so that they cannot be confused.
     pub(super) fn say(&self, words: &[u8]) -> Signature {
         self.identity.sign(&self.saying(&self.me, words))
     }

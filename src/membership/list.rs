@@ -35,7 +35,7 @@ pub struct Listed {
     pub consensus: Option<PublicKey>,
     /// The `host:port` at which other members reach it. May be empty.
     pub address: String,
-    /// The member's status in the register.
+    /// The member's status as recorded on the chain.
     pub status: Status,
     /// The member's weight when a committee is drawn. A higher weight makes the member more likely
     /// to be selected.
@@ -122,8 +122,9 @@ impl List {
         Self::of(&Register::genesis(genesis), Height(0))
     }
 
-    /// Returns the members of `register` after the block at `height`. Members that are only invited
-    /// are omitted, and so are excluded members that are no longer on the committee.
+    /// Builds the membership list from `register`, the on-chain record of members, as of the block
+    /// at `height`. The list omits members that are invited but have not joined, and excluded
+    /// members that are no longer on the committee.
     ///
     /// # Errors
     ///

@@ -91,7 +91,8 @@ pub enum OverlayOutput {
     },
     /// Cancel the timer with this id.
     Cancel(u64),
-    /// Deliver a listed member's broadcast. Its signature is valid, and it is delivered only once.
+    /// Deliver another member's broadcast to the caller. The author is on the membership list, the
+    /// signature is valid, and each broadcast is delivered only once.
     Deliver {
         /// The member that made the broadcast.
         origin: MemberId,
@@ -210,9 +211,9 @@ pub trait Overlay: Send {
     /// reordered even while the link is up.
     ///
     /// The program that runs the overlay still uses the link if the message exceeds
-    /// [`DATAGRAM_BYTES_MAX`] or if datagrams do not get through. That program binds each datagram
-    /// to the chain, sender and receiver and drops replays, so messages from both transports arrive
-    /// as [`OverlayInput::Message`].
+    /// [`DATAGRAM_BYTES_MAX`] or if datagrams do not get through. That program authenticates each
+    /// datagram's chain, sender and receiver, and drops replays. Messages from both transports
+    /// arrive as [`OverlayInput::Message`].
     fn is_datagram(&self, _bytes: &[u8]) -> bool {
         false
     }
@@ -242,7 +243,8 @@ pub trait Overlay: Send {
         None
     }
 
-    /// Returns the unrefuted accusations against `id`, one for each listed accuser.
+    /// Returns the accusations that the member `id` has not refuted. There is one for each accuser
+    /// that is on the membership list.
     fn accusations(&self, _id: &MemberId) -> Vec<Accusation> {
         Vec::new()
     }

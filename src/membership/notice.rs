@@ -22,9 +22,10 @@ pub enum Notice {
     /// The state that [`super::Overlay::take_kept`] last returned before a restart. It arrives
     /// once, before the first list. The bytes may be corrupt or come from a different overlay.
     Kept(Bytes),
-    /// The configured observers that are not on the certified list, sent on every change. Observers
-    /// receive and relay broadcasts, but their messages never affect who is suspected. A node that
-    /// is not on the list is an observer itself.
+    /// The observers, which are configured nodes that are not on the certified membership list.
+    /// This notice is sent whenever they change. Observers receive and relay broadcasts, but their
+    /// messages never affect who is suspected. If this node is not on the membership list, it acts
+    /// as an observer too.
     Observers(Vec<(MemberId, PublicKey)>),
     /// This member's tags, sent on every change.
     Tags(Tags),

@@ -23,9 +23,9 @@ pub struct Offers {
 }
 
 impl Offers {
-    /// Returns whether the overlay has no capability other than broadcast. The name of such an
-    /// overlay is left out of the connection handshake, so that it also works with members that run
-    /// an older release.
+    /// Returns whether the overlay has no capability other than broadcast. Such an overlay's name
+    /// is left out of the connection handshake, so that members that run an older release can still
+    /// use it.
     pub(crate) fn is_plain(mut self) -> bool {
         self.broadcast = false;
         self == Self::default()

@@ -131,8 +131,8 @@ fn register(shared: &Arc<Shared>, met: Met) -> Result<(), Refusal> {
         agreed,
     } = met;
     let Agreed { lane, tells, .. } = agreed;
-    // This reports the connection to the network's owner. Its callback may change the peer list,
-    // which needs the lock below, so we report before taking that lock.
+    // This calls the network owner's callback to report the connection. The callback may change the
+    // peer list, which needs the lock below, so it must run before we take that lock.
     let open = Open::new(shared, &link, agreed, Direction::In);
     let mut inbound = lock(&shared.inbound);
     // The peer may have been removed during the handshake. A later removal needs this lock, so it
@@ -169,8 +169,8 @@ struct Reader {
     shared: Arc<Shared>,
     link: Arc<Link>,
     lane: Lane,
-    /// Whether the connecting peer understands notices, such as our clock and duplicate identity
-    /// warnings (see `listener_notices`).
+    /// Whether the connecting peer understands the optional frames that report our clock and warn
+    /// of a duplicate identity (see `listener_notices`).
     tells: bool,
     /// The token that identifies this connection's datagrams, if it has any.
     token: Option<Token>,
@@ -252,8 +252,9 @@ impl Reader {
         }
     }
 
-    /// Responds to a ping with a pong, followed by the optional frames that the peer supports: our
-    /// clock, a duplicate identity warning and a count of its datagrams.
+    /// Responds to a ping with a pong. If the peer supports them, further frames follow: our clock,
+    /// a warning if another process is using the peer's identity, and the number of its datagrams
+    /// that we have accepted.
     async fn pong(&self, frames: &mut FrameReader<TlsStream<TcpStream>>) -> Result<(), FrameError> {
         let mut bytes = header(Kind::Pong, self.lane, 0).to_vec();
         if self.tells {

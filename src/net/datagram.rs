@@ -1,9 +1,10 @@
 //! Encrypts and decrypts datagrams, and detects replays.
 //!
 //! A datagram consists of a token (8 bytes), a counter (u64, little-endian), the encrypted payload
-//! and a tag (16 bytes). The cipher is ChaCha20-Poly1305 (RFC 8439). Its key is the HMAC-SHA-256 of
-//! a keyring key under a secret that is exported from the TLS connection (RFC 8446, section 7.5).
-//! Replays are detected with a sliding window, as in RFC 4303, section 3.4.3.
+//! and a tag (16 bytes). The cipher is ChaCha20-Poly1305 (RFC 8439). Its key is derived with
+//! HMAC-SHA-256 from two inputs: a key from the members' shared keyring, and a secret that is
+//! exported from the TLS connection (RFC 8446, section 7.5). Replays are detected with a sliding
+//! window, as in RFC 4303, section 3.4.3.
 //!
 //! Invariants:
 //! - Only the dialer of a connection encrypts with that connection's secret. Knowing the keyring is

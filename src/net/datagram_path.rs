@@ -13,16 +13,16 @@ use super::datagram::Secret;
 /// We fall back to TCP when this many consecutive pongs report that none of our datagrams arrived.
 const STRIKES_MAX: u8 = 2;
 
-/// The state of the UDP path that accompanies a connection that we dialed. It stays in use after
-/// that connection closes, until the next one replaces it.
+/// Tracks whether UDP reaches a peer. Each instance belongs to a TCP connection that we dialed. It
+/// stays in use after that connection closes, until a new connection replaces it.
 pub(super) struct Path {
     pub(super) secret: Secret,
     /// The address at which the peer accepted the connection.
     pub(super) address: SocketAddr,
     /// The number of datagrams encrypted so far, which is also the last counter used.
     sent: u64,
-    /// The value of `sent` when the last ping was sent. `judged` is the same value for the last
-    /// ping that was answered.
+    /// How many datagrams we had sent at the time of the last ping. The next field, `judged`, holds
+    /// that count for the last ping that was answered.
     sent_at_ping: u64,
     judged: u64,
     /// The number of accepted datagrams that the peer last reported.

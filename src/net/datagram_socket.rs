@@ -2,8 +2,8 @@
 //!
 //! Anyone can send to the socket, so all datagrams are read into one fixed buffer, and each is
 //! counted under one [`Fate`]. A payload is delivered only if a peer encrypted it, it is not a
-//! replay, and that peer has enough inbound credit. `datagram` defines the format, and
-//! `datagram_path` decides whether UDP works for a peer.
+//! replay, and that peer has not used up its allowance of our memory. `datagram` defines the
+//! format, and `datagram_path` decides whether UDP works for a peer.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -40,7 +40,7 @@ pub(crate) enum Fate {
     Received,
     /// It was too short or too long.
     Malformed,
-    /// Its token matched no connection.
+    /// Its connection id (token) matched none of our connections.
     Stranger,
     /// No key of the keyring decrypted it.
     Unreadable,
@@ -193,7 +193,8 @@ impl Datagrams {
         let (first, counter) = (Arc::clone(&lock(&self.keys)[0]), path.count());
         let datagram = path.secret.seal(&first.key, counter, payload);
         add(&first.sealed, 1);
-        // The authentication tag is pseudorandom, so it can decide the simulated loss.
+        // Use the authentication tag as a source of randomness to decide whether to simulate the
+        // loss of this datagram.
         let thrown = datagram
             .last_chunk()
             .map_or(0, |tag| u32::from_le_bytes(*tag));

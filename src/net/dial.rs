@@ -35,8 +35,8 @@ use crate::crypto::{Digest, Domain, Hasher};
 
 /// The number of bytes that are gathered for one write.
 const GATHER_BYTES: usize = 64 << 10;
-/// Payloads up to this size are copied into a shared write buffer. Larger ones are written
-/// directly.
+/// Payloads up to this size are copied into one buffer and written to the socket together. Larger
+/// ones are written directly.
 const COPY_BYTES_MAX: usize = 16 << 10;
 
 /// The size of the buffer for reading pongs and notices.
@@ -269,9 +269,9 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Returns the time between pings. Pings are the main cost of an idle member. On the connection
-    /// for bulk data they only keep it open, so they are sent half as often there if `silence_max`
-    /// allows it.
+    /// Returns the time between pings. Pings are the main cost of an idle member. The connection
+    /// for bulk data needs them only to stay open, so it is pinged half as often if `silence_max`
+    /// allows that.
     fn ping_interval(&self) -> Duration {
         let usual = self.shared.limits.ping_interval;
         match self.lane {
@@ -405,7 +405,8 @@ pub(super) struct Backoff {
     max: Duration,
     /// The number of consecutive failures.
     failures: u32,
-    /// The total number of delays so far, which gives each delay its own jitter.
+    /// The number of delays returned so far. It is an input to the jitter, so that each delay is
+    /// different.
     waits: u64,
 }
 

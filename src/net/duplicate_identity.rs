@@ -2,9 +2,10 @@
 //!
 //! Each process picks a random number at startup (its *life*) and sends it when it dials. A new
 //! number is always admitted, because it normally means that the peer restarted. A restarted peer's
-//! old number never returns, so if known numbers keep displacing each other, two processes are
-//! running, for example from a cloned disk. From then on, the process that we saw first is
-//! preferred for as long as it stays connected, and both are warned (see `listener_notices`).
+//! old number never returns, so if the peer keeps switching between numbers that we have already
+//! seen, two processes are running, for example from a cloned disk. From then on, the process that
+//! we saw first is preferred for as long as it stays connected, and both are warned (see
+//! `listener_notices`).
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -13,9 +14,9 @@ use crate::crypto::{Digest, Domain};
 
 /// The number of processes that are remembered for each peer.
 const LIVES_MAX: usize = 4;
-/// How often an earlier process of a peer must reconnect before we conclude that two processes
-/// share its key. A few such reconnections are normal after a restart, because handshakes of the
-/// dead process can still arrive late.
+/// How many times a process that was replaced by a newer one must reconnect before we conclude that
+/// two processes share a key. A few such reconnections are normal after a restart, because
+/// handshakes of the dead process can still arrive late.
 const RETURNS_MIN: u32 = 6;
 /// After we reject a duplicate process, we keep warning the connected one for this long.
 const WARNED_FOR: Duration = Duration::from_secs(10);

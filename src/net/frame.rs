@@ -21,8 +21,8 @@ pub const BULK_FRAME_BYTES_MAX: usize = 4 << 20;
 pub(super) const HEADER_BYTES: usize = 5;
 /// The payload size of a frame that contains one number.
 pub(super) const WORD_BYTES: usize = 8;
-/// The bytes that each frame counts against its sender's memory allowance in addition to its
-/// payload, so that empty frames are limited too.
+/// Each frame counts against its sender's memory allowance with the size of its payload plus this
+/// many bytes, so that empty frames are limited too.
 pub(super) const FRAME_CHARGE_BYTES: usize = 256;
 
 /// The size of each connection's read buffer.
@@ -43,8 +43,8 @@ pub(super) enum Kind {
     /// Tells the dialer that the listener has accepted it.
     Welcome,
     /// The connecting side's first frame, which contains a random number that identifies its
-    /// process. This kind and the following ones are sent only if both ends offered them in the
-    /// handshake.
+    /// process. This frame type and those below it are optional, and are sent only if both ends
+    /// announced support in the handshake.
     Life,
     /// Follows a pong, and contains the listener's wall clock in microseconds.
     Clock,

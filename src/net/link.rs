@@ -1,5 +1,5 @@
-//! The state that the network keeps for each peer: its send queues, the allowance of memory for
-//! what it sends us, and its connections.
+//! The state that the network keeps for each peer: its send queues, its connections, and how much
+//! memory its incoming messages may still use.
 //!
 //! A link outlives individual connections. It reports an [`Event`] when the peer goes up or down,
 //! and these events strictly alternate.

@@ -14,8 +14,8 @@ use super::Lane;
 use super::frame::{HEADER_BYTES, Kind, WORD_BYTES, parse};
 use super::keyring::KeyId;
 
-/// The maximum number of pings for which the peer has not yet sent its clock. Beyond it, we stop
-/// parsing the peer's responses, which bounds memory use.
+/// The maximum number of pings that may be waiting for the peer's clock reading. If there are more,
+/// we stop parsing the peer's responses, which bounds memory use.
 const PINGS_MAX: usize = 64;
 /// Responses that take longer than this are too imprecise for estimating the clock offset.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);
@@ -131,7 +131,8 @@ impl Back {
 }
 
 /// Returns how far the peer's clock is ahead of ours. `shown_us` is the time that the peer
-/// reported, which we assume it read half a round trip before our time `now_us`.
+/// reported. We assume that the peer read its clock half a round trip before `now_us`, our current
+/// time.
 fn ahead_us(shown_us: u64, now_us: u64, round_trip: Duration) -> i64 {
     let signed = |us: u64| i64::try_from(us).unwrap_or(i64::MAX);
     let on_its_way = u64::try_from(round_trip.as_micros() / 2).unwrap_or(u64::MAX);

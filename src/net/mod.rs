@@ -12,7 +12,7 @@
 //!
 //! Every connection attempt resolves the peer's name again, and uses the first address that
 //! responds. An overlay's small messages can also be sent as UDP datagrams, which use the same port
-//! number and a secret from the votes lane's handshake.
+//! number. They are encrypted with a secret from the TLS connection that carries votes.
 //!
 //! Invariants:
 //! - A key that is not on the peer list gets no further than the handshake.
@@ -244,7 +244,8 @@ impl Net {
             local,
         };
         net.set_peers(options.peers);
-        // Accept only after the peer list is set, or the first peers would be rejected as unknown.
+        // Start accepting connections only after the peer list is set. Otherwise the first peers
+        // would be rejected as unknown.
         net.handle
             .spawn(accept::accept(net.shared.clone(), listener));
         if let Some(reader) = reader {

@@ -22,8 +22,9 @@ pub struct Limits {
     pub queue_messages_max: usize,
     /// The maximum number of bytes that are queued for one peer on one lane (class of traffic).
     pub queue_bytes_max: usize,
-    /// Limits the total bytes of the [`Inbound`] values from one connection that the caller has not
-    /// dropped yet. At the limit, that connection is not read until the caller drops some of them.
+    /// Limits the memory for received payloads that the caller still holds as [`Inbound`] values,
+    /// in bytes per connection. At the limit, that connection is not read until the caller drops
+    /// some of them.
     pub inbound_bytes_max: usize,
     /// The initial delay between attempts to connect to a peer.
     pub backoff_min: Duration,

@@ -136,8 +136,10 @@ pub struct PeerStats {
 pub struct Stats {
     /// The counters of each peer. They are discarded when the peer is removed from the list.
     pub peers: BTreeMap<PeerId, PeerStats>,
-    /// The number of rejected incoming connections for every reason, including zero counts.
+    /// The number of rejected incoming connections, by reason. Reasons with a count of zero are
+    /// included.
     pub refused: BTreeMap<Refusal, u64>,
-    /// The number of failed outgoing attempts for every reason, including zero counts.
+    /// The number of failed outgoing connection attempts, by reason. Reasons with a count of zero
+    /// are included.
     pub failed: BTreeMap<Refusal, u64>,
 }

@@ -98,7 +98,8 @@ impl Identity {
         })
     }
 
-    /// Also offers `overlay`, and datagrams for it if `has_datagrams` is true.
+    /// Adds the name of `overlay` to the features that we announce in handshakes. Also announces
+    /// support for datagrams if `has_datagrams` is true.
     pub(super) fn offering(mut self, overlay: Option<&str>, has_datagrams: bool) -> Self {
         if let Some(name) = overlay {
             self.offers

@@ -110,8 +110,8 @@ pub struct Resources {
     pub keep_checkpoints: u32,
     /// The number of blocks to retain below the oldest retained checkpoint.
     pub keep_blocks: u64,
-    /// The total bandwidth for serving new members, in MiB per second and at least 1. Members that
-    /// lag have a separate budget of the same size.
+    /// The total bandwidth for sending data to new members, in MiB per second. It must be at
+    /// least 1. Existing members that are catching up share a separate budget of the same size.
     pub serve_mib_per_second: u32,
 }
 
@@ -261,7 +261,8 @@ impl Timing {
 /// The longest permitted timeout, which is one hour.
 const TIMEOUT_MS_MAX: u64 = 3_600_000;
 
-/// The settings for communicating with peers, in addition to those that the ledger lists.
+/// The settings for communicating with peers: the gossip overlay, the observers, and overrides for
+/// the addresses that the ledger lists.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Neighbours {
@@ -292,7 +293,7 @@ impl Neighbours {
     }
 }
 
-/// A process that may follow the chain although the ledger does not list it.
+/// An observer: a process that may follow the chain although it is not a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Observer {

@@ -18,8 +18,8 @@ use crate::crypto::Digest;
 use crate::net::NetError;
 use crate::storage::{LogError, PackError, SealedError, StoreError, StoreId, TableError};
 
-/// The error message for a build without threshold cryptography that is run on a ledger that needs
-/// it.
+/// The error message that is shown if the ledger needs threshold cryptography and this program was
+/// built without it.
 pub(crate) const UNFIT: &str = "this ledger samples its committees at random, which needs the \
     `threshold` feature. Use a build that has that feature";
 
@@ -38,7 +38,8 @@ pub enum NodeError {
     /// The genesis file is missing or invalid.
     #[error(transparent)]
     Genesis(#[from] GenesisFile),
-    /// The initial state of a successor ledger is missing or does not match the genesis file.
+    /// This ledger continues an earlier one, and the state that it inherits is missing or does not
+    /// match the genesis file.
     #[error(transparent)]
     Carried(#[from] PredecessorStateError),
     /// The data directory belongs to another member, key or chain, or has lost its log.
@@ -238,7 +239,8 @@ pub enum ReplayError {
         /// The digest of the header in the log.
         want: Digest,
     },
-    /// The log has been pruned, and the local database does not reach its first block.
+    /// The log has been pruned, and the local database is too old: the blocks between the
+    /// database's height and the start of the log are missing.
     #[error(
         "the log starts at height {}, and the local database does not reach that height",
         .first.height

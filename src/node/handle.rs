@@ -110,7 +110,7 @@ impl Handle {
     }
 
     /// Submits a client's signed group of transactions, and waits until each of its transactions
-    /// has reached `promise`.
+    /// has reached the stage `promise` (ordered, executed or durable).
     ///
     /// Dropping the future does not cancel the submission.
     ///
@@ -131,8 +131,8 @@ impl Handle {
         answer.await.unwrap_or(Err(Refused::Ending))
     }
 
-    /// Returns the remembered result of a client's transaction, or `None` if it is unknown or has
-    /// been forgotten.
+    /// Returns the remembered result of a client's transaction, or `None` if it is unknown or is no
+    /// longer remembered.
     ///
     /// # Errors
     ///

@@ -43,7 +43,7 @@ pub fn read_genesis(dir: &Path, config: &Config) -> Result<Genesis, GenesisFile>
 /// The checked files from which a member starts.
 pub(crate) struct MemberFiles {
     pub(crate) genesis: Genesis,
-    /// The initial state, if the ledger is a successor.
+    /// The inherited initial state, if this ledger continues an earlier one.
     pub(super) carried: Option<PredecessorState>,
     view: View,
     pub(super) plugin: &'static Plugin,

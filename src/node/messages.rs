@@ -89,12 +89,13 @@ pub(crate) enum ToReplica {
     End,
 }
 
-/// The capacity of the [`ToReplica`] queue. Most messages respond to an output, and such outputs
-/// are limited by [`GROUPS_MAX`] and by how many heights may be executed ahead.
+/// The capacity of the [`ToReplica`] queue. Most messages are responses to the replica's own
+/// requests. The number of outstanding requests is limited by [`GROUPS_MAX`] and by how many
+/// heights may be executed ahead.
 pub(crate) const TO_REPLICA_MAX: usize = 8192 + GROUPS_MAX;
 
-/// The capacity of the `engine` thread's queue: one job for the group engine, and one for the
-/// committee engine.
+/// The capacity of the `engine` thread's queue. A member runs two consensus engines, and each can
+/// have one job queued.
 pub(crate) const JOBS_MAX: usize = 2;
 
 /// The capacity of a verifier thread's frame queue. A full queue would block the network's threads,
@@ -167,7 +168,8 @@ pub(crate) enum TableNote {
     Saved(Name, Position),
     /// A block has been applied, and its record is durable.
     Applied(Arc<Applied>, Arc<Vec<Kept>>),
-    /// The application's state changes up to a height whose header the committee signs.
+    /// The application's state changes up to one height. The committee signs the block header at
+    /// that height.
     Changes(Height, Vec<Change>),
     /// Delete the rows of blocks up to `floor`. The log files below `before` can also be deleted,
     /// once the records in them that are still needed have been copied to a newer file.
@@ -179,8 +181,8 @@ pub(crate) enum TableNote {
         /// The number of the first log file to retain.
         before: u64,
     },
-    /// The records that are still needed from the log files below this number have been copied to a
-    /// newer file. They include the listed batches.
+    /// The log files below this number contained records that are still needed, including the
+    /// listed batches. Those records have now been copied to a newer file.
     Resaved(u64, Vec<Digest>),
     /// A restart no longer needs to read the log files below this number. What it needs from them
     /// is in the local database or has been copied to a newer file.
@@ -195,8 +197,8 @@ pub(crate) const TABLE_NOTES_MAX: usize = 1024;
 pub(crate) enum CheckpointWork {
     /// Write a snapshot, which consists of the ledger's part and the application's part.
     Take(Box<Base>, application::Snapshot),
-    /// A checkpoint block has been certified, or the block after it has. New members find a
-    /// checkpoint through that next block's header.
+    /// A checkpoint block, or the block after it, has been certified. The later block matters
+    /// because new members find a checkpoint through its header.
     Certified,
     /// The records that are still needed from old log files have been durably copied to a newer
     /// file.
@@ -212,7 +214,8 @@ pub(crate) const CHECKPOINT_WORK_MAX: usize = 16;
 pub(crate) enum SyncRequest {
     /// A request for stored data.
     Wanted(Wanted),
-    /// Our signed vote on the chain's current tip, which is to be sent together with that header.
+    /// Our signed vote for the chain's newest block. It is to be sent to the peer together with
+    /// that block's header.
     Anchor(Box<Standing>),
     /// A request for the newest certificate that a former member may receive.
     LastCertificate,
@@ -221,8 +224,9 @@ pub(crate) enum SyncRequest {
 /// The capacity of each sync queue.
 pub(crate) const SYNC_REQUESTS_MAX: usize = 512;
 
-/// The most requests that one member may have in a sync queue. It allows for all segment requests
-/// that a joining member may have open, and a few more that keep its snapshot from being pruned.
+/// The maximum number of requests that one member may have in a sync queue. It leaves room for all
+/// of a joining member's concurrent requests for snapshot segments, plus a few that it sends to
+/// keep the snapshot from being pruned.
 pub(crate) const SYNC_REQUESTS_OF_ONE_MAX: usize = ASKS_MAX + 4;
 
 /// A request for blocks, and the members to which the replica addressed it.
@@ -231,7 +235,8 @@ pub(crate) type BlockRequest = (Vec<MemberId>, Message);
 /// The capacity of the `prefetched` queue. Further requests go to the other members.
 pub(crate) const BLOCK_REQUESTS_MAX: usize = 16;
 
-/// The maximum number of changed keys in forgettable spaces that wait to be processed.
+/// The maximum number of changed keys with forgettable (erasable) values that can wait to be
+/// processed.
 pub(crate) const FORGETTABLE_KEYS_MAX: usize = 65_536;
 
 /// The maximum number of queued requests and responses about forgettable values from one member.

@@ -1,15 +1,15 @@
 //! Decides which peers the network connects to, and for how long a removed member stays one.
 //!
-//! The peers are the members in the register and the observers in the settings. A member that the
-//! register drops goes through three stages (see `removal`):
+//! The peers are the members in the register and the observers in the settings. A member that is
+//! removed from the register goes through three stages (see `removal`):
 //!
-//! 1. It is a full peer until the block that dropped it is certified here.
+//! 1. It is a full peer until we have a certificate for the block that removed it.
 //! 2. It is a former member, which may only fetch the blocks up to that certificate. If it is
 //!    offline, it stays in this stage until it returns.
 //! 3. Its link is closed when it acknowledges the removal, stops asking, or runs out of time.
 //!
-//! The stages are not stored. After a restart, the audit trail and the view chain say who was
-//! removed and where it listens.
+//! The stages are not stored. After a restart, the removed members and their addresses are
+//! recovered from the audit trail and the history of views.
 
 use std::collections::BTreeMap;
 
@@ -28,10 +28,12 @@ use crate::net::Peer;
 const FORMER_MAX: usize = 64;
 /// How often a connected former member is told of its removal, because frames can be lost.
 const NOTICE_EVERY: Span = Span::from_ms(500);
-/// How long a connected former member may go without fetching anything. This is longer than the
-/// network needs to notice a dead connection, so that a member that has just crashed is told later.
+/// How long a connected former member may go without fetching anything before we close its link.
+/// This is longer than the network needs to notice a dead connection. A former member that has just
+/// crashed therefore counts as offline, and is told of its removal when it returns.
 const IDLE_MAX: Span = Span::from_ms(15_000);
-/// How long a former member may fetch old blocks, so that asking cannot keep its link open.
+/// The total time for which a former member may fetch old blocks. Without this limit, it could keep
+/// its link open forever by sending requests.
 const SERVED_MAX: Span = Span::from_ms(600_000);
 
 /// A member that has been removed from the membership register.
@@ -108,7 +110,7 @@ impl Peers {
         certified: Height,
     ) {
         let register = ledger.register();
-        // The height of the block that ended the current entry's view, or `None` if that view has
+        // The height at which the view of the current audit entry ended, or `None` if that view has
         // not ended.
         let mut view_end = None;
         for (_, entry) in register.audit().entries().rev() {
@@ -264,8 +266,8 @@ impl Peers {
         open.map(|it| it.peer.clone()).collect()
     }
 
-    /// Returns each former member with the block that ended its membership. Those with closed links
-    /// are included, because their frames may still be queued.
+    /// Returns each former member with the height at which it was removed. This includes members
+    /// whose links are closed, because frames from them may still be queued.
     pub(crate) fn former(&self) -> BTreeMap<MemberId, Height> {
         let former = self.dropped.iter();
         let former = former.filter(|it| it.stage != Stage::Uncertified);

@@ -24,13 +24,13 @@ use crate::membership::{
 /// What each faulty member pushes in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pushes {
-    /// The pushes that the rate limit allows, each with a ticket that proves this, plus this many
-    /// pushes without a valid ticket.
+    /// Sends all the pushes that the rate limit allows, each with a valid ticket, and this many
+    /// extra pushes without one.
     Tickets(usize),
-    /// This many pushes to random correct members, each with a trivial one-bit proof of work. The
-    /// number models the attacker's computing power.
+    /// Sends this many pushes to random correct members, each with a trivial one-bit proof of work.
+    /// The number models the attacker's computing power.
     Work(usize),
-    /// This many views, to random correct members.
+    /// Sends this many views (lists of peers) to random correct members.
     Views(usize),
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct Attack<'a> {
     /// What the faulty members push.
     pub(crate) pushes: Pushes,
     /// The number of correct members that join late and are targeted. In each round, the faulty
-    /// members send each of them just too few pushes to trigger its flood detection.
+    /// members send each of them as many pushes as they can without triggering its flood detection.
     pub(crate) victims: usize,
 }
 
@@ -197,8 +197,8 @@ impl Liar {
         Ids::of(&(0..self.plot.view).filter_map(draw).collect::<Vec<_>>())
     }
 
-    /// Returns `count` targets: first the victims that it is this member's turn to attack, then
-    /// random correct members.
+    /// Returns `count` members to attack. The victims that are assigned to this attacker in this
+    /// round come first, followed by random correct members.
     fn targets(&self, count: usize, round: u64, post: &mut Post) -> Vec<MemberId> {
         let Plot {
             faulty, victims, ..

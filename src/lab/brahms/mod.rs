@@ -71,7 +71,7 @@ fn balanced(bench: &mut Bench<'_>) {
         for percent in [5, 10, 20, 30] {
             let attack = with_tickets(*n, percent);
             let mut siege = attack.begin(bench.seed(done));
-            // A sample becomes uniform only once its member has seen almost every id.
+            // A member's sample becomes uniform only after the member has seen almost every id.
             let rounds = 20 + (10 * n / attack.view.pow(2)) as u64;
             siege.run(rounds);
             let (census, faulty) = (siege.census(), percent as f64);

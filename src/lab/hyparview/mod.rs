@@ -25,7 +25,8 @@ pub(crate) static EXPERIMENTS: &[Experiment] = &[
     },
 ];
 
-/// The percentage of members that crash, the paper's reliability for it, and our expected minimum.
+/// The test cases. Each has the percentage of members that crash, the reliability that the paper
+/// reports, and the lowest reliability that we accept.
 const CRASHES: [(usize, &str, f64); 4] = [
     (10, "about 100", 99.9),
     (50, "about 100", 99.9),

@@ -3,8 +3,8 @@
 //!
 //! The reference figures come from section 4 of the paper (Leitão et al., 2007) and from the
 //! simulator of iroh-gossip 0.101. Links take 10 to 50 ms. RMR (relative message redundancy) is the
-//! number of copies per delivery minus one. LDH (last delivery hop) is the longest path to a
-//! delivery.
+//! average number of redundant copies that a member receives. LDH (last delivery hop) is the
+//! longest path to a delivery.
 
 mod network;
 

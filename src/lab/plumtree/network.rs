@@ -47,7 +47,8 @@ pub(crate) struct Traffic {
     /// The number of suspicions reported.
     pub(crate) suspicions: u64,
     has_crashed: Vec<bool>,
-    /// Members that sent to a crashed peer and have yet to be told, with that peer.
+    /// Pairs of a member and a crashed peer to which it has sent a message. The member has not yet
+    /// been told that the link is broken.
     broken: Vec<(usize, MemberId)>,
 }
 
@@ -125,8 +126,8 @@ impl Network {
         self.act(member, |machine, now, out| machine.handle(now, input, out));
     }
 
-    /// Makes `sender` broadcast a payload of `bytes` bytes. The last eight contain the broadcast's
-    /// index.
+    /// Makes `sender` broadcast a payload of `bytes` bytes. The payload's last eight bytes contain
+    /// the broadcast's index.
     pub(crate) fn broadcast(&mut self, sender: usize, bytes: usize) {
         let mut content = vec![0; bytes.saturating_sub(8)];
         content.extend((self.traffic.spreads.len() as u64).to_le_bytes());

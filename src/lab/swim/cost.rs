@@ -25,7 +25,7 @@ pub(super) fn forming(bench: &mut Bench<'_>) {
     let (mut has_probed, mut is_answered) = (vec![None; n], vec![false; n]);
     world.run_until(after(2), |step| {
         let first = &mut has_probed[step.member];
-        // The start of a period outputs one probe and two timers.
+        // At the start of a protocol period, the overlay sends one probe and arms two timers.
         if first.is_none() && step.outputs.len() == 3 {
             *first = sent(step.outputs).map(|(to, _)| to);
         }
@@ -116,8 +116,8 @@ impl Stopwatch {
         (start.elapsed().as_nanos() as f64, sent(&self.out))
     }
 
-    /// Makes member 0 probe, and returns the nanoseconds taken to start the period, to send the ack
-    /// and to process it.
+    /// Makes member 0 probe a peer. Returns the duration in nanoseconds of three steps: starting
+    /// the period, sending the ack and processing the ack.
     fn probe(&mut self) -> [f64; 3] {
         self.now = self.now + PERIOD;
         let (begin, ping) = self.step(0, OverlayInput::Timer(self.timer));

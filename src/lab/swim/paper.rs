@@ -69,7 +69,8 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
             let all = sizes.len() as u64 * trials;
             bench.progress(done * trials + trials.min(times.len() as u64), all);
         }
-        // A probe fails one period after it was sent, but the paper counts the period of sending.
+        // We detect a failed probe one period after it was sent, but the paper dates the detection
+        // to the period in which it was sent.
         let mut found: Vec<_> = times.iter().map(|time| time.floor()).collect();
         let target = match n < 1_000 {
             // With few members, probing in round-robin order detects a crash sooner than the
@@ -194,8 +195,8 @@ pub(super) fn suspicion(bench: &mut Bench<'_>) {
         chart.point("ours", n as f64, lasted);
     }
     bench.chart(chart);
-    // With four members, every live member suspects the crashed one, so crashing others controls
-    // the number of accusers.
+    // In a group of four, every live member comes to suspect the crashed one. We can therefore
+    // choose the number of accusers by crashing more members.
     let least = 10.0 * 5_f64.ln();
     let parameters = [("suspicion", 10), ("slowdown", 1), ("last_call", 0)];
     for accusers in 1..=3 {

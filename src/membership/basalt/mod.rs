@@ -77,9 +77,9 @@ impl Slot {
         }
     }
 
-    /// Ranks an id for this slot by mixing its secret `hash` with the SplitMix64 finalizer. The
-    /// mixing need not be cryptographic, because attackers do not know `hash`. Each id therefore
-    /// needs only one cryptographic hash for all slots.
+    /// Computes the rank of an id in this slot. `hash` is the id's hash under our secret, and is
+    /// mixed with the SplitMix64 finalizer. The mixing need not be cryptographic, because attackers
+    /// do not know `hash`. Each id therefore needs only one cryptographic hash for all slots.
     fn rank(&self, hash: u64) -> u64 {
         let mixed = hash ^ self.seed;
         let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -107,7 +107,8 @@ struct Basalt {
 }
 
 impl Basalt {
-    /// Puts `id` into every slot in which it ranks lowest, provided that it satisfies `fits`.
+    /// Stores `id` in every slot of the view where it ranks lower than the current peer, provided
+    /// that `fits` accepts it.
     fn offer(&mut self, id: MemberId, fits: impl Fn(&MemberId) -> bool) {
         let hash = self.ranker.rank(&id);
         for slot in &mut self.slots {
@@ -232,7 +233,8 @@ impl Sampler for Basalt {
             self.ranker = ranker;
             let seeds = slots.iter().take(self.size);
             self.slots = seeds.map(|(seed, _)| Slot::new(*seed)).collect();
-            // Stale ids are removed later: unknown ones by the first list, and dead ones by probes.
+            // The restored ids may be stale. Ids of non-members are removed when the first
+            // membership list arrives, and dead peers are removed when probes of them fail.
             for id in slots.into_iter().filter_map(|(_, peer)| peer) {
                 self.offer(id, |_| true);
             }

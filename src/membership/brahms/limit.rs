@@ -10,11 +10,13 @@ use crate::membership::directory::Place;
 use crate::membership::plumtree::Post;
 use crate::membership::sampling::word;
 
-/// Returns the member to which a listed `pusher` may push in `round` with ticket `number`.
+/// Returns the member to which `pusher` may push in `round` with its ticket `number`. The pusher
+/// must be on the membership list.
 ///
-/// The target is a pseudorandom distance further along the certified list, derived from the chain
-/// id, round and ticket number. The distance is the same for all pushers, so every member receives
-/// as many pushes as it sends, and none can choose its targets.
+/// The target is found by moving a pseudorandom distance along that list from the pusher's
+/// position. The distance is derived from the chain id, round and ticket number, and is the same
+/// for all pushers. Every member therefore receives as many pushes as it sends, and none can choose
+/// its targets.
 pub(crate) fn ticket(pusher: &MemberId, round: u64, number: u64, post: &Post) -> Option<MemberId> {
     let members = post.members();
     let (place, count) = (u64::from(members.place(pusher)?), members.len() as u64);
@@ -24,7 +26,8 @@ pub(crate) fn ticket(pusher: &MemberId, round: u64, number: u64, post: &Post) ->
     Some(members.id(((place + distance) % count) as Place))
 }
 
-/// A proof-of-work puzzle for one push. It replaces tickets if anyone can join the list.
+/// A proof-of-work puzzle that a member must solve for each push. It is the alternative to
+/// rate-limit tickets for networks that anyone can join.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Work([u8; 32]);
 

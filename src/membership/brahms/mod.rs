@@ -105,7 +105,7 @@ struct Brahms {
     refresh: usize,
     /// The size of the view and of the sample (the paper's l1 and l2).
     size: usize,
-    /// May contain a peer more than once.
+    /// The peers that we currently gossip with. A peer may appear more than once.
     view: Vec<MemberId>,
     sketch: Sketch,
     /// Two collections of pushes. The set has all pushes of recent rounds, to detect duplicates.
@@ -180,8 +180,8 @@ impl Brahms {
             self.floods += 1;
             return;
         }
-        // Tickets only allow pushes to listed members, so an observer never receives any and must
-        // not wait for them.
+        // A push needs a ticket, and tickets only target members on the membership list. An
+        // observer therefore never receives pushes and must not wait for them.
         let has_pushes = !pushed.is_empty() || !post.is_listed(&post.me);
         if usize::from(has_pushes) + usize::from(!pulled.is_empty()) < self.refresh {
             return;
@@ -354,7 +354,8 @@ impl Sampler for Brahms {
         if let Ok((name, ranker, ids)) = codec::decode::<(&str, Ranker, Ids)>(kept, KEPT_BYTES)
             && name == PLUGIN.name
         {
-            // Stale ids are removed later: unknown ones by the first list, and dead ones by probes.
+            // The restored ids may be stale. Ids of non-members are removed when the first
+            // membership list arrives, and dead peers are removed when probes of them fail.
             self.sketch = Sketch::new(ranker);
             ids.iter().for_each(|id| self.sketch.offer(id, |_| true));
         }

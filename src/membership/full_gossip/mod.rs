@@ -4,11 +4,12 @@
 //! Relaying every message to every member would waste (n - 1)(n - 2) copies when all links are up,
 //! but a member cannot know which links between other members are down. This overlay therefore
 //! combines eager and lazy push, as in Plumtree (Leitão et al., 2007). The origin sends the payload
-//! to each member that it can reach, n - 1 copies in all. Receivers then *offer* the names of the
-//! broadcasts they have, in periodic batches, to f + 1 members at a time until all have been told.
-//! A member that is missing a broadcast requests it from one holder at a time. Faulty members can
-//! withhold messages and offers can be lost, but every correct holder makes its offer to every
-//! member it can reach, and repeats it when a link comes back.
+//! to each member that it can reach, n - 1 copies in all. Receivers then *offer* the ids of the
+//! broadcasts that they have. They send these offers in periodic batches, to f + 1 members at a
+//! time, until every member has been told. A member that is missing a broadcast requests it from
+//! one holder at a time. Faulty members can withhold messages and offers can be lost, but every
+//! correct holder makes its offer to every member it can reach, and repeats it when a link comes
+//! back.
 //!
 //! Duplicate detection is in memory, so a member may deliver a broadcast again after a restart. If
 //! an origin signs two payloads with the same counter, either may be delivered. Payloads must
@@ -49,8 +50,8 @@ pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     make: |setup| Box::new(FullGossip::new(&setup)),
 };
 
-/// The maximum number of broadcast ids in an offer or request. It equals the number of outstanding
-/// requests that one member's offers can cause.
+/// The maximum number of broadcast ids in an offer or request. It equals the limit on how many
+/// broadcasts we request at once because of one member's offers.
 const NAMES_MAX: usize = wants::WANTS_MAX;
 
 /// The only timer. It triggers a round of offers and overdue requests.
@@ -90,8 +91,9 @@ struct Peer {
     is_suspected: bool,
     /// The peer has been offered all stored messages before this position in the store.
     told: u64,
-    /// The peer may have missed our own broadcasts before this position in the store, because its
-    /// link was down. We offer it those too, although we normally only send them directly.
+    /// A position in our message store. The peer may have missed our own broadcasts before this
+    /// position, because its link was down. We normally send our own broadcasts without offering
+    /// them, but these are offered too.
     own_until: u64,
     seen: Seen,
     of_link: Budget,
@@ -274,8 +276,8 @@ impl FullGossip {
         let fits = maker.of_origin.take(now, bytes.len(), ORIGIN_SHARE);
         self.wants.settle(&name);
         if !fits {
-            // The counter stays marked as seen, because we would otherwise request the dropped
-            // broadcast again on every offer.
+            // The dropped broadcast stays marked as seen. Otherwise we would request it again each
+            // time a peer offers it.
             self.stats.dropped += 1;
             return self.fault(now, origin, OverlayFaultKind::Flood, out);
         }

@@ -18,7 +18,8 @@ pub(in crate::membership) struct Seen {
 }
 
 impl Seen {
-    /// Returns whether `counter` is unseen and not below the window. Counter 0 is never fresh.
+    /// Returns whether `counter` is new: it has not been seen, and is not too old for the window.
+    /// Counter 0 is never new.
     pub(in crate::membership) fn is_fresh(&self, counter: u64) -> bool {
         if counter > self.highest {
             return true;

@@ -11,8 +11,8 @@ use super::super::envelope::Name;
 use crate::committee::MemberId;
 use crate::machine::{Span, Time};
 
-/// The maximum number of outstanding requests that one member can cause. Its further offers are
-/// dropped.
+/// The maximum number of missing broadcasts that we track because of one member's offers. Further
+/// offers from that member are dropped.
 pub(super) const WANTS_MAX: usize = 64;
 
 /// How long to wait for a holder's response before asking the next holder.
@@ -32,7 +32,7 @@ struct Want {
 #[derive(Debug, Default)]
 pub(super) struct Wants {
     wants: BTreeMap<Name, Want>,
-    /// The number of entries charged to each member.
+    /// For each member, the number of missing broadcasts that it was the first to offer.
     charges: BTreeMap<MemberId, usize>,
 }
 
@@ -83,8 +83,8 @@ impl Wants {
         }
     }
 
-    /// Moves each timed-out request to the next holder for which `is_up` is true, and returns the
-    /// new requests grouped by holder.
+    /// For each request that has timed out, chooses the next member that offered the broadcast and
+    /// for which `is_up` is true. Returns the new requests, grouped by member.
     pub(super) fn overdue(
         &mut self,
         now: Time,

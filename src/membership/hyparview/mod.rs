@@ -46,8 +46,8 @@ const PASSIVE: OverlayParameter = OverlayParameter {
 const NEIGHBOURS_MAX: usize = 128;
 /// The length of a random walk (the paper's ARWL).
 const WALK: u8 = 6;
-/// A joining member is added to the passive view of the peer that its random walk reaches with this
-/// many steps left (the paper's PRWL).
+/// A join is announced along a random walk. When this many steps are left, the peer that the walk
+/// has reached adds the joining member to its passive view (the paper's PRWL).
 const RESERVE_AT: u8 = 3;
 /// The numbers of active and passive peers in a shuffle (the paper's ka and kp).
 const SHUFFLED: (usize, usize) = (3, 4);
@@ -57,8 +57,8 @@ const MESSAGE_BYTES_MAX: usize = 13 + 32 * (1 + SHUFFLED.0 + SHUFFLED.1);
 const TRIES_MAX: usize = 32;
 /// The timeout for a neighbour request.
 const PATIENCE: Span = Span::from_ms(2_000);
-/// A neighbour is dropped when its heartbeat acknowledgements lag by both this many rounds and this
-/// much time.
+/// A neighbour is dropped when its heartbeat acknowledgements are too far behind. Both limits must
+/// be reached: a number of rounds and a duration.
 const LAG_MAX: (u64, Span) = (4, Span::from_ms(10_000));
 
 /// Creates the overlay with default parameters.
@@ -73,7 +73,8 @@ pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Message {
-    /// Asks to become a neighbour and to be announced on random walks.
+    /// Asks the receiver to add the sender as a neighbour, and to announce the sender to other
+    /// members along random walks.
     Join,
     /// Announces a joining member along a random walk, with the number of steps left in the walk.
     ForwardJoin(MemberId, u8),
@@ -165,7 +166,8 @@ impl HyParView {
 
     fn candidate(&self, post: &mut Post) -> Option<MemberId> {
         let is_free = |id: &MemberId| !self.active.contains_key(id) && !self.asked.contains_key(id);
-        // A member without neighbours asks urgently, so earlier rejections do not matter.
+        // A member without neighbours sends an urgent request, which even a peer with a full view
+        // accepts. Peers that rejected us earlier may therefore be asked again.
         let fits = |id: &_| is_free(id) && (self.is_alone() || !self.refused.contains(id));
         let reserve = self.passive.iter().copied();
         let reserve = reserve.filter(|id| fits(id) && post.is_reached(id));
@@ -277,8 +279,8 @@ impl HyParView {
         }
         match self.onwards(left, [from, newcomer], post) {
             Some(next) => post.send(next, Part::Mesh, &Message::ForwardJoin(newcomer, left - 1)),
-            // A walk that reaches a dead end early is still close to the joining member. An edge
-            // from here would only form a triangle, so do not add one.
+            // This random walk ended early, so we are still close to the joining member in the
+            // graph. Do not connect to it, because that edge would only form a triangle.
             None if left > 0 => {}
             None if post.is_reached(&newcomer) && !self.active.contains_key(&newcomer) => {
                 self.accept(newcomer, false, post);
@@ -413,8 +415,8 @@ impl Mesh for HyParView {
             self.passive.retain(|other| *other != id);
             self.remove(id, Cause::Failed, post);
         } else if self.active.contains_key(&id) {
-            // The peer may have missed our requests to join its broadcast trees or restarted, so
-            // reset the edge at both ends.
+            // The peer may have restarted, or missed our requests to join its broadcast trees.
+            // Reset the neighbour relationship at both ends.
             self.part(id, Cause::Failed, post);
         }
         self.tries = TRIES_MAX.min(self.tries + 1);

@@ -29,20 +29,20 @@ use crate::membership::{OverlayFaultKind, OverlayOutput, OverlayReport};
 
 /// The maximum number of broadcast ids in one message.
 pub(super) const NAMES_MAX: usize = WANTS_OF_ONE_MAX;
-/// The maximum number of broadcast ids offered to, or accepted from, a peer that is not a
-/// neighbour.
+/// The maximum number of broadcast ids that we offer to a peer that is not a neighbour. We accept
+/// no more than this from such a peer either.
 const RECALLED_MAX: usize = 8;
 /// The average number of rounds between offers to a random non-neighbour.
 const RECALL_EVERY: usize = 4;
 
-/// The age at which a sender's next broadcast rebuilds its tree, because repairs make a tree
-/// deeper.
+/// Once a sender's broadcast tree is this old, the sender builds a new one for its next broadcast,
+/// because repairs make a tree deeper over time.
 const TREE_LIFE: Span = Span::from_ms(30_000);
-/// How long a member collects offers for a neighbour before sending them, if the member has the
-/// lower id of the two.
+/// How long a member batches offers of broadcasts before it sends them to a neighbour. This delay
+/// applies if the member's id is lower than the neighbour's.
 const OFFER_AFTER: Span = Span::from_ms(150);
-/// How long a member collects offers for a neighbour if it has the higher id of the two. By then,
-/// the neighbour's own offers have usually shown that ours are not needed.
+/// How long a member batches offers of broadcasts if its id is higher than the neighbour's. The
+/// neighbour sends its offers first, and they usually show that ours are not needed.
 const ANSWER_AFTER: Span = Span::from_ms(500);
 /// How long we wait for our parent to deliver a broadcast that another neighbour has offered.
 const PULL_AFTER: Span = Span::from_ms(250);
@@ -70,8 +70,8 @@ const SERVED_SHARE: Share = ORIGIN_SHARE;
 pub(super) enum Message {
     /// The sender has these broadcasts.
     Offer(Vec<Name>),
-    /// Requests each listed broadcast. It also subscribes to the future broadcasts of the same tree
-    /// whose counters are above the number that accompanies the id.
+    /// Requests each listed broadcast, and subscribes to that broadcast's tree. Each id comes with
+    /// a counter, and the subscription covers only broadcasts with a higher counter.
     Graft(Vec<(Name, u64)>),
     /// The reply to a scout, the small message that announces a new tree. It makes the receiver our
     /// parent, and requests all broadcasts of the tree from its start.
@@ -93,7 +93,8 @@ struct Tree {
     adopting: Time,
     /// The former parent whose prune is not yet confirmed, and the deadline for that.
     leaving: Option<(MemberId, Time)>,
-    /// Each child, with the counter above which it receives broadcasts.
+    /// Our children in this tree, each with a counter. A child is sent only the broadcasts with a
+    /// higher counter.
     children: Vec<(MemberId, u64)>,
 }
 
@@ -131,8 +132,8 @@ impl Origin {
 
 #[derive(Debug, Default)]
 struct Neighbour {
-    /// The broadcasts that the neighbour may be missing. They are offered before the deadline once
-    /// [`NAMES_MAX`] have accumulated.
+    /// The broadcasts that we have yet to offer to this neighbour. The offer is sent early if
+    /// [`NAMES_MAX`] of them accumulate.
     untold: Vec<Name>,
     /// When to send the next offer.
     due: Time,
@@ -151,11 +152,11 @@ pub(super) struct Forest {
     wants: Wants,
     /// The earliest time at which an offer or pull is due.
     due: Option<Time>,
-    /// The end position of the store one round ago. Every member should have the broadcasts before
-    /// it by now.
+    /// The position that the message store had reached one round ago. Every member should by now
+    /// have the broadcasts that were stored before it.
     settled: u64,
-    /// The rate limiter for each neighbour's pulls. It outlives the edge, so that reconnecting does
-    /// not reset it.
+    /// The rate limiter for each neighbour's requests for broadcasts. It is kept when the neighbour
+    /// disconnects, so that reconnecting does not reset the limit.
     served: BTreeMap<MemberId, Budget>,
     served_to_strangers: Budget,
     has_proof_of_split: bool,
@@ -179,8 +180,8 @@ impl Forest {
         self.due
     }
 
-    /// Returns whether the last payload had to be pulled from a peer that is not a neighbour, and
-    /// clears that flag. Such a pull suggests that the overlay is partitioned.
+    /// Returns whether we had to fetch the last broadcast from a peer that is not a neighbour,
+    /// which suggests that the overlay is partitioned. The call resets this flag.
     pub(super) fn take_proof_of_split(&mut self) -> bool {
         std::mem::take(&mut self.has_proof_of_split)
     }
@@ -359,7 +360,8 @@ impl Forest {
         let mut moved = BTreeSet::new();
         for name in self.wants.due(post.now).0 {
             if let Some(holder) = self.pull(name, &mut moved, post) {
-                // The new parent may be behind the old one, so tell it which counters to skip.
+                // The new parent may be behind the old one, so tell it which broadcasts we do not
+                // need.
                 let above = self.origin(name.0).highest;
                 grafts.entry(holder).or_default().push((name, above));
             }
@@ -451,9 +453,11 @@ impl Forest {
         }
     }
 
-    /// Returns the peer to ask for the broadcast `name` now, if any. `moved` lists the senders in
-    /// whose trees we have chosen a new parent during this tick. Such a parent must not be pruned
-    /// yet, because our graft has not been sent to it.
+    /// Returns the peer from which to request the broadcast `name` now, if any.
+    ///
+    /// `moved` identifies, by their senders, the trees in which we have already chosen a new parent
+    /// during this tick. We must not prune such a parent yet, because we have not sent it our graft
+    /// message.
     fn pull(
         &mut self,
         name: Name,

@@ -52,7 +52,7 @@ pub(crate) trait Mesh: Send {
     fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool;
     /// Handles a new link, or the loss of the last one. Messages in flight may have been lost.
     fn link(&mut self, id: MemberId, is_up: bool, post: &mut Post);
-    /// Handles a peer that treats us as its neighbour although it is not ours.
+    /// Handles a peer that treats us as its neighbour although we do not treat it as ours.
     fn stray(&mut self, id: MemberId, post: &mut Post);
     /// Handles a possible partition: `id` had a broadcast that no neighbour delivered.
     fn merge(&mut self, id: MemberId, post: &mut Post);
@@ -108,9 +108,9 @@ impl Plumtree {
         }
     }
 
-    /// Installs a membership list that is shared with other instances instead of copied. This is
-    /// for callers that create links on demand, so every member is assumed to be reachable until
-    /// the caller reports otherwise.
+    /// Installs a membership list that several overlay instances share, without copying it. Callers
+    /// of this method create links on demand, so every member is assumed to be reachable until the
+    /// caller reports otherwise.
     pub(crate) fn share(&mut self, now: Time, list: Arc<Directory>, out: &mut Vec<OverlayOutput>) {
         self.step(now, out, |this| {
             this.post.presume_links();

@@ -47,8 +47,8 @@ const ERRAND_SHARE: Share = Share {
     messages: 512,
     bytes: LINK_SHARE.bytes,
 };
-/// How often the per-link limiters are discarded. This frees the state of idle peers. A reset also
-/// forgets recent usage, which lets a peer send at most twice its limit.
+/// How often the rate limiters of all links are discarded, which frees the state of idle peers.
+/// This also forgets recent usage, so a peer can briefly send up to twice its limit.
 const LINKS_KEPT: Span = Span::from_ms(4_000);
 
 /// The number of random attempts that [`Post::draw`] makes before giving up.
@@ -240,8 +240,8 @@ impl Post {
         Bytes::from(self.frame(part, &envelope.to_bytes()))
     }
 
-    /// Returns whether a listed member signed the envelope that `from` relayed. Counts a rejection
-    /// if not.
+    /// Returns whether the envelope was signed by a member on the membership list. If not, counts
+    /// it as rejected. `from` is the peer that relayed it.
     pub(super) fn holds(&mut self, from: MemberId, envelope: &Envelope) -> bool {
         let Some(place) = self.members.place(&envelope.origin) else {
             self.stats.refused += 1; // not a fault: the sender may have a newer list

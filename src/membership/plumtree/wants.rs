@@ -11,7 +11,7 @@ use crate::membership::envelope::Name;
 
 /// The maximum number of missing broadcasts that are tracked.
 pub(super) const WANTS_MAX: usize = 4096;
-/// The maximum number of entries charged to one peer.
+/// The maximum number of missing broadcasts that one peer's offers can add to the table.
 pub(super) const WANTS_OF_ONE_MAX: usize = 256;
 /// The maximum number of holders remembered per broadcast.
 const HOLDERS_MAX: usize = 8;
@@ -29,7 +29,7 @@ pub(super) struct Want {
     charged: MemberId,
 }
 
-/// The missing broadcasts, and the number charged to each peer.
+/// The missing broadcasts, and how many of them each peer was the first to offer.
 #[derive(Debug, Default)]
 pub(super) struct Wants {
     wants: BTreeMap<Name, Want>,

@@ -17,8 +17,9 @@ pub const ACCUSERS_MIN: usize = 2;
 /// The maximum number of accusers in an [`Absence`], because every member verifies each signature.
 pub const ACCUSERS_MAX: usize = 64;
 
-/// Accusations by several members against one incarnation of another member. The signatures are
-/// verified when the operation executes.
+/// Evidence that a member is unresponsive. It consists of accusations from several other members,
+/// which all refer to the same incarnation number of the accused. The signatures are verified when
+/// the operation executes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Absence {
     member: MemberId,
@@ -27,8 +28,9 @@ pub struct Absence {
 }
 
 impl Absence {
-    /// Collects the accusations against the latest incarnation of `member` that has at least
-    /// [`ACCUSERS_MIN`] accusers. A single accuser could have invented the incarnation number.
+    /// Builds the evidence against `member`. It groups the accusations by incarnation number, and
+    /// uses the latest group that has at least [`ACCUSERS_MIN`] accusers. One accuser is not
+    /// enough, because it could have invented the number.
     pub fn of(member: MemberId, accusations: &[Accusation]) -> Option<Self> {
         let mut by_incarnation: BTreeMap<u64, BTreeMap<MemberId, Signature>> = BTreeMap::new();
         let is_against = |one: &&Accusation| one.accused == member && one.accuser != member;

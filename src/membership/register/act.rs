@@ -28,7 +28,8 @@ pub const MOVED_BYTES_MAX: usize = 16 << 10;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Act {
-    /// Registers a key as the signer's client under the given name.
+    /// Registers a client key under the given name, as a client of the member that signs this
+    /// operation.
     ListClient(String, Consent),
     /// Revokes the signer's client with the given name.
     StrikeClient(String),
@@ -40,7 +41,7 @@ pub enum Act {
     MoveAbsence(Absence),
 }
 
-/// A key holder's signed agreement to be a named client of one member on one chain.
+/// A client's signed consent to be registered under a name by one particular member, on one chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consent {
     /// The client's public key.
@@ -132,8 +133,8 @@ impl Act {
     }
 }
 
-/// The reasons for rejecting a client registration or revocation that [`Refusal`](super::Refusal)
-/// does not cover. A rejected operation changes nothing.
+/// Additional reasons for rejecting the registration or revocation of a client. The general reasons
+/// are in [`Refusal`](super::Refusal). A rejected operation changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 #[repr(u16)]
@@ -145,7 +146,8 @@ pub enum ClientRefusal {
     /// The member has no client with this name.
     #[error("the member has no client with this name")]
     NoClient = 282,
-    /// The consent is invalid. It is required so that a member cannot claim someone else's key.
+    /// The client key's signature of consent is invalid. That signature is required so that a
+    /// member cannot claim someone else's key.
     #[error("the key did not consent to this client name for this member and chain")]
     NoConsent = 283,
 }

@@ -42,8 +42,8 @@ impl Register {
         self.having_vote(&id, Refusal::NotListed).map(|_| id)
     }
 
-    /// Returns the member `id` if it has a vote. Fails with `absent` if it is unknown or only
-    /// invited.
+    /// Returns the member `id` if it may vote. Fails with the error `absent` if the member is
+    /// unknown, or is invited but has not joined.
     pub(super) fn having_vote(&self, id: &MemberId, absent: Refusal) -> Result<&Member, Refusal> {
         let member = self.members.get(id).ok_or(absent)?;
         match member.status {
@@ -141,8 +141,9 @@ impl Register {
         Ok(self.standing_of(&ballot))
     }
 
-    /// Returns the request to evict, if any, to make room for one from `id`. Fails if the table is
-    /// full and every request has votes.
+    /// Makes room for a request to join from `id`: if the table of pending requests is full,
+    /// returns the request to evict. Fails if the table is full and members have voted on every
+    /// request in it.
     fn giving_way(&self, height: Height, id: &MemberId) -> Result<Option<MemberId>, Refusal> {
         let stays = |asked: &Asked| !asked.is_over(height);
         let standing = self.requests.iter().filter(|(_, asked)| stays(asked));
@@ -241,16 +242,17 @@ impl Register {
         }
     }
 
-    /// Returns whether a view still depends on the member. That is the case if it is on the current
-    /// committee, or was a candidate for that committee or for the next one.
+    /// Returns whether the current or the next view still depends on the member. That is the case
+    /// if the member is on the current committee, or was a candidate when that committee or the
+    /// next one was drawn.
     fn is_counted_on(&self, id: &MemberId) -> bool {
         let is_seated = self.members.get(id).is_some_and(|member| member.is_seated);
         let has = |footing: &super::Footing| footing.members.contains_key(id);
         is_seated || has(&self.base) || self.frozen.as_ref().is_some_and(|s| has(&s.footing))
     }
 
-    /// Excludes every entry with this admission number. A member that changed its identity key can
-    /// have more than one.
+    /// Excludes the member with this serial number, which it was given at admission. A member that
+    /// changed its identity key can have several entries, and all of them are excluded.
     pub(super) fn exclude(
         &mut self,
         height: Height,
@@ -319,8 +321,9 @@ impl Register {
         Ok(Done::Effective)
     }
 
-    /// Changes the signer's identity key. A new entry takes over the admission number and the
-    /// eligibility for committees, and the old entry is treated as a member that leaves.
+    /// Changes the signer's identity key. The member gets a new entry, which keeps its serial
+    /// number and its eligibility for committees. The old entry is handled as if that member were
+    /// leaving.
     fn rename(
         &mut self,
         place: &Place<'_>,

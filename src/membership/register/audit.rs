@@ -1,4 +1,4 @@
-//! The register's audit trail, which records who changed what and when.
+//! The audit trail of the membership, which records who changed what and when.
 //!
 //! Entries are in chain order and have permanent sequence numbers. Only the latest 1,024 are
 //! retained. Older changes can be found in the blocks.

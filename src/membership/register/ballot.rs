@@ -1,7 +1,8 @@
 //! Open ballots and the majority that decides them.
 //!
-//! Each member votes once per ballot. Votes are stored by admission number and counted against the
-//! current membership, so the vote of a member that has left or was excluded no longer counts.
+//! Each member votes once per ballot. A vote is stored under the serial number that the member was
+//! given at admission. Only the votes of current members are counted, so a vote stops counting when
+//! its member leaves or is excluded.
 
 use std::collections::BTreeSet;
 
@@ -53,11 +54,12 @@ pub struct Ballot {
     pub motion: Motion,
     /// The height at which the ballot was opened.
     pub opened: Height,
-    /// The admission number of the proposer, or `None` if a request to join opened the ballot.
+    /// The serial number of the member that proposed the change, or `None` if a request to join
+    /// opened the ballot.
     pub by: Option<u32>,
-    /// The admission numbers of the members that voted in favour.
+    /// The serial numbers of the members that voted in favour.
     pub approvals: BTreeSet<u32>,
-    /// The admission numbers of the members that voted against.
+    /// The serial numbers of the members that voted against.
     pub rejections: BTreeSet<u32>,
 }
 
@@ -83,7 +85,7 @@ impl Ballot {
         self.approvals.is_empty() && self.rejections.is_empty()
     }
 
-    /// Returns whether the member with this admission number has voted.
+    /// Returns whether the member with this serial number has voted.
     pub fn has_vote_of(&self, number: u32) -> bool {
         self.approvals.contains(&number) || self.rejections.contains(&number)
     }

@@ -1,4 +1,5 @@
-//! Describes the operation of an event, which belongs to the application or to the ledger itself.
+//! Describes the operation that an event reports. It may be an application operation or one of the
+//! ledger's own.
 //!
 //! Members use this to write events and clients use it to check them, so the two always agree.
 
@@ -7,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Act, Operation, is_own};
 
-/// Returns the JSON form of `operation`. `to_json` writes operations of the application.
+/// Returns the JSON form of `operation`. Application operations are converted by calling `to_json`.
 pub(crate) fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Value {
     if !is_own(operation) {
         return to_json(operation);
@@ -34,8 +35,9 @@ pub(crate) fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value)
     shown
 }
 
-/// Returns the keys that `operation` names. For a motion, these are the keys of the proposed
-/// operation. `keys` returns those of an operation of the application.
+/// Returns the keys that `operation` refers to. If it proposes another operation for a vote,
+/// returns the keys of that operation. The callback `keys` extracts the keys from an application
+/// operation.
 pub(crate) fn operation_keys(operation: &[u8], keys: impl Fn(&[u8]) -> Vec<Bytes>) -> Vec<Bytes> {
     if !is_own(operation) {
         return keys(operation);

@@ -1,10 +1,10 @@
 //! A first pass over a block's transactions, which the membership register makes before the
 //! application executes them.
 //!
-//! The application must know who signed each operation, and a vote can release an operation for it
-//! to execute. A [`Draft`] therefore walks through the block's transactions first, resolves signers
-//! and applies [`Act`]s. All other ledger operations run after the application. See
-//! `docs/reference/formats.md`.
+//! The application must know who signed each operation, and it must also execute an operation when
+//! the members' vote on that operation passes. A [`Draft`] therefore walks through the block's
+//! transactions first, resolves signers and applies [`Act`]s. All other ledger operations run after
+//! the application. See `docs/reference/formats.md`.
 //!
 //! Invariants:
 //! - Each transaction sees the members as of the start of the block, and the clients and votes as
@@ -51,7 +51,8 @@ pub(crate) struct Draft<'a> {
     last: Option<Signer>,
 }
 
-/// The changes that a finished draft makes to the register.
+/// The changes to names and ballots that the first pass over a block has produced. They have not
+/// yet been applied to the membership state.
 #[derive(Clone, Debug)]
 pub(crate) struct Drafted {
     roster: Option<Arc<Roster>>,
@@ -74,7 +75,8 @@ impl From<ClientRefusal> for Refused {
 }
 
 impl<'a> Draft<'a> {
-    /// Starts a draft for the block at `height`, which directly follows the state in `register`.
+    /// Starts the first pass over the block at `height`. `register` must be the membership state
+    /// after the previous block.
     pub(crate) fn new(register: &'a Register, height: Height, verifier: &'a Verifier) -> Self {
         Self {
             register,
@@ -294,8 +296,8 @@ fn settled(done: Done) -> Course {
 }
 
 impl Register {
-    /// Applies the changes of a [`Draft`] of this register. Call it before executing the block's
-    /// other ledger operations.
+    /// Applies the changes to names and ballots that the first pass over a block (a [`Draft`]) has
+    /// collected. Call this before executing the block's other ledger operations.
     pub(crate) fn install(&mut self, drafted: Drafted) {
         self.roster = drafted.roster;
         for entry in drafted.notes {

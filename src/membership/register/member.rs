@@ -53,7 +53,8 @@ impl Status {
     }
 }
 
-/// A consensus key that the chain certifies, and the context that its proofs were signed for.
+/// A consensus key that the chain certifies, together with the view and block that its proofs refer
+/// to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certified {
     /// The key and its proofs.
@@ -137,8 +138,8 @@ impl Member {
         self.status = Status::Joining;
     }
 
-    /// Returns whether other members communicate with this one, which they do from when it joins
-    /// until its last view ends.
+    /// Returns whether other members communicate with this one. They do so from the time it joins
+    /// until the last view that includes it ends.
     pub fn is_met(&self) -> bool {
         self.is_seated || self.status.has_vote()
     }

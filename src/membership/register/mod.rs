@@ -83,7 +83,8 @@ pub struct Place<'a> {
     pub marks: &'a Marks,
     /// The size limits of proposals, needed to check evidence.
     pub bounds: &'a Bounds,
-    /// How many heights may be ordered above a proposal's certificate, needed to check evidence.
+    /// The maximum distance between a proposal's height and the height of the block certificate
+    /// that it carries. It is needed to check evidence of faults.
     pub ahead_max: u32,
     /// The scheme used to verify signatures.
     pub verifier: &'a Verifier,
@@ -172,9 +173,10 @@ pub struct Register {
     clients: Option<BTreeSet<PublicKey>>,
     /// The rules for the next view.
     rules: ViewRules,
-    /// The candidates and rules from which the current view was formed.
+    /// The candidates and rules from which the current committee was drawn.
     base: Footing,
-    /// The list from which the next view will be formed, once it has been frozen.
+    /// The snapshot of the membership list from which the next committee will be drawn, once it has
+    /// been taken.
     frozen: Option<Slate>,
     /// The threshold key generation in progress for the next committee.
     generation: Option<Generation>,
@@ -364,7 +366,8 @@ impl Register {
     }
 
     /// Returns whether `client` may submit application operations. On a version 2 ledger, a voting
-    /// member always may. Being a member's named client does not grant this permission.
+    /// member always may. A key does not get this permission just because a member has registered
+    /// it as its client.
     pub fn is_client(&self, client: &PublicKey) -> bool {
         let listed = self.clients.as_ref();
         listed.is_none_or(|keys| keys.contains(client))
@@ -376,9 +379,9 @@ impl Register {
         self.clients.as_ref()
     }
 
-    /// Returns whether `key` may submit ledger operations. That is the case if it is the identity
-    /// key of an entry in the register, of a pending request to join, or of an applicant whose
-    /// admission is being voted on.
+    /// Returns whether `key` may submit ledger operations. It must be the identity key of someone
+    /// who has an entry in the register, who has a pending request to join, or whose admission is
+    /// being voted on.
     pub fn knows(&self, key: &PublicKey) -> bool {
         let id = MemberId::of(key);
         let is_newcomer = |ballot: &Ballot| ballot.motion.newcomer() == Some(key);
@@ -436,7 +439,7 @@ impl Register {
         place.verifier.all_valid(&checks)
     }
 
-    /// Returns the encoded size of the list with tags, counting invited members too.
+    /// Returns the encoded size of the membership list, including tags and invited members.
     fn list_bytes(&self) -> usize {
         self.members.values().map(Member::bytes).sum()
     }

@@ -6,7 +6,8 @@
 //! Invariants:
 //! - A member name is assigned once. It passes only to a member that replaces its holder.
 //! - A key has at most one name at a time.
-//! - A key whose history has been evicted resolves to a plain key, never to another holder's name.
+//! - If a key's former name has been dropped from the history, the key is reported without a name.
+//!   It is never given someone else's.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,8 +24,8 @@ use crate::crypto::PublicKey;
 pub const CLIENTS_PER_MEMBER_MAX: usize = 128;
 /// The maximum number of named clients of all members together.
 pub const NAMED_CLIENTS_MAX: usize = 4096;
-/// The number of former names that are retained. The name that went out of use first is evicted
-/// first.
+/// The number of former names that are retained. When there are more, the one that has been out of
+/// use longest is dropped.
 pub const FORMER_NAMES_MAX: usize = 4096;
 /// The maximum number of self-chosen member names over a ledger's lifetime. After that, new members
 /// are named `member#NUMBER`.
@@ -68,7 +69,7 @@ impl Moment {
 /// The name that a key has, and since when.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Holder {
-    /// The member's admission number.
+    /// The serial number that the member was given at admission.
     pub(super) number: u32,
     pub(super) member: String,
     /// The client's name, or `None` for the member's own identity key.
@@ -98,12 +99,13 @@ impl Holder {
 pub(super) struct Names {
     /// The identity keys of the voting members, and the keys of their clients.
     pub(super) present: BTreeMap<PublicKey, Holder>,
-    /// Former names, indexed by key and by the first position at which the name no longer applied.
+    /// The names that keys used to have. Each is indexed by the key and by the position in the
+    /// chain at which the name stopped applying.
     former: BTreeMap<(PublicKey, Moment), Holder>,
     /// Every member name that was ever assigned, in ASCII lower case.
     taken: BTreeSet<String>,
-    /// The names that replacement members will inherit from the members that they replace, once
-    /// they have caught up. The key is the replacement's admission number.
+    /// The names that are waiting to be inherited. A member that replaces another one takes over
+    /// its name after catching up. The map's key is the new member's serial number.
     heirs: BTreeMap<u32, String>,
 }
 
@@ -154,7 +156,8 @@ impl Names {
         }
     }
 
-    /// Returns the name of each voter by admission number, assigning new names as needed.
+    /// Returns the name of each voting member, indexed by its serial number. Members without a name
+    /// are assigned one.
     fn call(
         &mut self,
         members: &BTreeMap<MemberId, Member>,
@@ -188,7 +191,8 @@ impl Names {
         called
     }
 
-    /// Ends the name of `key` at `until`, and moves it to the history.
+    /// Records that `key` loses its name at the position `until`, and moves the name to the history
+    /// of former names.
     pub(super) fn end(&mut self, key: &PublicKey, until: Moment) {
         let holder = self.present.remove(key);
         if let Some(holder) = holder.filter(|holder| holder.since < until) {
@@ -215,7 +219,7 @@ impl Names {
         self.present.iter().filter(|(_, it)| it.client.is_some())
     }
 
-    /// Returns whether any client has been registered or any name has ended.
+    /// Returns whether any client has been registered or any key has lost its name.
     pub(super) fn is_touched(&self) -> bool {
         !self.former.is_empty() || self.clients().next().is_some()
     }
@@ -254,13 +258,13 @@ fn numbered(number: u32) -> String {
     format!("member#{number}")
 }
 
-/// The founders' names by admission number. A version 1 ledger needs them because it stores no
-/// names.
+/// The founders' names, indexed by their serial numbers. A version 1 ledger needs them because it
+/// stores no names.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Founders(Arc<[String]>);
 
-/// Any two values compare as equal, because the founders follow from the chain id, which registers
-/// already compare.
+/// Any two values compare as equal. The chain id determines the founders, and a comparison of two
+/// registers already covers the chain id.
 impl PartialEq for Founders {
     fn eq(&self, _: &Self) -> bool {
         true

@@ -1,9 +1,9 @@
 //! The membership register's part in a view change.
 //!
-//! The register decides when a new view is due, freezes the list from which the next committee is
-//! drawn, and applies the reconfiguration block. That block lists the members as they were at the
-//! freeze. A member that left before the freeze is removed by that block, and one that left
-//! afterwards stays for one more view.
+//! The register decides when a new view is due, takes a snapshot of the membership list (the
+//! *freeze*) from which the next committee is drawn, and applies the reconfiguration block. That
+//! block lists the members as they were at the freeze. A member that left before the freeze is
+//! removed by that block, and one that left afterwards stays for one more view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,12 +63,14 @@ impl Register {
         self.slate(Height(0)).digest()
     }
 
-    /// Freezes the list for the next view, replacing any earlier freeze.
+    /// Takes the snapshot of the membership list from which the next committee will be drawn. It
+    /// replaces any earlier snapshot.
     pub fn freeze(&mut self, height: Height) {
         self.frozen = Some(self.slate(height));
     }
 
-    /// Returns the frozen list for the next view, if there is one.
+    /// Returns the snapshot of the membership list from which the next committee will be drawn, if
+    /// it has been taken.
     pub fn frozen(&self) -> Option<&Slate> {
         self.frozen.as_ref()
     }
@@ -140,8 +142,9 @@ impl Register {
             let Some(member) = self.members.get_mut(&seat.member) else {
                 continue;
             };
-            // A member that rejoined after the membership list was frozen keeps its newer key,
-            // because it does not have the secret for this one.
+            // The member may have rejoined with a newer key after the list for this committee was
+            // fixed. It then keeps the newer key, because it does not have the secret for the key
+            // in this block.
             let stake = self.base.members.get_mut(&seat.member);
             let before = stake.map(|stake| std::mem::replace(&mut stake.key, fresh.key));
             if before.is_none() || before == member.consensus() {

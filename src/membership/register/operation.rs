@@ -36,9 +36,9 @@ pub struct Request {
     pub address: String,
     /// The applicant's tags, which must satisfy [`is_tags`].
     pub tags: Vec<String>,
-    /// The applicant's consensus key, certified by the identity key that signs the transaction. The
-    /// proofs are signed for this chain, view 0 and an all-zero digest in place of the block that
-    /// selects a committee.
+    /// The applicant's consensus key, certified by the identity key that signs the transaction. A
+    /// key's proofs cover a chain, a view and the digest of the block that selected the committee.
+    /// An applicant uses this chain, view 0 and an all-zero digest.
     pub key: KeyProof,
 }
 
@@ -60,7 +60,8 @@ pub enum Motion {
     Rules(ViewRules),
 }
 
-/// An operation on the register, performed by the signer of the transaction.
+/// An operation that changes the membership state. It is performed on behalf of the transaction's
+/// signer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Proposes a motion and approves it. If its ballot is already open, this only approves it.
@@ -98,12 +99,14 @@ pub enum Operation {
 /// A member's contribution to one stage of threshold key generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The key to which dealers encrypt the signer's shares.
+    /// The signer's encryption key. The other members use it to encrypt the secret shares that they
+    /// send to the signer.
     Key(Bytes),
-    /// The signer's dealing, with an encrypted share for each receiver.
+    /// The signer's dealing: its contribution to the threshold key, with an encrypted secret share
+    /// for each receiver.
     Deal(Bytes),
-    /// Complaints about the dealings that gave the signer an invalid share. The signer accepts all
-    /// others.
+    /// The signer's complaints about members that sent it an invalid secret share. The signer
+    /// accepts every share that it does not complain about.
     Judge(Vec<Complaint>),
 }
 

@@ -28,13 +28,13 @@ macro_rules! refusals {
 refusals! {
     /// The operation is malformed or exceeds a size limit.
     Malformed = 256, "the bytes are not a valid ledger operation";
-    /// The signer is not a listed member.
+    /// The signer is not on the membership list.
     NotListed = 257, "the signer is not a listed member";
     /// The member has already asked to leave.
     Leaving = 258, "the member is leaving";
     /// The member has been excluded.
     Excluded = 259, "the member is excluded";
-    /// The operation names a member that is not listed.
+    /// The operation names a member that is not on the membership list.
     NoMember = 260, "no such member is listed";
     /// The identity key already belongs to a member.
     AlreadyListed = 261, "this identity key already belongs to a member";
@@ -48,7 +48,7 @@ refusals! {
     NoBallot = 265, "no such ballot is open";
     /// The member has already voted, and a vote cannot be changed.
     AlreadyVoted = 266, "this member has already voted on the ballot";
-    /// The operation would exceed a size limit of the register.
+    /// The operation would exceed a size limit of the membership state.
     Full = 267, "the change would exceed a limit on members, ballots or clients";
     /// The member has reached its limit of open ballots.
     TooManyBallots = 268, "this member has reached its limit of open ballots";
@@ -60,8 +60,8 @@ refusals! {
     BadWeight = 271, "a weight must be between 0 and 256";
     /// The evidence does not prove a fault in the current view.
     BadEvidence = 272, "the evidence does not prove a fault in the current view";
-    /// The height and digest that a joining member cited to show that it has caught up match no
-    /// recently recorded block.
+    /// A joining member cited a block to show that it has caught up, but the height and digest
+    /// match none of the recently recorded blocks.
     BadMark = 273, "no recent block at that height has this digest";
     /// The member has no consensus key.
     NoKey = 274, "the member has no consensus key: it must rejoin with one";
@@ -69,7 +69,8 @@ refusals! {
     BadRules = 275, "no committee can be drawn under these parameters";
     /// The ledger accepts all clients, so it has no client list.
     ClientsOpen = 276, "any client may submit on this ledger, so it has no client list to change";
-    /// A member cannot change its identity key to escape a ballot that would exclude or replace it.
+    /// The member tried to change its identity key during a ballot to exclude or replace it. This
+    /// is rejected so that it cannot escape the vote.
     UnderBallot = 277, "a ballot to exclude or replace this member is open";
     /// No threshold key generation expects this contribution now, or it was already made.
     NotAsked = 280, "no threshold key generation expects this contribution from this member";

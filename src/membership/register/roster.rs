@@ -1,5 +1,5 @@
-//! The part of the register that exists only on version 2 ledgers: names, and ballots on
-//! application operations.
+//! The membership state that exists only on version 2 ledgers: the names of members and clients,
+//! and the ballots on application operations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ impl Roster {
     pub(super) fn hash_into(&self, out: &mut Fields<'_>) {
         self.names.hash_into(out);
         out.number(self.ballots.len() as u64);
-        // The id is the digest of the operation, so the operation need not be hashed again.
+        // A ballot's id is the digest of its operation, so the operation need not be hashed again.
         for (id, ballot) in &self.ballots {
             out.raw(id.as_bytes()).number(ballot.opened.0);
             out.number(ballot.by.into());
@@ -45,11 +45,11 @@ pub struct ApplicationBallot {
     pub operation: Bytes,
     /// The height at which the ballot was opened.
     pub opened: Height,
-    /// The admission number of the proposer.
+    /// The serial number of the member that proposed the operation.
     pub by: u32,
-    /// The admission numbers of the members that voted in favour.
+    /// The serial numbers of the members that voted in favour.
     pub approvals: BTreeSet<u32>,
-    /// The admission numbers of the members that voted against.
+    /// The serial numbers of the members that voted against.
     pub rejections: BTreeSet<u32>,
 }
 

@@ -26,9 +26,9 @@ pub const ROW_KEYS: [&[u8]; 5] = [
     b"register-threshold",
 ];
 
-/// The keys for the further pieces of the clients row. On a version 2 ledger, that row can exceed
-/// the size limit of a database value, so it is split. All keys are always written, so that no
-/// stale piece of a larger register remains.
+/// The database keys for the second and later pieces of the row that stores the clients. On a
+/// version 2 ledger, that row can exceed the size limit of a database value, so it is split. Every
+/// key is written even if its piece is empty, so that no stale piece remains when the row shrinks.
 pub(crate) const CONTINUED_KEYS: [&[u8]; 7] = [
     b"register-clients-1",
     b"register-clients-2",
@@ -44,7 +44,8 @@ const PIECE_BYTES: usize = 1 << 20;
 /// The first byte of the clients row on a version 2 ledger. On version 1 it is 0 or 1.
 const WITH_ROSTER: u8 = 2;
 
-/// The first row. It contains everything except the large parts, which have their own rows.
+/// The first database row of the membership state. It contains everything except the large parts,
+/// which have their own rows.
 #[derive(Serialize, Deserialize)]
 struct Core {
     chain: Digest,

@@ -108,8 +108,9 @@ impl Footing {
 }
 
 impl Slate {
-    /// Returns the digest by which a block freezes this list for the next committee draw. It covers
-    /// the list, each member's eligibility and the rules (see `docs/reference/formats.md`).
+    /// Returns the digest of this snapshot. A block includes the digest to fix the list from which
+    /// the next committee is drawn. It covers the list, each member's eligibility and the rules
+    /// (see `docs/reference/formats.md`).
     pub fn digest(&self) -> Digest {
         let mut hasher = Hasher::new(Domain::List);
         hasher.update(&[LIST_VERSION]);

@@ -32,9 +32,9 @@ use crate::crypto::{Digest, Domain, Hasher, PublicKey, SecretKey, SignBytes};
 /// The maximum total size of the dealings in one generation. The largest committee needs less.
 pub const DEALINGS_BYTES_MAX: usize = 3 << 20;
 
-/// The factor by which key generation extends a new committee's deadline to respond, because each
-/// of the three stages of key generation needs a transaction from every member. If all members
-/// respond, it takes only a few blocks.
+/// If a new committee must generate a threshold key, its deadline to respond is multiplied by this
+/// factor. The extra time is needed because each of the three stages needs a transaction from every
+/// member. If all members respond, key generation takes only a few blocks.
 pub(super) const STEPS_TIMES: u32 = 16;
 
 /// The current stage of key generation.
@@ -74,7 +74,8 @@ pub struct Generation {
     spoilt: BTreeSet<u16>,
 }
 
-/// A committee's threshold key, with the dealings from which each holder derives its share.
+/// A committee's threshold key. It includes the dealings (the members' encrypted contributions),
+/// from which each member derives its secret share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ThresholdKey {
     context: Digest,
@@ -244,9 +245,9 @@ impl Generation {
         }
     }
 
-    /// Processes one receiver's complaints. Processing stops at the first invalid complaint, and
-    /// the receiver then does not count as a share holder. Dealers that its earlier complaints
-    /// exposed remain disqualified.
+    /// Processes one member's complaints about the shares that it received. Processing stops at the
+    /// first invalid complaint, and that member then does not count as holding a share. Dealers
+    /// against which it had already made a valid complaint remain disqualified.
     fn judge(&mut self, receivers: &[Receiver], seat: u16, complaints: &[Complaint]) -> Done {
         let place = receivers.iter().position(|receiver| receiver.seat == seat);
         let place = place.expect("a member that checks its shares must have published a key");
@@ -337,8 +338,9 @@ impl ThresholdKey {
         self.degree + 1
     }
 
-    /// Returns whether at least n − f share holders have their new key in `seats`. A member that
-    /// carries over an older key no longer has the secret from which its share is derived.
+    /// Returns whether at least n − f of the members that hold a share appear in the committee
+    /// `seats` with their new consensus key. A member that keeps an older key does not count,
+    /// because it no longer has the secret from which its share is derived.
     pub fn is_held(&self, seats: &[NextSeat]) -> bool {
         let sizes = Sizes::of(seats.len());
         let is_holder = |(seat, _): &(u16, &NextSeat)| self.holders.contains(seat);
@@ -404,8 +406,8 @@ impl Register {
         self.threshold.as_ref()
     }
 
-    /// Returns whether the ledger needs threshold keys, because a current, frozen or upcoming
-    /// committee is a sample of the members.
+    /// Returns whether the ledger needs threshold keys. It does if a committee is a random sample
+    /// of the members, whether that is the current committee or a future one.
     pub fn needs_threshold(&self) -> bool {
         let is_sample = |footing: &Footing| footing.is_everyone() == Ok(false);
         let frozen = self.frozen.as_ref();
@@ -431,7 +433,7 @@ impl Register {
         }
     }
 
-    /// Returns how many blocks the committee has to produce a beacon.
+    /// Returns the deadline, in blocks, for the committee to produce a random beacon.
     pub fn beacon_blocks(&self) -> u64 {
         u64::from(self.base.rules.assemble_blocks) * u64::from(STEPS_TIMES)
     }

@@ -69,8 +69,8 @@ impl Register {
             true => votes >= majority.needed,
             false => majority.is_blocked_by(votes),
         };
-        // When members leave, fewer votes are needed, so existing votes can become decisive. A
-        // member may then repeat its vote to close the ballot.
+        // When members leave, fewer votes are needed, so the votes already cast may now decide the
+        // ballot. A member may then repeat its vote to close the ballot.
         if ballot.has_vote_of(number) && !(is_repeat && is_over) {
             return Err(Refusal::AlreadyVoted);
         }

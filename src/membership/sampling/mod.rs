@@ -29,8 +29,8 @@ const MESSAGE_BYTES_MAX: usize = 12 + 32 * VIEW_MAX;
 const CHOSEN: usize = 4;
 /// The maximum number of neighbours. Further peers that try to attach are rejected.
 const NEIGHBOURS_MAX: usize = 128;
-/// The number of rounds between replacements of a neighbour. Each time, we replace one neighbour
-/// that we chose ourselves and that is no longer in our sample.
+/// The number of rounds between replacements of a neighbour. We replace only a neighbour that we
+/// chose ourselves, and only if it is no longer in our sample.
 const RENEW_EVERY: u64 = 30;
 
 /// A message of a sampling overlay.
@@ -218,9 +218,12 @@ impl Sampled {
         post.attach(from);
     }
 
-    /// Removes the peers whose probes failed, and starts new probes. It probes the `silent` peers
-    /// and the next peer in the sample. It also probes one more peer, alternating between the next
-    /// neighbour and the next peer that the sampler stores.
+    /// Removes the peers whose probes failed, and starts new probes of:
+    ///
+    /// - the `silent` peers, which did not respond to a pull
+    /// - the next peer in the sample
+    /// - one more peer, which is alternately the next neighbour and the next of all peers that the
+    ///   sampler stores
     fn validate(&mut self, silent: Vec<MemberId>, post: &mut Post) {
         let (sample, held) = (self.sampler.sample(), self.sampler.held());
         for id in self.probes.round(&sample, post) {
@@ -287,8 +290,8 @@ impl Mesh for Sampled {
 
     fn link(&mut self, id: MemberId, is_up: bool, post: &mut Post) {
         if is_up {
-            // The peer may have missed our requests to join its broadcast trees or restarted, so
-            // reset the edge at both ends.
+            // The peer may have restarted, or missed our requests to join its broadcast trees.
+            // Reset the neighbour relationship at both ends.
             self.part(id, post);
             self.probes.answered(&id);
         } else {
@@ -305,8 +308,8 @@ impl Mesh for Sampled {
     }
 
     fn merge(&mut self, id: MemberId, post: &mut Post) {
-        // Do not count this peer among the neighbours that we chose, because it may have withheld
-        // the broadcast in order to become one.
+        // Do not count this peer among the neighbours that we chose ourselves. It may have withheld
+        // the broadcast on purpose, to make us connect to it.
         Gossip::Attach.send(id, post);
         self.attached(id, post);
     }

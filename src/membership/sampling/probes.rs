@@ -27,7 +27,8 @@ const SHUNNED_ROUNDS: u64 = 120;
 #[derive(Debug)]
 struct Probe {
     until: Time,
-    /// `None` during the direct phase.
+    /// The peers that we asked to ping the target for us, or `None` while we wait for the response
+    /// to our own ping.
     helpers: Option<Vec<MemberId>>,
 }
 
@@ -75,8 +76,8 @@ impl Probes {
         }
     }
 
-    /// Moves timed-out direct probes to helpers from `sample`, and returns the peers whose indirect
-    /// probes have timed out.
+    /// For each direct probe that has timed out, asks peers from `sample` to ping the target for
+    /// us. Returns the targets for which such an indirect probe has timed out too.
     pub(super) fn round(&mut self, sample: &[MemberId], post: &mut Post) -> Vec<MemberId> {
         self.round += 1;
         self.shunned.retain(|_, until| *until > self.round);

@@ -1,8 +1,8 @@
 //! A replicated membership list for programs that do not run a ledger.
 //!
-//! The members of each list use a consensus engine to agree on the next list. A member adopts the
-//! next list when its engine emits it, or when f + 1 members report the same result. The API is the
-//! same for every engine.
+//! The members on the current list use a consensus engine to agree on the next list. A member
+//! adopts the next list when its engine emits it, or when f + 1 members report the same result. The
+//! API is the same for every engine.
 //!
 //! The program provides the network, the disk and the clock, and its [`EditRule`] decides who may
 //! propose which changes. `docs/use/write-an-engine.md` has an example.
@@ -24,8 +24,8 @@ use crate::consensus::{ChoiceError, EngineFault, EngineInput, JournalRecord, PAY
 use crate::crypto::SecretKey;
 use crate::machine::{Span, Time, To};
 
-/// How often a member announces its height. Members that are further ahead reply with the result
-/// that it is missing.
+/// How often a member announces the height of its list. Members that are further ahead reply with
+/// the agreed change that it is missing.
 const TELL_EVERY: Span = Span::from_ms(500);
 /// The maximum size of a message or record. Larger messages are ignored.
 const ENTRY_BYTES_MAX: usize = 16 << 20;
@@ -223,8 +223,8 @@ pub struct SharedListSetup {
     pub seed: [u8; 32],
 }
 
-/// An action that the program must perform, in order, before it relies on the updated membership
-/// list.
+/// An action that the calling program must perform. It must perform all actions in order before it
+/// relies on the updated membership list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListOutput {
     /// Make this record durable before performing any later action. On restart, supply the records
@@ -271,8 +271,8 @@ pub enum SharedListError {
 /// A message or saved record about the list at one height.
 #[derive(Serialize, Deserialize)]
 enum Entry {
-    /// The sender has no result for this height yet. Contains the proposal that it submitted, if
-    /// any.
+    /// The sender does not yet know which proposal was agreed for this height. Contains the
+    /// sender's own proposal, if it submitted one.
     Open(Option<Bytes>),
     /// A message or record of the engine.
     Engine(Bytes),

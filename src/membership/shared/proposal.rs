@@ -33,8 +33,9 @@ pub type EditRule = Arc<dyn Fn(&Listed, &[Edit], &List) -> bool + Send + Sync>;
 /// The current list, against which proposals are created and validated.
 pub(super) struct Basis {
     pub(super) list: List,
-    /// A digest of the group name and the current list. Every signature about the next list covers
-    /// it, so that it cannot be replayed for another list.
+    /// A digest of the shared list's name and current contents. Every signature about the next
+    /// version of the list covers this digest, so that the signature cannot be replayed for another
+    /// list or version.
     pub(super) digest: Digest,
     rule: EditRule,
 }

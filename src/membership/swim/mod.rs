@@ -56,8 +56,8 @@ pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
 const PERIOD: u64 = 0;
 /// The timer for the timeout of direct probes.
 const ANSWER: u64 = 1;
-/// The timer for sending a nack when an indirect probe that we run for another member gets no
-/// response.
+/// The timer for indirect probes that we run on behalf of other members. If the target has not
+/// responded when it fires, we send the requester a nack (negative acknowledgement).
 const ERRAND: u64 = 2;
 /// The timer for the earliest suspicion deadline.
 const VERDICT: u64 = 3;
@@ -85,8 +85,8 @@ pub(crate) struct Swim {
     probes: Probes,
     news: News,
     relay: Relay,
-    /// Rate limiter state, created on first use. Plain probes and acks are not charged, so the map
-    /// stays empty while the overlay is idle.
+    /// The state of each peer's rate limiters, created on first use. Plain probes and acks do not
+    /// count against the limits, so the map stays empty while the overlay is idle.
     accounts: BTreeMap<MemberId, Account>,
     rng: Xoshiro256PlusPlus,
     stats: OverlayStats,
@@ -221,8 +221,8 @@ impl Swim {
                 if is_member {
                     self.hear(now, id, &head, records, out);
                 } else if let Some(own) = records.into_iter().find(accuses) {
-                    // Observers' records are ignored, except for an accusation against us. Its
-                    // signer may have shown it only to this observer, and we still have to refute
+                    // Ignore gossip from an observer, unless it is an accusation against us. The
+                    // accuser may have shown it only to this observer, and we still have to refute
                     // it.
                     self.merge(now, id, own, true, out);
                 }
@@ -237,8 +237,8 @@ impl Swim {
         }
     }
 
-    /// Handles the body and offers of a packet whose records have been merged. `is_accused` is true
-    /// if one of those records accused this member.
+    /// Handles the rest of a packet after its gossip about members has been processed: its body and
+    /// its offers of broadcasts. `is_accused` is true if that gossip accused this member.
     fn packet(
         &mut self,
         now: Time,
@@ -319,8 +319,8 @@ impl Swim {
         out.push(OverlayOutput::Send { to, bytes });
     }
 
-    /// Charges `from` for verifying a signature over `bytes` bytes. Returns false, and counts a
-    /// drop, if it is over its limit.
+    /// Counts a signature check over `bytes` bytes against the rate limit of the peer `from`. If
+    /// the peer is over its limit, returns false and counts the message as dropped.
     fn may_check(&mut self, now: Time, from: MemberId, bytes: usize) -> bool {
         let account = self.accounts.entry(from).or_default();
         let fits = account.checked.take(now, bytes, CHECKED_SHARE);
@@ -328,8 +328,8 @@ impl Swim {
         fits
     }
 
-    /// Charges `to` for a response of `bytes` bytes. Returns false, and counts a drop, if it is
-    /// over its limit.
+    /// Counts a response of `bytes` bytes against the rate limit of the peer `to`. If the peer is
+    /// over its limit, returns false and counts the message as dropped.
     fn may_serve(&mut self, now: Time, to: MemberId, bytes: usize) -> bool {
         let account = self.accounts.entry(to).or_default();
         let fits = account.served.take(now, bytes, SERVED_SHARE);
@@ -379,9 +379,9 @@ struct Letter {
     to: Sender,
     body: Body,
     by_link: bool,
-    /// Whether to include the receiver's record, so that it learns what we believe about it.
+    /// Whether to include our information about the receiver, so that it learns if we suspect it.
     tells: bool,
-    /// Whether to include our own record, to refute an accusation.
+    /// Whether to include our latest signed statement about ourselves, to refute an accusation.
     refutes: bool,
 }
 

@@ -37,8 +37,8 @@ const PULLED_MAX: usize = 1_024;
 /// The number of bytes that one pull counts against the requester's rate limit. It is high because
 /// serving a pull scans the whole table, however small the response is.
 const PULL_BYTES: usize = 8 << 20;
-/// The factor by which pulls are less frequent while we have updates queued. Summaries are expected
-/// to differ during that time.
+/// While we have updates queued for gossip, we pull other members' tables this many times less
+/// often. Their tables are expected to differ from ours during that time.
 const BUSY: u64 = 6;
 /// The number of members that are told directly when this member leaves.
 const FAREWELLS: usize = 16;
@@ -53,7 +53,8 @@ pub(super) struct News {
     /// Our own tags, encoded as in a [`Word`].
     pub(super) tags: Box<[u8]>,
     pub(super) has_left: bool,
-    /// If a refutation is pending, the incarnation that it must exceed.
+    /// If we still have to refute an accusation, the incarnation number that our new one must
+    /// exceed.
     refuted: Option<u64>,
     refuted_at: Option<Time>,
     pulled_at: Option<Time>,
@@ -136,8 +137,8 @@ impl Swim {
             }
             entry.record.word.clone_from(&record.word);
         }
-        // Pulled accusations may be stale, so take only one. More would count as confirmations and
-        // shorten the suspicion timeout.
+        // Accusations that we fetched from a peer's table may be stale, so take only one. More
+        // would count as confirmations and shorten the suspicion timeout.
         let most = if is_news { self.accusers_max() } else { 1 };
         let known = entry.record.accusers.len();
         for by in &record.accusers {
@@ -159,8 +160,9 @@ impl Swim {
         }
     }
 
-    /// Verifies the signature of `accuser`, or of the record's own statement if `accuser` is
-    /// `None`. Also returns false if the sender or the signer is over its rate limit.
+    /// Returns whether the signature of `accuser` on `record` is valid. If `accuser` is `None`,
+    /// checks the signature of the member that the record describes. Also returns false if the
+    /// sender or the signer is over its rate limit.
     fn has_signed(
         &mut self,
         now: Time,
@@ -277,8 +279,8 @@ impl Swim {
     /// Returns the next state of a suspicion whose deadline has passed.
     fn next_stage(&self, now: Time, trial: Trial) -> Trial {
         let period = self.settings.periods(1);
-        // If we have heard from no member for a whole period, we may be the partitioned one, so we
-        // use the longest suspicion timeout.
+        // If we have heard from no member for a whole period, we ourselves may be cut off from the
+        // network, so use the longest suspicion timeout.
         let is_deaf = now - self.news.heard_at > period;
         let longest = self.settings.suspicion_timeout(self.group.members.len(), 1);
         match trial {
@@ -366,8 +368,8 @@ impl Swim {
         }
     }
 
-    /// Appends the records of `first` and then queued records to `bytes`, as long as the packet
-    /// fits in a datagram.
+    /// Appends gossip about members to the packet `bytes` for as long as it fits in a datagram. The
+    /// members in `first` come first, followed by the queued updates.
     pub(super) fn riding_records(
         &mut self,
         to: Sender,
@@ -398,8 +400,9 @@ impl Swim {
         }
     }
 
-    /// Responds to a pull with the records in the buckets that differ. The requester's own record
-    /// and those of members that are not alive come first.
+    /// Responds to a peer that asks for the updates that it has missed. The table is divided into
+    /// hash buckets, and we send the records in the buckets where our tables differ. The
+    /// requester's own record and those of members that are not alive come first.
     pub(super) fn serve_pull(
         &mut self,
         now: Time,
@@ -419,7 +422,8 @@ impl Swim {
         }
     }
 
-    /// Returns how many accusers a record carries: the first one plus the confirmations.
+    /// Returns the maximum number of accusers in a gossiped record: the first accuser plus those
+    /// needed to confirm the suspicion.
     pub(super) fn accusers_max(&self) -> usize {
         self.settings.confirmations as usize + 1
     }

@@ -24,7 +24,8 @@ pub(super) const ACCUSERS_MAX: usize = 4;
 pub(super) const OFFERS_MAX: usize = 16;
 /// The maximum number of records in a packet.
 pub(super) const RECORDS_MAX: usize = 32;
-/// The number of buckets into which a pull divides the table for comparison.
+/// The number of hash buckets into which the membership table is divided, so that two members can
+/// find where their tables differ.
 pub(super) const BUCKETS: usize = 64;
 
 /// The size of a ping or ack with nothing piggybacked.
@@ -51,11 +52,12 @@ pub(super) enum Body {
     Nack(u64),
     /// A probe from an observer, which also subscribes it to the receiver's broadcasts for a while.
     Follow(u64),
-    /// Requests the records in every bucket whose summary differs from the given one.
+    /// Requests missed updates. It contains a hash for each bucket of the sender's table, and the
+    /// receiver returns the records in the buckets whose hashes differ from its own.
     Pull(Box<[u64; BUCKETS]>),
     /// The response to a pull. Its records are not gossiped further.
     Pulled,
-    /// Carries only records and offers.
+    /// A packet that only carries gossip about members and offers of broadcasts.
     News,
     /// Requests the broadcasts named in the packet's offers.
     Want,
@@ -64,8 +66,8 @@ pub(super) enum Body {
 /// A statement that a member signed about itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Word {
-    /// Starts at 1, because 0 means that a member has signed nothing. The greater of two statements
-    /// wins.
+    /// The member's incarnation number. Of two statements, the greater one wins. Numbers start at
+    /// 1, because 0 means that a member has signed nothing.
     pub(super) incarnation: u64,
     pub(super) has_left: bool,
     /// One `name=value` line per tag.
@@ -106,8 +108,8 @@ pub(super) struct Head {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Message<'a> {
     Packet(Head, Vec<Offer>, Vec<Record>),
-    /// A broadcast envelope. If an id is given, the receiver relays the broadcast to the members
-    /// between itself and that id.
+    /// A signed broadcast. If an id is given, the receiver must relay the broadcast to the members
+    /// that lie between itself and that id, in order of id.
     Payload(Option<MemberId>, &'a [u8]),
 }
 

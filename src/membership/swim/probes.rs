@@ -57,10 +57,12 @@ pub(super) struct Probes {
 struct Probe {
     number: u64,
     target: MemberId,
-    /// The target's incarnation when the probe was sent. We do not accuse a later incarnation.
+    /// The target's incarnation number when the probe was sent. If the target has raised it since,
+    /// we do not accuse the target when this probe fails.
     incarnation: u64,
     sent: Time,
-    /// `None` until the direct ack is late. Then each helper, and whether it has sent a nack.
+    /// The members that we asked to probe the target for us, each with whether it has sent a nack.
+    /// This is `None` until the direct probe times out.
     helpers: Option<Vec<(MemberId, bool)>>,
 }
 
@@ -69,7 +71,7 @@ struct Probe {
 struct Errand {
     number: u64,
     target: MemberId,
-    /// The requester and its sequence number for the probe.
+    /// The member that requested the probe, and the sequence number that it gave the probe.
     asker: (MemberId, u64),
     /// When to send the requester a nack. `None` once it has been sent.
     nack_at: Option<Time>,
@@ -248,8 +250,8 @@ impl Swim {
         let mut open = std::mem::take(&mut self.probes.open);
         let is_late = |probe: &&mut Probe| self.group.is_member && probe.helpers.is_none();
         let late: Vec<_> = open.iter_mut().filter(is_late).collect();
-        // If this process stalled, extend the period so that the fallback probes get a quarter of
-        // one.
+        // If this process stalled, extend the period so that at least a quarter of a period remains
+        // for the fallback probes.
         let needed = Span(self.settings.periods(self.probes.slowdown).0 / 4);
         if !late.is_empty() && self.probes.period_end < Some(now + needed) {
             self.probes.period_end = Some(now + needed);
@@ -358,7 +360,8 @@ impl Swim {
         }
     }
 
-    /// Pings a member with our record of it, so that it can refute any accusation in its ack.
+    /// Pings a member and includes any accusations against it, so that it can refute them in its
+    /// ack.
     pub(super) fn call(&mut self, now: Time, id: MemberId, out: &mut Out) {
         let ping = Body::Ping(self.probes.next_number());
         let letter = Letter {

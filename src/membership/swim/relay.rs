@@ -63,7 +63,8 @@ pub(super) struct Relay {
     origins: BTreeMap<MemberId, Box<Origin>>,
     /// Up to [`OFFERS_MAX`] members that broadcast recently, the most recent first.
     latest: VecDeque<MemberId>,
-    /// The members whose recent broadcasts are waiting to be offered in piggybacked form.
+    /// The members whose recent broadcasts we still have to offer to peers. The offers are
+    /// piggybacked on other packets.
     queue: Queue,
     store: Store,
     /// The subscribed observers, and when each subscription expires.
@@ -73,7 +74,7 @@ pub(super) struct Relay {
 #[derive(Debug, Default)]
 struct Origin {
     seen: Seen,
-    /// The counters that we have relayed down the tree.
+    /// The counters of this author's broadcasts that we have already relayed down the tree.
     passed_on: Seen,
     /// The counters and arrival times of this member's latest broadcasts. At most 64 are kept,
     /// because an offer has a 64-bit mask.
@@ -232,8 +233,8 @@ impl Swim {
             let is_alive = |i: &usize| self.table.liveness(&id(*i)) == Liveness::Alive;
             let alive = (start..end).filter(is_alive).take(FAN_OUT);
             let head = alive.min_by_key(|i| !self.group.linked.contains(&id(*i)));
-            // The members that come before the chosen relay in this range may still be alive, so
-            // send to them directly.
+            // The members before the chosen relay in this range are suspected or not connected, but
+            // may still be alive. The relay does not cover them, so send to them directly.
             for to in (start..head.unwrap_or(end)).map(id) {
                 if !self.table.is_gone(&to) {
                     self.send(to, bytes.clone(), out);
@@ -258,9 +259,9 @@ impl Swim {
         }
     }
 
-    /// Returns the offers to piggyback on a packet to `to`. An observer is offered the broadcasts
-    /// of the most recent senders. That does not count towards the number of times that an offer is
-    /// gossiped.
+    /// Returns the offers of broadcasts to piggyback on a packet to `to`. An observer is offered
+    /// the broadcasts of the most recent senders. Each offer is gossiped a limited number of times,
+    /// and packets to observers do not count towards that limit.
     pub(super) fn riding_offers(&mut self, now: Time, to: Sender) -> Vec<Offer> {
         let (relay, before) = (&mut self.relay, Time(now.0.saturating_sub(RIPE.0)));
         if !to.is_member {

@@ -124,8 +124,9 @@ impl Table {
         self.entries.insert(id, entry);
     }
 
-    /// Removes unlisted members and the accusations that they made. Returns the dead members that
-    /// have no accuser left, which count as alive again because they have nothing to refute.
+    /// Removes the members that are no longer on the membership list, and the accusations that they
+    /// made. A member that was declared dead may then have no accuser left. Such members count as
+    /// alive again, because they have nothing to refute, and are returned.
     pub(super) fn retain(&mut self, is_listed: impl Fn(&MemberId) -> bool) -> Vec<MemberId> {
         let mut acquitted = Vec::new();
         let entries = std::mem::take(self).entries.into_iter();

@@ -85,7 +85,7 @@ pub(super) struct Stretch {
 pub(super) struct Cutter {
     chain: Digest,
     cut: Cut,
-    /// The height and digest of the last block up to which the archive has no gap.
+    /// The height and digest of the last block that is archived together with all earlier blocks.
     archived: (Height, Digest),
     /// The last block that was processed or skipped as already archived. It is initially genesis.
     last: (Height, Digest),
@@ -405,8 +405,9 @@ impl Cutter {
 }
 
 impl Stretch {
-    /// Marks this range as skipped, so that no blocks are added to it. This is used while the log's
-    /// blocks are already in the archive, because their batches may have been pruned.
+    /// Marks this range of blocks as skipped, so that no blocks are added to it. We skip the part
+    /// of the log that is already archived, because the batches of those blocks may have been
+    /// pruned.
     fn fall_asleep(&mut self) {
         self.bytes = 0;
     }

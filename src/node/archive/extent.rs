@@ -25,7 +25,7 @@ pub(super) const OPENING_BYTES: u64 = 20 + 32 + 8 + 8 + 8 + 32;
 pub(super) const CLOSING_BYTES: u64 = 32;
 /// The maximum number of blocks in an extent.
 pub(crate) const EXTENT_BLOCKS_MAX: usize = 1024;
-/// An extent ends with the block that brings it to this size.
+/// An extent (an archived range of blocks) ends as soon as it reaches this size in bytes.
 pub(crate) const EXTENT_BYTES: u64 = 8 << 20;
 /// The maximum size of an encoded header.
 const HEADER_BYTES_MAX: usize = 512;
@@ -71,8 +71,9 @@ pub(crate) struct ExtentError {
     pub(crate) what: String,
 }
 
-/// Returns the maximum size of an archive object that contains blocks. It allows for an extent just
-/// below its size limit, one more block of the largest size, and a proof.
+/// Returns the maximum size of an archive object that contains blocks. In the worst case, the
+/// object is just below its size limit when a block of the largest size is added, and it also
+/// contains a proof.
 pub(crate) fn extent_bytes_max(bounds: &Bounds) -> u64 {
     let batch = bounds.batch_bytes_max as u64 + 4;
     let body = (BODY_BYTES_MAX + HEADER_BYTES_MAX) as u64;
@@ -117,8 +118,9 @@ impl Writer {
     }
 }
 
-/// Returns the encoded size of a block. `batches` gives the lengths of those of its batches that no
-/// earlier block in the extent contains.
+/// Returns the encoded size of a block. Each batch is stored only once per archive object, so
+/// `batches` must give only the lengths of the batches that no earlier block in the object
+/// contains.
 pub(super) fn block_bytes(header: usize, body: usize, batches: impl Iterator<Item = u64>) -> u64 {
     let batches: u64 = batches.map(|length| 4 + length).sum();
     12 + header as u64 + body as u64 + batches

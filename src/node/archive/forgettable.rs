@@ -1,4 +1,5 @@
-//! Mirrors a member's forgettable values to an archive.
+//! Mirrors a member's forgettable values (values that are stored outside the chain so that they can
+//! be erased) to an archive.
 //!
 //! Each value is a separate object with the same name as its file, so that it can be deleted when
 //! it is forgotten.
@@ -119,7 +120,8 @@ pub(crate) fn parse(chain: &Digest, object: &str) -> Option<(Place, Name)> {
     Some((Place::parse(place)?, name))
 }
 
-/// Lists the values and erasure markers that the archive has for `chain`, sorted within each key.
+/// Lists the archive's erasable values and erasure markers for `chain`. The entries of each key are
+/// sorted.
 pub(crate) fn listed(
     objects: &Objects,
     chain: &Digest,

@@ -122,8 +122,8 @@ pub enum ArchiveError {
 }
 
 impl ArchiveError {
-    /// Returns whether the object store rejected a request, which will not change until its
-    /// configuration or ours does.
+    /// Returns whether the object store rejected a request. Retrying is useless until the store's
+    /// configuration or ours changes.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Objects(ObjectsError::Refused { .. }))
     }

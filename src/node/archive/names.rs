@@ -40,7 +40,7 @@ pub(crate) struct Listing {
     pub(crate) tail: Option<u64>,
     /// The forgettable values, and the markers that record which versions are erased.
     pub(crate) forgettable: Vec<(Place, Name)>,
-    /// The unrecognised names of objects that are not empty.
+    /// The names of objects that we do not recognise. Empty objects are left out.
     pub(crate) foreign: Vec<String>,
 }
 
@@ -102,8 +102,8 @@ impl Listing {
         extents.sum::<u64>() + self.tail.unwrap_or_default()
     }
 
-    /// Returns the first and last height of the newest extent (range of blocks) that follows from
-    /// block 1 without a gap.
+    /// Follows the archived ranges of blocks from block 1 up to the first gap, and returns the
+    /// first and last height of the last range.
     pub(crate) fn end(&self) -> Option<(Height, Height)> {
         let (mut next, mut end) = (Height(1), None);
         for ((first, last), known) in &self.extents {

@@ -46,7 +46,8 @@ pub struct Archiver {
     follower: Follower,
     log: LogReader,
     cutter: Cutter,
-    /// The height up to which the archive has all blocks, not counting the tail object.
+    /// The height up to which the archive has all blocks in complete ranges. The newest blocks,
+    /// which do not fill a range yet, are not counted.
     height: Height,
     reading: TailReading,
     mirror: Mirror,
@@ -56,8 +57,8 @@ pub struct Archiver {
 struct TailReading {
     /// The maximum size of the tail object.
     bytes_max: u64,
-    /// The first bytes of the last tail object that we read completely and found consistent. If
-    /// they are unchanged, it is not read again.
+    /// The first bytes of the tail object (the archive's newest blocks) when we last read and
+    /// checked all of it. While these bytes are unchanged, we do not download the object again.
     checked: Bytes,
 }
 
@@ -152,8 +153,9 @@ impl Archiver {
     /// new archiver to continue.
     pub fn round(&mut self, progress: &mut dyn FnMut(u64, u64)) -> Result<Round, ArchiveError> {
         let mut round = Round::default();
-        // Report a mirroring error only at the end. Forgotten values must be deleted even if the
-        // chain has a gap, and the chain must be archived even if the store forbids deletions.
+        // If copying or deleting forgettable values fails, report that only at the end, so that
+        // neither task blocks the other. Erased values must be deleted even if the chain has a gap,
+        // and blocks must be archived even if the store forbids deletions.
         let mirrored = self.mirror.round(&self.objects, &self.chain);
         let mut ready = Vec::new();
         loop {
@@ -349,10 +351,12 @@ impl Archiver {
 }
 
 impl TailReading {
-    /// Returns the first and last height of the archive's tail, or `None` if there is no valid one.
+    /// Returns the first and last height of the archive's tail (the object with the newest blocks),
+    /// or `None` if there is no valid one.
     ///
-    /// A tail that claims to end below `ours`, the last height that we would write, is not checked
-    /// further, because we will replace it. Signatures are left to `verify`.
+    /// `ours` is the last height that we would write. A tail that claims to end below it is not
+    /// checked further, because we will replace it. Signatures are checked only by the `verify`
+    /// command.
     fn held(
         &mut self,
         (objects, chain): (&Objects, &Digest),

@@ -27,7 +27,7 @@ pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// next scan of all keys.
 pub(super) const ROUNDS_MAX: u32 = 7;
 
-/// A version whose value is missing.
+/// A version of a key whose value this member does not have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Lacking {
     pub(super) key: Bytes,
@@ -78,8 +78,9 @@ impl Fetcher {
         self.sought.len()
     }
 
-    /// Handles a response, and returns whether `from` was asked for `digest`. If so, the next peer
-    /// will be asked without delay, unless the caller now calls `found`.
+    /// Handles a peer's response, and returns whether we had asked `from` for the value with this
+    /// `digest`. If we had, the caller should call `found` if the response contained the value.
+    /// Otherwise the next peer is asked without delay.
     pub(super) fn answered(&mut self, now: Instant, from: &PeerId, digest: &Digest) -> bool {
         let is_asked = self.open.get(digest).is_some_and(|(peer, _)| peer == from);
         if is_asked {

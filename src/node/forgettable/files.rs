@@ -231,8 +231,9 @@ impl Files {
         sync(&folder)
     }
 
-    /// Records that the versions below `floor` are gone, and erases up to [`ERASED_AT_ONCE`] of
-    /// their files among `names`. Returns whether it erased all of them.
+    /// Records that the key's versions below `floor` are erased, and deletes up to
+    /// [`ERASED_AT_ONCE`] of their files. `names` lists the key's files. Returns whether no file of
+    /// those versions is left.
     pub(crate) fn raise(&self, place: &Place, floor: u64, names: &[Name]) -> io::Result<bool> {
         let is_higher = floor > Name::floor(names);
         if is_higher {

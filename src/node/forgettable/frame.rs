@@ -9,7 +9,8 @@ use super::files::Salted;
 use crate::application::kv::KEY_BYTES_MAX;
 use crate::crypto::Digest;
 
-/// The first bytes of a frame. A replica message has the number of its kind in this position.
+/// The first bytes of a frame about forgettable values. Other messages have their type number in
+/// this position, and no type has this number.
 pub(crate) const MARK: [u8; 4] = [0xff; 4];
 
 /// A message, which is encoded as [`MARK`], its kind (u8) and its fields.

@@ -1,7 +1,8 @@
 //! Keeps the stored forgettable values in step with the application's state.
 //!
-//! A value is stored only while a retained, unforgotten version refers to it. To *settle* a key is
-//! to erase its obsolete values and to report the missing ones.
+//! A value is stored only while a version of its key refers to it, and that version is still
+//! retained and has not been erased with `forget`. To *settle* a key is to erase its obsolete
+//! values and to report the missing ones.
 //!
 //! A write could race with a `forget`. To prevent that, a key's files are changed only under its
 //! lock, and the state is read after the lock is taken. Every key is settled after each change to
@@ -23,8 +24,9 @@ use crate::crypto::Digest;
 
 /// The number of lock stripes, which is how many keys can wait for the disk concurrently.
 const LOCKS: usize = 32;
-/// The most missing values that are reported for one key. It exceeds the fetcher's capacity by one,
-/// so that the fetcher overflows and knows that it must look for the rest later.
+/// The maximum number of missing values that are reported for one key. It is one more than the
+/// fetcher can track, so that the fetcher notices an overflow and looks for the remaining values
+/// later.
 const LACKING_MAX: usize = SOUGHT_MAX + 1;
 
 /// A function that returns the newest state.
@@ -103,8 +105,9 @@ impl Holdings {
         self.files.path(&Place::of(key), name).exists()
     }
 
-    /// Erases the values of `key` that its owner has forgotten. Unlike [`Holdings::settle`], it
-    /// reads no earlier versions, and it writes nothing unless there is a value to erase.
+    /// Erases the values of `key` that its owner has asked to forget. Unlike [`Holdings::settle`],
+    /// this does not read the key's earlier versions, and it writes nothing unless there is a value
+    /// to erase.
     pub(crate) fn erase_forgotten(&self, key: &[u8]) -> io::Result<()> {
         let place = Place::of(key);
         let _lock = self.lock(&place);
@@ -191,10 +194,12 @@ impl Holdings {
         Ok(())
     }
 
-    /// Takes the key's lock and returns the number of the version that needs the bytes of `digest`.
+    /// Locks `key`, and returns the number of the version whose value has the salted digest
+    /// `digest`.
     ///
-    /// Anybody can cause a search through all versions, so the search runs without the lock, where
-    /// it cannot delay erasing. Under the lock, only what has changed since then is checked.
+    /// Finding that version may mean reading all versions, and any caller can trigger this. The
+    /// search therefore runs before the lock is taken, so that it cannot delay erasing. Under the
+    /// lock, we check only what has changed since the search.
     fn lock_wanted<T>(
         &self,
         place: &Place,
@@ -212,8 +217,8 @@ impl Holdings {
             let lock = self.lock(place);
             let state = self.state();
             let now = StandIns::of(&*state, key).ok_or(Found::Absent)?;
-            // A `forget` erases all earlier versions. If this version is still retained, none has
-            // executed since the search.
+            // A `forget` operation erases all earlier versions. So if this version is still
+            // retained, no `forget` has executed since the search.
             if number >= now.floor() {
                 let later = now.find(searched.newest() + 1..=now.newest(), digest);
                 return Ok((later.unwrap_or(number), lock));

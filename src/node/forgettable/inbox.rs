@@ -106,7 +106,7 @@ impl Inbox {
     }
 }
 
-/// Finds the keys of forgettable spaces among the executor's changes.
+/// Watches the executor's state changes for keys whose values are forgettable (erasable).
 pub(crate) struct Watch {
     prefixes: Prefixes,
     holdings: Arc<Holdings>,

@@ -1,9 +1,10 @@
 //! Stores, fetches and erases forgettable values.
 //!
-//! For a key in a forgettable space, the ledger contains only a salted digest, called the
-//! *stand-in*. The client uploads the value itself, and members keep it under `data/forgettable`
-//! and fetch it from each other. The value never enters the replica, the log, the local database or
-//! a snapshot, so it can be erased without invalidating a proof. See `docs/use/forgetting.md`.
+//! A forgettable space is a key prefix whose values can be erased later. For a key in such a space,
+//! the ledger contains only a salted digest, called the *stand-in*. The client uploads the value
+//! itself, and members keep it under `data/forgettable` and fetch it from each other. The value
+//! never enters the replica, the log, the local database or a snapshot, so it can be erased without
+//! invalidating a proof. See `docs/use/forgetting.md`.
 
 mod fetcher;
 pub(super) mod files;

@@ -26,7 +26,7 @@ pub(crate) enum Origin<'a> {
     Archive(&'a Objects),
 }
 
-/// The outcome for the values that the inherited state refers to.
+/// How many of the values that a successor ledger inherits were copied, and how many are missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Carried {
     /// The number of values that were copied.
@@ -88,7 +88,8 @@ fn copy(
                 continue;
             };
             let place = Place::of(key);
-            // The source may have recorded an erasure that is newer than its last block.
+            // The source may know of an erasure that was requested after the last block that the
+            // source contains.
             let floor = stand_ins.floor().max(Name::floor(&names(&place)?));
             for number in floor..=stand_ins.newest() {
                 let Some(digest) = stand_ins.digest(number) else {
@@ -106,8 +107,8 @@ fn copy(
     }
 }
 
-/// Moves the values in `carried` that the state refers to into `holdings`, and erases all of
-/// `carried`.
+/// Moves the inherited values from the directory `carried` into `holdings`, skipping those that the
+/// state does not refer to. Then erases everything in `carried`.
 pub(super) fn take_over(carried: &Files, holdings: &Holdings) -> io::Result<()> {
     for place in carried.places() {
         let Ok(place) = place? else {

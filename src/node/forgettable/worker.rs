@@ -1,9 +1,10 @@
 //! The thread `forgettable`, which erases forgotten values, fetches missing ones and serves them to
 //! other members.
 //!
-//! Erasing must not wait for work that other writers cause. Each step therefore first erases the
-//! forgotten values of all changed keys, which reads no history. Work that grows with the number
-//! of a key's versions (settling a key, serving a request) gets a limited time in each step.
+//! Other clients' writes must not be able to delay an erasure. Each step therefore first erases the
+//! forgotten values of all changed keys, which reads no history. Work that grows with the number of
+//! a key's versions (looking for obsolete or missing values, serving a request) gets a limited time
+//! in each step.
 //!
 //! Invariants:
 //! - All keys are checked after a start and after a queue overflowed.
@@ -36,11 +37,12 @@ const TICK: Duration = Duration::from_millis(100);
 const SWEEP_EVERY: Duration = Duration::from_secs(300);
 /// The number of bytes per second that one peer is served. Further requests are ignored.
 const SERVED_BYTES_MAX: usize = 16 << 20;
-/// Each response counts against the peer's allowance with its size plus at least this many bytes,
-/// so that small responses are limited too.
+/// The minimum overhead, in bytes, that is added to the size of each response when it is counted
+/// against the peer's rate limit. This limits small responses too.
 const ANSWER_CHARGE_BYTES: usize = 8 << 10;
-/// The bytes charged for each microsecond spent on a request. A quarter of a second of work
-/// therefore uses up a peer's allowance for one second.
+/// Time spent on a peer's request also counts against its rate limit, at this many bytes per
+/// microsecond. A quarter of a second of work therefore uses up the peer's allowance for one
+/// second.
 const CHARGE_BYTES_PER_US: usize = SERVED_BYTES_MAX / 250_000;
 /// The longest time spent checking the versions of keys before the thread goes back to erasing
 /// newly forgotten values.
@@ -52,7 +54,8 @@ pub(crate) struct Worker {
     pub(crate) net: Arc<Net>,
     pub(crate) shared_status: Arc<SharedStatus>,
     pub(crate) me: MemberId,
-    /// The values that `restore` left next to a successor's genesis file.
+    /// The values inherited from a predecessor ledger, which `restore` left next to the genesis
+    /// file.
     pub(crate) carried: Option<Files>,
 }
 
@@ -60,16 +63,16 @@ pub(crate) struct Worker {
 struct Sweep {
     prefixes: Prefixes,
     from: Bytes,
-    /// Whether this scan may find values that must be erased. If so, it continues even while the
-    /// fetcher is full.
+    /// Whether this scan may find values that must be erased. If so, it continues even while there
+    /// is no room to schedule more missing values for fetching.
     is_urgent: bool,
 }
 
 struct Running {
     worker: Worker,
     fetcher: Fetcher,
-    /// Changed keys whose forgotten values are erased, but whose versions have not yet been checked
-    /// for obsolete or missing values.
+    /// The changed keys that still need a full check for obsolete or missing values. Values that
+    /// their owners asked to forget have already been erased.
     unsettled: KeyQueue,
     sweep: Option<Sweep>,
     /// When the last sweep ended, or `None` if the next one may start immediately.
@@ -164,8 +167,9 @@ impl Running {
         };
         let keys = sweep.prefixes.keys(&*holdings.state(), &sweep.from);
         if keys.is_empty() {
-            // An urgent scan does not wait for the fetcher, so it may have skipped missing values.
-            // In that case, start another scan at once, which does wait.
+            // A scan for values to erase does not pause when the fetch queue is full, so it may
+            // have skipped missing values. In that case, immediately start a normal scan, which
+            // does pause.
             let goes_on = sweep.is_urgent && self.fetcher.has_left_out && !self.has_failed;
             (self.sweep, self.swept) = (None, (!goes_on).then(Instant::now));
         }

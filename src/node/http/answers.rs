@@ -51,7 +51,8 @@ pub(crate) fn proved(
     DeferredAnswers { answers, results }
 }
 
-/// Truncates the long results in `settlement`, and returns a future that loads each of them.
+/// Truncates the long results in `settlement`, and returns futures that load the full results when
+/// they are needed.
 fn defer_long_results(
     handle: &Handle,
     settlement: &mut Settlement,
@@ -75,8 +76,8 @@ fn defer_long_results(
     results
 }
 
-/// Signs a reply for each result that `proof` does not cover, and returns it with its index in the
-/// group.
+/// Signs a reply for each result that `proof` does not cover. Returns each reply with its
+/// transaction's index in the submitted group.
 fn words(
     parts: &Parts,
     settlement: &Settlement,
@@ -97,8 +98,8 @@ fn words(
     unbound.filter_map(word).collect()
 }
 
-/// Returns whether a transaction had already executed earlier, so that building the response reads
-/// from disk.
+/// Returns whether any of the transactions had executed before this submission. If so, building the
+/// response needs to read from disk.
 pub(crate) fn is_old(settlement: &Settlement) -> bool {
     let mut all = settlement.transactions.iter();
     all.any(|(_, settled)| matches!(settled, Settled::Answered(Verdict::Repeated(_), _)))

@@ -1,4 +1,4 @@
-//! Lists the open ballots on operations of the application for `GET /v1/membership`.
+//! Lists the application operations that members are currently voting on, for `GET /v1/membership`.
 //!
 //! Each entry shows the whole operation, so that members see what they are voting on.
 

@@ -26,13 +26,15 @@ impl BlockReaders {
         Self(Semaphore::const_new(READERS_MAX))
     }
 
-    /// Runs `work` on a blocking thread when its turn comes. Dropping the future leaves the queue.
+    /// Waits for a free slot, and then runs `work` on a blocking thread. Dropping the future gives
+    /// up the place in the queue.
     pub(super) async fn run<T: Send + 'static>(
         &'static self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
-        // The server stops polling a stream whose client does not read. A semaphore grants permits
-        // to such waiters too, so a task of its own has to do the waiting.
+        // Wait for the permit in a separate task. The server stops polling a response stream if its
+        // client does not read. Such a stream would still be granted a permit, and would hold it
+        // without making progress.
         let mut task = JoinSet::new();
         task.spawn(async move {
             let permit = self.0.acquire().await;

@@ -22,7 +22,8 @@ use crate::node::store::proofs::{self, LookError};
 /// How long to wait for the certificate of an executed event. It is shorter than the HTTP server's
 /// timeout for reads.
 const CERTIFICATE_WAIT: Duration = Duration::from_secs(5);
-/// The first and the longest pause between two checks for that certificate.
+/// The initial pause between checks for whether an event is certified. The next constant is the
+/// longest pause.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// The most blocks between the first and the last event of a proof. Each of them adds a header to

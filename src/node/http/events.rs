@@ -35,7 +35,7 @@ struct Pending {
 
 /// The position of one stream.
 struct Cursor {
-    /// The sequence of the first transaction that has not been read from its block.
+    /// The sequence number of the first transaction that this stream has not read yet.
     unread: u64,
     filter: EventFilter,
     pending: VecDeque<Pending>,
@@ -105,8 +105,8 @@ impl Tail {
 }
 
 impl Cursor {
-    /// Converts at least one transaction, all from the same block, into an event or a report that
-    /// the filter skipped it.
+    /// Processes one or more transactions from a single block. Each becomes an event, or is
+    /// reported as skipped if it does not match the filter.
     fn advance(&mut self, parts: &Parts) -> Result<(), LookError> {
         if self.pending.is_empty() {
             self.read_block(parts)?;

@@ -1,12 +1,12 @@
-//! Proves the results of a submitted group against the certificate in the response.
+//! Proves the results of a submitted group of transactions against the certificate in the response.
 //!
 //! The client rebuilds the receipt of each transaction from its own group and the results. A
 //! [`GroupProof`] then shows that these receipts are in the receipt log of a certified header.
 //! Receipts are described in `docs/reference/formats.md`.
 //!
-//! The proof covers a transaction only if the client can rebuild its exact leaf. For example, a
-//! transaction that executed earlier as part of another group has a different leaf. The proof lists
-//! such transactions in `others`.
+//! The proof covers a transaction only if the client can rebuild its exact leaf in the receipt
+//! log's Merkle tree. For example, a transaction that executed earlier as part of another group has
+//! a different leaf. The proof lists such transactions in `others`.
 
 use std::collections::BTreeSet;
 
@@ -22,9 +22,9 @@ use crate::node::store::proofs::LookError;
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::binding";
 
-/// The largest distance in blocks between the results that one proof covers. A proof may contain
-/// only a limited number of headers, and the other half of them is reserved for reaching the
-/// certified block.
+/// The largest distance in blocks between the results that one proof covers. It is half of the
+/// number of headers that a proof may contain. The other half is reserved for the headers that lead
+/// on to a certified block.
 const NEAR: u64 = GROUP_HEADERS_MAX as u64 / 2;
 
 /// A leaf of the receipt log, as the client will rebuild it.
@@ -37,9 +37,9 @@ struct Leaf {
 }
 
 /// Returns a proof for the results in `settlement`, or `None` if none of them can be proved.
-/// `group` is the digest of the group.
+/// `group` is the digest of the submitted group of transactions.
 ///
-/// On success, the settlement's certificate is replaced with the one that the proof leads to.
+/// On success, the certificate in `settlement` is replaced with the one that verifies the proof.
 pub(crate) fn bind(
     parts: &Parts,
     group: &Digest,
@@ -109,7 +109,8 @@ fn executed(settled: &Settled) -> Option<&Executed> {
     }
 }
 
-/// Returns a certificate at or shortly above `height`, preferring `held`.
+/// Returns a certificate for a block at or shortly above `height`. Uses `held`, the certificate
+/// that we already have, if it is close enough.
 fn near(parts: &Parts, held: &Certificate, height: Height) -> Option<Certificate> {
     if held.ballot.height.0 <= height.0 + NEAR / 2 {
         return Some(held.clone());

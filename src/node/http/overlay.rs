@@ -46,8 +46,8 @@ pub(super) fn status(parts: &Parts) -> OverlayStatus {
     }
 }
 
-/// Returns the names of all members and observers. A name in the register overrides one from the
-/// settings.
+/// Returns the names of all members and observers. A name that is recorded on the chain overrides
+/// one from the settings.
 fn names(parts: &Parts) -> BTreeMap<MemberId, String> {
     let mut names = parts.observers.clone();
     names.insert(parts.who.me, parts.who.name.clone());
@@ -129,8 +129,8 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
     ) {
         return Err(Refusal::BadSignature);
     }
-    // An overlay that only broadcasts may include members of an older release, which would treat a
-    // user event as a protocol violation.
+    // If the overlay supports only broadcast, some peers may run an older release. They would treat
+    // a user event as a protocol violation.
     if look.offers.is_plain() {
         return Err(invalid(format!(
             "the overlay {} does not support user events: set overlay = \"swim\" in member.toml",

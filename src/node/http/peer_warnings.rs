@@ -80,7 +80,9 @@ fn compare(mut others_us: Vec<i64>) -> Option<Clocks> {
     })
 }
 
-/// Returns whether `tellers` is more than a third of `others`, so that at least one is correct.
+/// Returns whether enough peers report a problem for us to believe it. The number of reporting
+/// peers (`tellers`) must exceed a third of all peers (`others`), so that at least one of them is
+/// correct.
 fn is_true(tellers: usize, others: usize) -> bool {
     tellers * 3 > others
 }

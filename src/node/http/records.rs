@@ -25,9 +25,9 @@ use crate::node::handle::{Handle, Parts};
 use crate::node::status::Certified;
 use crate::node::store::proofs;
 
-/// The most old states that are kept for paginated queries. Each one uses memory for all data that
-/// has changed since. At the limit, no further state is kept, so that new readers cannot evict the
-/// states of existing ones.
+/// The maximum number of old states that are kept for paginated queries. Each one uses memory for
+/// all data that has changed since. At the limit, a new query's state is not kept, so that new
+/// readers cannot evict the states that others are still reading.
 const HELD_MAX: usize = 8;
 /// How long a state is held after a page was last read from it.
 const HELD_FOR: Duration = Duration::from_secs(30);
@@ -144,7 +144,7 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
     Ok(page)
 }
 
-/// Reads a page from a state, and returns it with whether there is a next page.
+/// Reads one page from a state. Also returns whether another page follows.
 fn read(
     parts: &Parts,
     State { certified, reader }: &State,

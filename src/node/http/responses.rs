@@ -21,8 +21,9 @@ use crate::node::store::index::Kept;
 use crate::node::store::proofs::{self, LookError};
 use crate::node::store::view_chain::{self, Opened};
 
-/// The size of operations and results at which a page of a block ends. It exceeds the size of the
-/// blocks that a correct leader proposes, so usually only long results shorten a page.
+/// A response that lists a block's transactions is cut off once their operations and results reach
+/// this many bytes. A correct leader's blocks are smaller than this, so usually only long results
+/// cause a cut.
 const PAGE_TRANSACTIONS_BYTES: usize = 4 << 20;
 /// The most bytes of evidence on one page. The first piece of evidence is returned even if it is
 /// larger.
@@ -36,7 +37,7 @@ pub(crate) fn outcome(outcome: &Outcome) -> api::Outcome {
     api::Outcome::new(outcome.code, &outcome.bytes)
 }
 
-/// Returns the value of `key`, which is queried in the encoding of the key-value application.
+/// Returns the value of `key`. The query is encoded in the format of the key-value application.
 pub(crate) fn lookup(reader: &dyn Reader, key: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
     let malformed = |reason: String| Refusal::Malformed { reason };
     let request = Operation::Get { key }.to_bytes();
@@ -112,8 +113,9 @@ pub(crate) fn detailed_block(
     let places: HashMap<_, _> = results.iter().map(place).collect();
     let (_, register) = parts.shared_status.register();
     Ok(api::DetailedBlock::new(block, |transaction| {
-        // A key can gain or lose its name within a block, so the name depends on the transaction's
-        // index. A transaction that did not execute has no index, and 0 is used.
+        // A signing key can gain or lose its name within a block, so the name depends on the
+        // transaction's index in the block. A transaction that did not execute has no index, so use
+        // 0 for it.
         let index = places.get(&(transaction.client, transaction.sequence));
         let index = index.copied().unwrap_or_default();
         register
@@ -131,7 +133,7 @@ fn committee(parts: &Parts, opened: Opened) -> Result<Vec<MemberId>, LookError> 
     }
 }
 
-/// Returns one page of the chain of views.
+/// Returns one page of the history of views (committee changes).
 pub(crate) fn views(parts: &Parts, from: ViewId, limit: u32) -> Result<api::Views, LookError> {
     let index = &parts.index;
     let certified = parts.shared_status.newest_certified();

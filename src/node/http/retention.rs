@@ -148,8 +148,8 @@ pub(crate) fn missing(parts: &Parts, what: &str, height: Height, error: LookErro
     }
 }
 
-/// Returns the height of the oldest retained block. It is at most the height after the tip, because
-/// future blocks cannot have been pruned.
+/// Returns the height of the oldest retained block. The result never exceeds the newest block's
+/// height plus one, because future blocks cannot have been pruned.
 fn lowest_block(parts: &Parts) -> Option<Height> {
     let tip = parts.shared_status.tip().header.height;
     let first = parts.index.first_block().ok()?;

@@ -3,7 +3,8 @@
 //! Invariants:
 //! - The same `id` and client key give the same sequence number at every member. A caller can
 //!   therefore retry at any member that shares the key without executing the operation twice.
-//! - A plain value for a forgettable space is never signed.
+//! - An operation is never signed if it would put a value that must stay erasable (one in a
+//!   forgettable space) into a block.
 
 use std::path::Path;
 
@@ -17,7 +18,8 @@ use crate::node::keys::{self, KeyError};
 
 /// The most blocks for which an operation signed here stays valid.
 const EXPIRY_BLOCKS: u64 = 5_000;
-/// An expiry is rounded down to a multiple of the validity period divided by this number.
+/// The number of steps into which the validity period is divided. Expiry heights are rounded down
+/// to a multiple of one step.
 const EXPIRY_STEPS: u64 = 5;
 
 /// Signs `operation` with the member's client key.
@@ -45,8 +47,9 @@ pub(crate) fn sign(parts: &Parts, operation: &api::Operation) -> Result<SignedGr
     Ok(SignedGroup::sign(&chain, secret, &[transaction]))
 }
 
-/// Rejects a plain value for a forgettable space. The ledger would reject it too, but only after
-/// storing it permanently in a block.
+/// Rejects an operation that contains the actual value, instead of its salted digest, for a key
+/// whose values must stay erasable. The ledger would reject it too, but only after storing the
+/// value permanently in a block.
 fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
     if parts.forgettable.is_none() {
         return Ok(());

@@ -33,7 +33,7 @@ const EXPIRY_BLOCKS: u64 = 64;
 /// ones, so a collision is unlikely.
 const NOTHING: u64 = u64::from_le_bytes(*b"nothing ");
 
-/// No further key is proved once the Merkle paths in a response exceed this size.
+/// Once the Merkle paths in a response exceed this size, the remaining keys are left out of it.
 const PATHS_BYTES: usize = 1 << 20;
 
 /// Returns the value of `key` in the newest executed state, without a proof.
@@ -52,8 +52,8 @@ pub(crate) async fn certified_value(handle: &Handle, key: Bytes) -> Result<api::
     certified(handle, move |parts| proved_value(parts, &key)).await
 }
 
-/// Proves keys from the start of `keys` against the newest certified state, until the proofs exceed
-/// [`PATHS_BYTES`].
+/// Returns proofs for `keys`, in order, against the newest certified state. Stops early once the
+/// proofs exceed [`PATHS_BYTES`].
 pub(crate) async fn state_proofs(
     handle: &Handle,
     keys: Vec<Bytes>,

@@ -28,7 +28,7 @@ pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(10);
 pub(crate) struct ViewHealth {
     /// The time since which fewer than a quorum of committee members have been reachable.
     starved: Option<Instant>,
-    /// The number of committee members that evidence from this view proves to be faulty.
+    /// The number of committee members that have been proved faulty by evidence from this view.
     convicted: usize,
     /// The condition that was last logged.
     told: Condition,
@@ -57,7 +57,7 @@ impl ViewHealth {
         }
     }
 
-    /// Records the number of committee members that evidence from this view proves to be faulty.
+    /// Records how many committee members have been proved faulty by evidence from this view.
     pub(crate) fn convicted(&mut self, count: usize) {
         self.convicted = count;
     }

@@ -157,10 +157,11 @@ struct State {
     pending_replies: HashMap<u64, PendingReply>,
     by_name: HashMap<Name, Vec<u64>>,
     by_digest: HashMap<Digest, Vec<u64>>,
-    /// The submissions that only need a certificate, by the height that it must cover.
+    /// The submissions that are now waiting only for a block certificate, indexed by the height
+    /// that the certificate must cover.
     uncertified: BTreeMap<Height, Vec<u64>>,
     certificate: Option<Certificate>,
-    /// The number of transactions that appeared in a block again after they had executed.
+    /// How many times a transaction that had already executed was included in another block.
     copies: u64,
 }
 
@@ -204,7 +205,8 @@ impl PendingReplies {
         true
     }
 
-    /// Rejects the submissions of a group of transactions that the replica did not admit.
+    /// Sends a rejection to every client that is waiting for this group of transactions, because
+    /// the replica did not admit the group.
     pub(crate) fn denied(&self, digest: &Digest, why: Denied) {
         let mut state = self.state();
         for id in state.by_digest.get(digest).cloned().unwrap_or_default() {

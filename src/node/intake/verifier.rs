@@ -76,7 +76,8 @@ pub(crate) struct Checks {
     dropped: Arc<DroppedFrames>,
     /// The signatures that have already been verified.
     signature_cache: SignatureCache,
-    /// Whether the ledger has format 2, and therefore supports `Act` operations.
+    /// Whether the ledger has format version 2, and therefore supports the operations that this
+    /// version added (`Act`).
     knows_acts: bool,
     /// The newest state, which is used to estimate how many bytes submitted transactions will read.
     state: Option<Arc<Latest>>,
@@ -249,7 +250,8 @@ impl Checks {
                 Ok(_) if !self.knows_acts => {
                     return Err("a ledger of format 1 does not support this operation".into());
                 }
-                // An operation that is proposed for a vote must be as valid as a direct one.
+                // An application operation that is put to a vote must pass the same checks as one
+                // that is submitted directly.
                 Ok(Act::MoveApplication(moved)) => return self.check(&moved, by_application),
                 Ok(Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_)) => {
                     return Ok(());
@@ -262,8 +264,8 @@ impl Checks {
         by_application(&*self.application, operation).map_err(|error| error.reason)
     }
 
-    /// Checks the batches that are embedded in a proposal in the same way as batches that arrive on
-    /// their own.
+    /// Validates the batches that are embedded in a proposal. They must pass the same checks as
+    /// batches that are sent separately.
     fn admits_inline(
         &self,
         frame_checker: &FrameChecker,
@@ -381,8 +383,8 @@ impl IntakeThreads {
             let inputs = self
                 .checks
                 .hear([(MemberId(frame.from), frame.payload.clone())]);
-            // The network must not wait for the replica. If the inbox is full, the verifier thread
-            // takes over.
+            // The network thread must not wait for the replica. If the replica's inbox is full,
+            // pass the frame to the verifier thread, which can wait.
             if inputs.is_empty() || self.inbox.try_send(InboxItem::Inputs(inputs)).is_ok() {
                 return;
             }

@@ -31,7 +31,8 @@ pub(crate) struct KeyWorker {
     checks: Arc<Checks>,
     /// Submits our contributions to a threshold key.
     own_transaction: OwnTransaction,
-    /// The run of threshold key generation, and its stage, to which we last contributed.
+    /// Identifies our last contribution to a threshold key, by the key generation and the stage
+    /// that it was for.
     said: Option<(Call, Stage)>,
     /// Whether a `KeyWork::Generate` message is already in the queue.
     pub(crate) is_woken: Arc<AtomicBool>,

@@ -39,13 +39,13 @@ pub const NEXT_FILE: &str = "next.key";
 /// The file of the shared client key with which members sign their callers' operations.
 const CLIENT_FILE: &str = "client.key";
 
-/// If this variable is `true`, the files' group may read and replace them. That is needed for
-/// volumes whose modes are reset at every mount.
+/// If this environment variable is `true`, key files are accepted even if their Unix group can read
+/// or replace them. That is needed for volumes whose file modes are reset at every mount.
 const GROUP_VARIABLE: &str = "CONSORTIUM_KEYS_OF_GROUP";
 
 const IDENTITY_HEAD: &str = "consortium identity key 1";
 const CONSENSUS_HEAD: &str = "consortium consensus key 1";
-/// This matches a client's own key file, so that one can be copied here.
+/// The header is the same as in a client's own key file, so that such a file can be copied here.
 const CLIENT_HEAD: &str = "consortium client key 1";
 /// The maximum size of a key file.
 const FILE_BYTES_MAX: u64 = 512;
@@ -98,7 +98,8 @@ pub enum KeyError {
     },
 }
 
-/// A consensus key, and the one log that may record its votes.
+/// A consensus key, and the data directory that it is tied to. Only that directory's log may record
+/// the key's votes.
 #[derive(Debug)]
 pub struct Consensus {
     /// The secret key.
@@ -141,8 +142,8 @@ pub fn show(dir: &Path, name: &str, address: &str) -> Result<Founder, KeyError> 
     Ok(founder(&identity, &consensus.secret, name, address))
 }
 
-/// Erases the consensus keys and generates a fresh one for `store`, or for a new store if that is
-/// `None`.
+/// Erases the consensus keys and generates a fresh one. The new key is tied to the data directory
+/// with the id `store`, or to a new data directory if `store` is `None`.
 ///
 /// The ledger must certify the new key before it can vote.
 ///
@@ -342,7 +343,8 @@ fn read_consensus(path: PathBuf) -> Result<Consensus, KeyError> {
     })
 }
 
-/// Durably marks the consensus key as bound to its log. The key must not vote before this returns.
+/// Durably records in the key file that the consensus key may have voted, so that it is never used
+/// again without its log. The key must not vote before this returns.
 ///
 /// # Errors
 ///
@@ -413,8 +415,8 @@ fn write_identity(dir: &Path, secret: &SecretKey) -> Result<(), KeyError> {
     write_secret(&dir.join(IDENTITY_FILE), text)
 }
 
-/// Writes a consensus key. If `call` is set, a running member has created the key for the next
-/// view, so it is immediately marked as bound to that member's log.
+/// Writes a consensus key file. If `call` is set, a running member has created the key for the next
+/// view, and the file immediately records that the key must not be used without that member's log.
 fn write_consensus(
     path: &Path,
     secret: &SecretKey,
@@ -512,7 +514,8 @@ fn check_private(path: &Path, want: u32, most: u32) -> Result<(), KeyError> {
     Ok(())
 }
 
-/// Returns further advice if only the group has too many permissions.
+/// Returns additional advice for the error message if only the file's Unix group has too many
+/// permissions.
 fn way_for_groups(mode: u32) -> String {
     match mode & 0o007 {
         0 => format!(", or allow access for the file's group with {GROUP_VARIABLE}=true"),

@@ -59,8 +59,8 @@ impl SeatKeys {
         secrets.find(|secret| secret.public() == key).cloned()
     }
 
-    /// Returns the public keys of those of our keys whose votes are recorded in this data
-    /// directory's log.
+    /// Returns the public keys of our consensus keys that are tied to this data directory, whose
+    /// log records their votes.
     pub(crate) fn publics(&self) -> BTreeSet<PublicKey> {
         let held = self.present.iter().chain(&self.next);
         let ours = held.filter(|key| key.is_bound && key.store == self.store);
@@ -101,11 +101,13 @@ impl SeatKeys {
         })))
     }
 
-    /// Returns whether we may generate a key for the next view, given the membership `register`.
+    /// Returns whether we may generate a key for the next view, given the membership state in
+    /// `register`.
     ///
-    /// If we have a key that is waiting for admission, we wait until the register lists that key
-    /// and shows us as ready. Until then, any committee that includes us belongs to our earlier
-    /// membership. A fresh key for it would differ from the key that the ledger certifies later.
+    /// If we have applied to join with a new key, we must wait until the ledger lists that key and
+    /// shows that we have caught up. Until then, any committee that includes us was drawn from our
+    /// earlier membership. A key that we generated for that committee would differ from the key
+    /// that the ledger certifies later.
     pub(crate) fn may_answer(&self, register: &Register) -> bool {
         let waits = self.present.as_ref().filter(|key| !key.is_bound);
         waits.is_none_or(|waits| {
@@ -173,7 +175,8 @@ impl SeatKeys {
         self.bind(view)
     }
 
-    /// Marks our voting key for `view` as bound to this log, which it must be before it votes.
+    /// Records that our voting key for `view` must never be used without this data directory's log.
+    /// This must happen before the key votes.
     fn bind(&mut self, view: &View) -> Result<(), KeyError> {
         let (is_present, _) = self.seated(view);
         if let Some(present) = self

@@ -80,10 +80,11 @@ pub(crate) enum Order {
     Fresh,
     /// The command was executed before.
     Repeated,
-    /// Its timestamp is too far from our clock or precedes our start, so we cannot rule out a
-    /// replay.
+    /// The command's timestamp is too far from our clock, or is from before this process started,
+    /// so we cannot rule out a replay.
     Untimely,
-    /// There was no room to remember or to execute it.
+    /// The command was not executed, because the table of recent commands or the work queue is
+    /// full.
     Busy,
 }
 

@@ -57,7 +57,8 @@ impl Iterator for ApplicationEntries<'_> {
                 Ok(None) => return None,
                 Ok(Some((_, None))) => {} // a tombstone
                 Ok(Some((key, Some(value)))) => {
-                    // The application keeps these for a long time, so use one allocation for both.
+                    // The application keeps the key and the value for a long time, so use one
+                    // allocation for both.
                     let mut both = Bytes::from([key, value].concat());
                     let value = both.split_off(key.len());
                     return Some(Ok((both, value)));

@@ -1,9 +1,9 @@
 //! Scans the log at startup for everything that the local database does not contain.
 //!
-//! The scan starts at the file that the database records as *settled*. Records from earlier files
-//! that still matter (our votes, proposals, decisions, faults, and the certificates that establish
-//! the current view) were saved again in or after that file before it became settled, so nothing is
-//! missed.
+//! The database records the log file at which the scan starts. Earlier files can be skipped,
+//! because every record in them that still matters was first copied to that file or a later one.
+//! Those records are our votes, proposals, decisions, faults, and the certificates that establish
+//! the current view.
 //!
 //! Blocks and batches that the database has already indexed are skipped. Any other record that
 //! cannot be decoded makes the start fail.
@@ -58,8 +58,8 @@ impl LogScan {
         Ok(scan)
     }
 
-    /// Replays the certificates of the stored view chain between `above` and `upto`. They establish
-    /// the views whose blocks are not in the log.
+    /// Replays the stored certificates of the view changes at heights above `above` and up to
+    /// `upto`. They are needed for views whose blocks are not in the log.
     pub(crate) fn feed(
         &mut self,
         (snapshot_store, progress): (&SnapshotStore, &Progress),
@@ -78,9 +78,9 @@ impl LogScan {
 
     /// Returns the records that are still relevant above the snapshot at `base`.
     ///
-    /// A batch that is used only by blocks up to `base` no longer counts as waiting for a block.
-    /// The log files that contain those blocks stay marked as needed until they are pruned, because
-    /// a member may keep all of its blocks.
+    /// If only blocks up to `base` use a batch, that batch is no longer treated as waiting to be
+    /// ordered. The log files that contain those blocks stay marked as needed until they are
+    /// pruned, because a member may keep all of its blocks.
     pub(crate) fn above(
         &mut self,
         base: Height,
@@ -167,7 +167,8 @@ impl LogScan {
     pub(crate) fn check(&mut self, opening: &Opening<'_>, end: Position) -> Result<(), NodeError> {
         let dir = opening.store.dir();
         if self.from >= end {
-            // The database covers only durable records, so the log must have lost some.
+            // The database is ahead of the log. It only ever includes log records that were
+            // durable, so the log must have lost records.
             return Err(Unusable::Wiped { dir: dir.into() }.into());
         }
         match self.failure.take() {
@@ -183,9 +184,9 @@ impl LogScan {
     }
 }
 
-/// Checks that no log file that startup must read is missing. `first` is the lowest file on disk.
-/// Pruning never deletes such a file, and without it the member would forget votes that it has
-/// cast.
+/// Checks that all log files that are needed at startup exist. `first` is the lowest file number on
+/// disk. Pruning never deletes a needed file, and without one the member would forget votes that it
+/// has cast.
 pub(crate) fn reaches_back(files: &Files, first: u64) -> Result<(), LogError> {
     // A database that was just restored from a snapshot does not yet record which log file startup
     // must read first.

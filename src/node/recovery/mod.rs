@@ -60,7 +60,7 @@ pub(crate) struct Opening<'a> {
     pub(crate) keeps_history: bool,
     /// Creates an empty application.
     pub(crate) make: fn() -> Box<dyn Application>,
-    /// The initial state, if the ledger is a successor.
+    /// The inherited initial state, if this ledger continues an earlier one.
     pub(crate) carried: Option<&'a PredecessorState>,
     /// Receives progress reports, and can cancel the recovery.
     pub(crate) progress: &'a Progress,
@@ -139,7 +139,8 @@ fn recover_as_opened(
     let mut scan = LogScan::new(opening, &start, &snapshot_store)?;
     let (mut log, found) = read_log(opening, &start, &mut scan)?;
     if needs_snapshot && opening.keeps_history {
-        // A database that is restored from a snapshot has no rows below it, so prefer the log.
+        // Prefer replaying the log, because a database that is restored from a snapshot has no rows
+        // for the blocks before that snapshot.
         if found.first_file <= 1 && scan.has_every_block() && snapshot <= Some(scan.top) {
             tracing::info!(
                 "rebuilding the local database from the whole log, because prune = false"
@@ -268,8 +269,8 @@ fn anew(data: &Path, local: Height, why: RestoreSnapshotError) -> NodeError {
     }
 }
 
-/// Prepends to `names` the records of batches that are not in any block yet, because restoring a
-/// snapshot has deleted their rows.
+/// Prepends to `names` the log records of the batches that are not in any block yet. They must be
+/// indexed again, because restoring a snapshot has deleted their database rows.
 fn opened_again(start: &Start, names: Vec<(Name, Position)>) -> Vec<(Name, Position)> {
     let open = start.files.open.iter();
     let open = open.filter(|(_, position)| **position > start.saved);

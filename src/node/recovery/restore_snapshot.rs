@@ -25,7 +25,8 @@ use crate::storage::{Batch, Position, Range, TableError, Tables};
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::rebase";
 
-/// The number of rows at which a commit is made. `BYTES_AT_ONCE` limits its size.
+/// The maximum number of rows in one database commit. `BYTES_AT_ONCE` limits the commit's size in
+/// bytes.
 const ROWS_AT_ONCE: usize = 8192;
 const BYTES_AT_ONCE: usize = 16 << 20;
 /// The memory overhead of one application entry.
@@ -157,9 +158,9 @@ fn fill(
     let span = u64::from(opening.genesis.parameters.expiry_blocks_max);
     let mut results: BTreeMap<Height, Vec<Kept>> = BTreeMap::new();
     for ((client, client_sequence), executed) in &content.memory {
-        // Startup reads only the results of the last `span` blocks. A repeated submission may have
-        // extended this transaction's expiry beyond that window, so store it under a height at
-        // which startup finds it until it expires.
+        // At startup, only the results from the last `span` blocks are read. If this transaction
+        // was resubmitted with a later expiry, it may stay valid for longer than that. Store its
+        // result under a height that startup will still read until the transaction expires.
         let at = executed.height.max(executed.expiry.minus(span));
         results.entry(at).or_default().push(Kept {
             client: *client,

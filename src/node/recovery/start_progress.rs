@@ -15,7 +15,8 @@ use crate::committee::Height;
 use crate::node::error::NodeError;
 use crate::node::http::metrics;
 
-/// The rate is averaged over the last one to two windows of this length.
+/// The length of a measuring window. The rate is averaged over the previous window and the elapsed
+/// part of the current one.
 const WINDOW: Duration = Duration::from_secs(5);
 /// No rate is reported until it has been measured for this long.
 const WINDOW_LEAST: Duration = Duration::from_millis(250);
@@ -57,8 +58,8 @@ impl Default for Now {
 /// Measures the rate at which a counter grows.
 #[derive(Clone, Copy, Debug)]
 struct Pace {
-    /// The time and the count at the start of the previous window. `later` is the same for the
-    /// current window.
+    /// The time and the counter's value at the start of the previous measuring window. The next
+    /// field, `later`, holds them for the current window.
     earlier: (Instant, u64),
     later: (Instant, u64),
 }

@@ -1,5 +1,5 @@
-//! Sorts incoming frames before anything else sees them, so that a former member can only ask for
-//! old blocks, and defines the two frames that announce and acknowledge a removal.
+//! Filters incoming frames before any other code sees them, so that a removed member can only ask
+//! for old blocks. This file also defines the two frames that announce and acknowledge a removal.
 //!
 //! The network's threads fill the [`Mailbox`] and the replica's thread empties it.
 
@@ -17,10 +17,11 @@ use crate::consortium::{Message, Wanted};
 use crate::node::messages::SYNC_REQUESTS_OF_ONE_MAX;
 use crate::node::replica::wakeup::Wakeup;
 
-/// The first bytes of a [`Frame`]. No message of the replica has this number as its kind.
+/// The first bytes of a [`Frame`]. Other messages have their type number in this position, and no
+/// type has this number.
 const MARK: [u8; 4] = [0xfe; 4];
-/// The longest frame of a former member that is decoded. A request for the largest permitted
-/// number of batches has about 8 KiB.
+/// The maximum size of a frame that we decode from a removed member. A request for the largest
+/// permitted number of batches is about 8 KiB.
 const REQUEST_BYTES_MAX: usize = 16 << 10;
 
 /// A frame about a removal: [`MARK`], followed by the encoded value.

@@ -1,8 +1,8 @@
-//! What happens when a membership ends, on both sides of the link.
+//! Handles the removal of a member, both at that member and at its peers.
 //!
 //! A membership ends with the block that drops the member from the register. The member stays a
-//! full peer until that block is certified, because the certificate may need its vote. From then
-//! on it is a *former member*: it is told why it was removed, it may fetch the blocks up to that
+//! full peer until that block is certified, because the certificate may need its vote. From then on
+//! it is a *former member*: it is told why it was removed, it may fetch the blocks up to that
 //! certificate, and its link is closed when it has them.
 //!
 //! This file reads a removal from the audit trail. `frames` sorts what arrives from and about
@@ -61,9 +61,10 @@ impl Removal {
         let entries = register.audit().entries().map(|(_, entry)| entry);
         let entries: Vec<&Entry> = entries.collect();
         let is_about = |entry: &Entry| entry.member == Some(*member);
-        // Find the member's latest admission, which is the last entry that certifies its key, and
-        // take the first removal after it. Any later removal only withdrew an invitation, and must
-        // not extend the range of blocks that the member may read.
+        // Find the member's latest admission, which is the last audit entry that certifies its key,
+        // and take the first removal after that. A later removal can only be a withdrawn
+        // invitation. Using it would let the former member read blocks from after its membership
+        // ended.
         let admits = |entry: &&Entry| is_about(entry) && matches!(entry.deed, Deed::Key(_));
         let since = &entries[entries.iter().rposition(admits).unwrap_or(0)..];
         let drops = |entry: &&Entry| is_about(entry) && entry.deed == Deed::Dropped;

@@ -1,14 +1,15 @@
-//! Notices that this member itself was removed.
+//! Detects that this member itself was removed.
 //!
 //! Usually the member applies the block that drops it and reads the cause from its own register. If
-//! it was offline for so long that the others have pruned that block, it believes the notices of
-//! f + 1 committee members instead, because at least one of them is correct. The others close their
-//! links soon afterwards, so such a notice is kept in a file for later starts.
+//! it was offline for so long that the others have pruned that block, it believes the removal
+//! notices that it receives from f + 1 committee members instead, because at least one of them is
+//! correct. The others close their links soon afterwards, so such a notice is kept in a file for
+//! later starts.
 //!
-//! A member that replays the chain counts notices in an old view, whose committee members may since
-//! have turned hostile. Notices therefore hold only until the member applies a further block.
-//! Correct members repeat theirs, so a true notice takes effect again at the height where the
-//! member is stuck.
+//! A member that is still catching up knows only an old committee, whose members may since have
+//! turned hostile and could send false notices. It therefore discards all notices whenever it
+//! applies another block. Correct members repeat their notices, so a member that really was removed
+//! receives them again once it can get no more blocks.
 //!
 //! A removed member keeps running and keeps dialing the others, because they may admit it again.
 
@@ -23,11 +24,12 @@ use crate::committee::{Height, MemberId, View};
 use crate::membership::register::Register;
 use crate::storage::{read_sealed, write_sealed};
 
-/// The file in the member's directory that records a removal of which we know only from other
-/// members' notices.
+/// The file in the member's directory that records our own removal if we learned of it only from
+/// other members' messages.
 const FILE: &str = "removed";
 
-/// A removal of which we know only from other members' notices, because we do not have the block.
+/// Our own removal as reported by other members. We rely on their reports because we do not have
+/// the block that removed us.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Report {
     removal: Removal,
@@ -42,7 +44,7 @@ pub(crate) struct OwnRemoval {
     seal_every: u32,
     /// The height of the last block that this member has applied.
     height: Height,
-    /// The removal according to our own register.
+    /// Our own removal according to the blocks that we have applied.
     applied: Option<Removal>,
     /// The removal according to f + 1 committee members.
     reported: Option<Report>,
@@ -53,8 +55,8 @@ pub(crate) struct OwnRemoval {
 }
 
 impl OwnRemoval {
-    /// Reads what `register` and the member's directory `dir` say about `me`. Call
-    /// [`OwnRemoval::on_height`] next.
+    /// Looks up whether this member (`me`) has been removed, in the membership state `register` and
+    /// in the directory `dir`. Call [`OwnRemoval::on_height`] next.
     pub(crate) fn load(dir: &Path, me: MemberId, register: &Register, seal_every: u32) -> Self {
         let stored = read_sealed(dir, FILE).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the record of this member's removal");
@@ -72,7 +74,7 @@ impl OwnRemoval {
         }
     }
 
-    /// Looks for a removal in the changed register.
+    /// Checks whether the updated membership state shows that this member was removed.
     pub(crate) fn on_register(&mut self, register: &Register) {
         self.applied = Removal::find(register, &self.me);
     }
@@ -94,8 +96,8 @@ impl OwnRemoval {
     /// Counts a peer's notice. `view` is this member's current view.
     pub(crate) fn on_notice(&mut self, from: MemberId, removal: Removal, view: &View) {
         self.unacknowledged.insert(from);
-        // If we have applied the block that the notice refers to, trust our own register instead,
-        // because we may have been admitted again since.
+        // If we have applied the block that the notice refers to, trust our own membership state
+        // instead, because we may have been admitted again since.
         if self.applied.is_some() || removal.height <= self.height {
             return;
         }
@@ -117,7 +119,8 @@ impl OwnRemoval {
         }
     }
 
-    /// Returns the removal, unless the others keep this member as an observer.
+    /// Returns the details of this member's removal. Returns `None` if it was not removed, or if
+    /// the other members still serve it as an observer.
     pub(crate) fn current(&self) -> Option<Removal> {
         // A removed member receives fewer than `seal_every` blocks after its removal. If we have
         // more, the others must be serving us as an observer.
@@ -126,7 +129,8 @@ impl OwnRemoval {
         self.applied.or(reported).filter(is_cut_off)
     }
 
-    /// Returns the peers to acknowledge now, given that blocks are certified up to `certified`.
+    /// Returns the peers whose removal notices we should acknowledge now, given that blocks are
+    /// certified up to `certified`.
     pub(crate) fn take_acknowledgements(&mut self, certified: Height) -> BTreeSet<MemberId> {
         if self.applied.is_some_and(|it| it.height <= certified) {
             std::mem::take(&mut self.unacknowledged)
