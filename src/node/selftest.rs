@@ -28,8 +28,8 @@ use crate::consortium::GATHER;
 const SYNCS_MAX: usize = 128;
 /// No further sync is started after this time.
 const SYNCS_TIME_MAX: Duration = Duration::from_millis(800);
-/// A start is never rejected on fewer syncs than this, because one disk stall may have used up all
-/// the time.
+/// The self-test may fail a member's startup only if it measured at least this many syncs. With
+/// fewer, a single disk stall could decide the result.
 const SYNCS_LEAST: usize = 4;
 /// The number of bytes written before each sync.
 const WRITE_BYTES: usize = 4096;
@@ -64,7 +64,8 @@ pub struct Measured {
     pub sync: Samples,
     /// The data directory, or its parent if it does not exist yet.
     pub place: PathBuf,
-    /// The round-trip times to the slowest member among the fastest ones that would form a quorum.
+    /// The round-trip times to the peer that would complete a quorum. For example, if a quorum
+    /// needs two peers, this is the second fastest.
     pub round_trip: Samples,
     /// The number of members that responded. If it is 0, the round trips were measured on loopback.
     pub peers_answered: usize,
@@ -114,7 +115,8 @@ impl Measured {
         (TIMES_CALM * self.decision_us(|s| s.p99_us)).div_ceil(1_000)
     }
 
-    /// Returns the lowest timeout in milliseconds that could work if every sample were the fastest.
+    /// Returns the lowest timeout in milliseconds that could work if every sync and round trip were
+    /// as fast as the fastest one measured.
     pub fn floor_ms(&self) -> u64 {
         (TIMES_LEAST * self.decision_us(|s| s.fastest_us)).div_ceil(1_000)
     }
@@ -138,8 +140,8 @@ impl Measured {
         }
     }
 
-    /// Explains why `timing` is rejected or tight, with the measurements and the values that would
-    /// work.
+    /// Explains why the timeout in `timing` is too short or has too little margin. The text
+    /// includes the measurements and the values that would work.
     pub fn explain(&self, timing: &Timing, works_ms: u64) -> String {
         let (least, calm) = (timing.progress_timeout_least_ms, self.calm_ms());
         let ms = |us: u64| format!("{}.{:03} ms", us / 1_000, us % 1_000);
@@ -185,7 +187,8 @@ pub fn measure(data: &Path, peers: &[String], needed: usize) -> io::Result<Measu
     })
 }
 
-/// Runs the self-test at startup. Fails if the timeouts cannot work, and warns if they are tight.
+/// Runs the self-test at startup. Fails if the timeouts cannot work, and warns if they have too
+/// little margin.
 pub(crate) fn try_timing(
     dir: &Path,
     config: &Config,

@@ -77,8 +77,8 @@ pub struct Node {
     pub(super) handle: Handle,
     pub(super) net: Arc<Net>,
     pub(super) to_replica: WakingSender<ToReplica>,
-    /// Closes when the overlay's leave message has been queued. It is `None` if the overlay sends
-    /// none.
+    /// This channel closes once the gossip message that announces our shutdown has been queued. It
+    /// is `None` if the gossip protocol sends no such message.
     pub(super) farewell: Option<Mutex<Receiver<()>>>,
     pub(super) threads: Vec<JoinHandle<()>>,
     pub(super) shared_status: Arc<SharedStatus>,
@@ -173,8 +173,8 @@ impl Node {
     }
 }
 
-/// Fails if the ledger samples its committees and this build lacks threshold cryptography. Such a
-/// build would compute different blocks than the other members.
+/// Fails if the ledger chooses its committees at random and this build lacks the threshold
+/// cryptography for that. Such a build would compute different blocks than the other members.
 fn fits_build(recovered: &Recovered) -> Result<(), NodeError> {
     let register = recovered.restored.ledger.register();
     if !threshold::IS_BUILT && register.needs_threshold() {

@@ -159,7 +159,8 @@ impl SharedStatus {
             removal,
             ..
         } = &mut *state;
-        // A removed member cannot reach anyone, which says nothing about the view's health.
+        // A removed member cannot reach any peer. That does not mean that the committee is
+        // unhealthy, so skip the health assessment.
         if removal.is_none() {
             health.beat(overview, view);
         }
@@ -230,7 +231,7 @@ impl SharedStatus {
         Arc::clone(&self.state().view)
     }
 
-    /// Records an applied block, and the new membership register if the block changed it.
+    /// Records an applied block, and the new membership list if the block changed it.
     pub(crate) fn applied(
         &self,
         header: &Header,
@@ -447,7 +448,7 @@ impl SharedStatus {
         state.count_convicted();
     }
 
-    /// Returns the height of the newest applied block, and the membership register after it.
+    /// Returns the height of the newest applied block, and the membership list as of that block.
     pub(crate) fn register(&self) -> (Height, Arc<Register>) {
         let state = self.state();
         (state.tip.header.height, Arc::clone(&state.register))

@@ -337,7 +337,8 @@ impl Hearers {
         if let Some(holdings) = &self.holdings
             && frame.payload.starts_with(&forgettable::MARK)
         {
-            // A removed member no longer learns what was forgotten, so it must not pass values on.
+            // A removed member no longer learns which values have been erased on request, so it
+            // must not pass erasable values on to others.
             let is_removed = self.shared_status.removal().is_some();
             if is_removed || holdings.inbox.hear(frame.from, &frame.payload) {
                 return;

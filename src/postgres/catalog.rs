@@ -16,8 +16,8 @@ use super::halt::{Halt, plain};
 use crate::tables::{Column, NAME_BYTES_MAX, Schema, is_portable, is_table_name};
 
 /// Selects the tables of publication `$2` and the tables with the OIDs in `$1`. The copies that
-/// `apply` maintains are excluded unless they are in `$1`. Before PostgreSQL 15, a publication has
-/// no column lists or row filters.
+/// `apply` maintains are excluded unless they are in `$1`. The query also supports servers before
+/// PostgreSQL 15, whose publications have no column lists or row filters.
 const TABLES: &str = include_str!("catalog.sql");
 
 /// Selects the name of each type, resolving a domain to its base type. The name is null if the type

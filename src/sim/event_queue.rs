@@ -15,16 +15,16 @@ use super::transport::Frame;
 use crate::committee::Taken;
 use crate::consortium::{Command, Execution, Timer};
 
-/// An event. A `usize` is a member's index, and a `u64` directly after it is usually the number of
-/// times that the member had started (`Member::life`). That number lets a restart discard the
-/// events for the previous process.
+/// A simulation event. In the variants, a `usize` is a member's index. A `u64` directly after it is
+/// usually that member's start count (`Member::life`), which lets the simulator discard events that
+/// were scheduled before a restart.
 pub(crate) enum Happening {
     /// A member starts.
     Start(usize),
     /// A frame arrives at a member.
     Frame(usize, u64, Rc<Frame>),
-    /// A timer expires. The last number says which setting of the timer this is, so that the expiry
-    /// is ignored if the timer has been set again since.
+    /// A timer expires. The last number increases whenever the timer is set, so that the expiry is
+    /// ignored if the timer has been set again since.
     Timer(usize, u64, Timer, u64),
     /// The same as `Timer`, for a member that is fetching a checkpoint.
     StateSyncTimer(usize, u64, StateSyncTimer, u64),
@@ -68,7 +68,8 @@ pub(crate) enum Happening {
     NewcomerGroup,
     /// The Byzantine member that submits malformed and expensive operations sends its next batch.
     Abuse,
-    /// The clients that one member lies to each read a value or fetch the next events.
+    /// The two clients that test the lying member make a request: one reads a value, and the other
+    /// fetches events.
     Read,
 }
 

@@ -254,8 +254,9 @@ pub struct Summary {
     pub violations: Vec<Violation>,
 }
 
-/// How much faster than real time one core simulates. An idle run would inflate the figure, so a
-/// run counts only if it reaches [`Speed::BLOCKS_MIN`] and [`Speed::FAULTS_MIN`].
+/// The ratio of simulated time to processor time on one core. An idle run would inflate the figure,
+/// so a run counts only if it has at least [`Speed::BLOCKS_MIN`] blocks and [`Speed::FAULTS_MIN`]
+/// faults.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
 pub struct Speed {
     /// The number of runs that were measured.

@@ -34,8 +34,8 @@ const OF_VIEWS: &[Mutant] = &[
     Mutant::AnyAssemble,
     Mutant::EndIgnored,
 ];
-/// The view length in blocks, and the number of membership changes, in runs that search for the
-/// bugs in `OF_VIEWS`. The options can override them.
+/// The number of blocks per view in simulation runs that search for the bugs in `OF_VIEWS`. The
+/// next constant is their number of membership changes. The options can override both.
 const ROTATION_BLOCKS: u32 = 8;
 const ACTS: u32 = 10;
 

@@ -71,8 +71,8 @@ pub(crate) struct Setting {
 impl Setting {
     pub(crate) fn draw(options: &Options) -> Self {
         let mut rng = Rng::new(options.seed, 1);
-        // The clients that test a lying member can verify only real signatures, so that strategy
-        // needs real keys.
+        // The strategy that lies to clients needs real keys, because the simulated clients can
+        // verify only real signatures.
         let is_complete = options.seed % 10 == 9 || options.villain == Some(VillainKind::LIAR);
         let world = Digest::of(Domain::Audit, &options.seed.to_le_bytes());
         let delay_us = [200, 2_000, 20_000, 80_000][rng.index(4)];
@@ -315,9 +315,9 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
     let views = ViewRules {
         rotation_blocks: options.rotation_blocks,
         assemble_blocks: 16,
-        // A sampled committee needs a threshold key, which is expensive to generate. Large runs
-        // therefore raise the size at which sampling starts, so that every member is on the
-        // committee.
+        // A randomly sampled committee needs a threshold key, which is expensive to generate.
+        // Simulations with many members therefore raise the member count at which sampling starts,
+        // so that every member is on the committee.
         everyone_below: match options.members as u64 + NEWCOMERS_MAX < EVERYONE_BELOW.into() {
             true => EVERYONE_BELOW,
             false => u32::try_from(SEATS_MAX).expect("the maximum committee size must fit in u32"),

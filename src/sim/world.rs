@@ -42,8 +42,8 @@ use crate::machine::Input;
 pub(crate) const BEGINNING_US: u64 = 1_700_000_000_000_000;
 /// How long the ledger may take to commit everything that was admitted, once the faults have ended.
 const CALM_US: u64 = 300_000_000;
-/// Of a thousand submissions, `SILENCES` are followed by a long pause, and `BURSTS - SILENCES`
-/// start a burst.
+/// Out of a thousand submissions, `BURSTS` break the normal pace. Of these, `SILENCES` are followed
+/// by a long pause, and the rest start a burst.
 const BURSTS: u64 = 30;
 const SILENCES: u64 = 3;
 /// The maximum number of submissions in a burst, and the maximum length of a pause.

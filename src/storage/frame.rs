@@ -304,7 +304,7 @@ pub(super) struct Scan {
     /// The highest offset that any frame states to have been synced.
     pub(super) proven: u32,
     /// Whether the last record is followed by a mark frame, the empty frame that is written after
-    /// each sync. That proves that no later record was synced.
+    /// each sync. If it is, no synced record can be missing from the end of the file.
     pub(super) is_marked: bool,
     /// The first unreadable part.
     pub(super) flaw: Option<Flaw>,
@@ -358,8 +358,8 @@ pub(super) fn scan(
     scan
 }
 
-/// Searches for valid frames after `from`. Returns whether one of them proves that `from` was
-/// durable, and the offset of the first record found.
+/// Searches for valid frames after the offset `from`. Returns whether any of them shows that the
+/// file had been synced beyond `from`, and the offset of the first record found.
 fn search(salt: Salt, data: &[u8], from: u32) -> (bool, Option<u32>) {
     let (mut was_durable, mut resume) = (false, None);
     let mut offset = from + ALIGN;

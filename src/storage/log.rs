@@ -25,8 +25,8 @@ use super::store::StoreId;
 const BUFFER_BYTES_MAX: usize = 1 << 20;
 /// The minimum size of a log file.
 pub const FILE_BYTES_MIN: u32 = 4096;
-/// The maximum size of a log file. It leaves the top bit of a frame's length free to flag the empty
-/// frames that mark a sync.
+/// The maximum size of a log file. It is low enough that a frame's length never uses its top bit.
+/// That bit identifies the empty frames that are written after each sync.
 pub const FILE_BYTES_MAX: u32 = 1 << 30;
 /// The size of the first file. Each later file is twice as large, up to `Options::file_bytes`.
 const FIRST_FILE_BYTES: u32 = 1 << 20;

@@ -452,8 +452,8 @@ impl Objects {
         let Some(error) = failed else {
             return Ok(false);
         };
-        // A store checks permissions first, so an access key that may not overwrite gets
-        // "forbidden" instead of "already exists".
+        // Cloud stores check permissions first. If our credentials may not overwrite objects,
+        // creating an existing object fails with "forbidden" instead of "already exists".
         let is_refused = is_new && Refusal::of(&error).is_some();
         match is_refused && matches!(self.version(key).await, Ok(Some(_))) {
             true => Ok(false),

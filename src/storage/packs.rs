@@ -31,7 +31,7 @@ use crate::crypto::Digest;
 
 /// A new pack is started when the current one reaches this size.
 const PACK_BYTES: u64 = 64 << 20;
-/// The number of newest packs that may contain unsynced writes after a crash.
+/// After a crash, only this many of the newest pack files can contain unsynced writes.
 const UNSETTLED_MAX: usize = 2;
 
 /// An error from the segment store.
@@ -74,8 +74,8 @@ struct Pack<F> {
     file: Arc<F>,
     /// The end of the last complete record.
     end: u64,
-    /// Whether reading the pack's header failed. Such a pack is not deleted while any segment that
-    /// is still needed is missing, because the read may succeed after a restart.
+    /// Whether this pack file's header could not be read. The file may be readable after a restart,
+    /// so it is not deleted as long as any needed segment is missing from the store.
     is_unread: bool,
 }
 

@@ -181,8 +181,9 @@ impl<M: Medium> Pool<M> {
         })
     }
 
-    /// Returns the spare `name`, marked as stale, if it is at most `bytes` long. A longer one is
-    /// deleted, because a log file must not be longer than its header states.
+    /// Prepares the spare file `name` for reuse as a log file of size `bytes`, by marking it as
+    /// stale (not yet zeroed). If the file is longer than that, it is deleted instead, because a
+    /// log file must not be longer than its header states.
     fn no_longer_than(&self, bytes: u32, name: String) -> Result<Option<String>, LogError> {
         let medium = &self.shared.medium;
         let size = medium.open(&name).and_then(|file| file.size());
@@ -231,8 +232,8 @@ impl<M: Medium> Pool<M> {
 }
 
 impl Names {
-    /// Marks the prepared spare files whose size differs from that of the next log file as stale,
-    /// so that they are not used as they are.
+    /// Marks each prepared spare file as stale if its size is wrong for the next log file. A stale
+    /// file must be prepared again before it is used.
     fn retire(&mut self) {
         let bytes = self.bytes;
         let others = self.ready.extract_if(.., |(_, length)| *length != bytes);
@@ -263,8 +264,8 @@ pub(super) fn spare_number(name: &str) -> Option<u64> {
         .ok()
 }
 
-/// Returns whether a `*.ready` file has the right size and has no header left by an interrupted
-/// rotation.
+/// Returns whether a `*.ready` spare file has the right size and is still blank. A crash while the
+/// log was switching to this file can leave a header in it.
 fn is_blank<M: Medium>(medium: &M, name: &str, bytes: u32) -> Result<bool, LogError> {
     let file = medium.open(name).map_err(failed(name, "open"))?;
     if file.size().map_err(failed(name, "get the size"))? != u64::from(bytes) {

@@ -27,10 +27,10 @@ pub struct Problem {
     pub offset: u64,
     /// A description of the problem.
     pub what: String,
-    /// Whether this may be an unfinished write rather than damage. That is possible in two places:
-    /// after the last record that is known to be durable in the last file, and in the header of a
-    /// preallocated spare file. A running writer causes such problems briefly, and opening the log
-    /// removes them.
+    /// Whether this may be an unfinished write rather than damage. That is possible at the end of
+    /// the last log file, beyond the records that are known to be durable. It is also possible in
+    /// the header of a preallocated spare file. A running writer causes such problems briefly, and
+    /// opening the log removes them.
     pub is_tail: bool,
 }
 
@@ -250,8 +250,8 @@ fn is_gone(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound
 }
 
-/// Reads a whole file from back to front. A concurrent writer moves forward, so any bytes that a
-/// frame marks as durable were already written when we read them.
+/// Reads a whole file from back to front. This order is safe with a concurrent writer: if a frame
+/// says that earlier bytes are durable, we read those bytes after the frame, so they are complete.
 fn read_backwards<M: Medium>(medium: &M, name: &str) -> io::Result<Vec<u8>> {
     let file = medium.open(name)?;
     let mut data = vec![0; file.size()?.min(u64::from(super::FILE_BYTES_MAX)) as usize];

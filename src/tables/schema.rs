@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::place::NAME_BYTES_MAX;
 
-/// The built-in types whose text means the same on every server, without their modifiers.
+/// The built-in PostgreSQL types whose text format means the same on every server. They are listed
+/// without modifiers such as a length.
 const TYPES: &str = "\"bit\",\"char\",bigint,bit,bit varying,boolean,box,bpchar,bytea,character,\
     character varying,cidr,circle,date,datemultirange,daterange,double precision,inet,\
     int4multirange,int4range,int8multirange,int8range,integer,interval,interval day,\

@@ -1,8 +1,8 @@
-//! Answers a former member from the part of the chain that it may read.
+//! Serves a removed member the part of the chain that it may still read.
 //!
-//! That part ends with the certificate that made its removal final. A committee member is dropped
-//! by a reconfiguration block, which has a certificate of its own. Any other member can be dropped
-//! by an ordinary block, whose certificate follows within `seal_every` blocks.
+//! That part ends with the certificate that made its removal final. A committee member is removed
+//! by a reconfiguration block, which always has a certificate. Any other member can be removed by
+//! an ordinary block. In that case, a certificate follows within `seal_every` blocks.
 
 use bytes::Bytes;
 
@@ -22,8 +22,9 @@ pub(crate) struct Truncated<'a> {
 impl<'a> Truncated<'a> {
     /// Truncates `index` for a member whose membership ended with the block at `removed_at`.
     pub(crate) fn new(index: &'a Index, removed_at: Height, seal_every: u32) -> Self {
-        // If we caught up over this height, our next certificate may be much later. Serving up to
-        // that one would reveal blocks that the member may not read.
+        // If we fetched this block while catching up, the next certificate that we hold may be for
+        // a much later block. Serving the chain up to there would reveal blocks that the removed
+        // member may not read.
         let last = index
             .certificate_at_or_after(removed_at)
             .map(|certificate| certificate.ballot.height)
@@ -32,7 +33,8 @@ impl<'a> Truncated<'a> {
         Self { index, last }
     }
 
-    /// Returns the response to a request, which is empty if it concerns later blocks or snapshots.
+    /// Responds to a removed member's request. The response is empty if the request is for a
+    /// snapshot, or for blocks that the member may not read.
     pub(crate) fn answer(&self, wanted: &Wanted) -> Vec<Message> {
         match wanted {
             // Responding "pruned" would make the member wait for a snapshot that it never gets.
@@ -49,9 +51,9 @@ impl<'a> Truncated<'a> {
             .map(Message::Certificate)
     }
 
-    /// Returns the certificate that ends the view of the block at `height`. A member that is
-    /// several views behind cannot verify certificates of later views, so it needs this one to
-    /// continue fetching.
+    /// Returns the certificate of the last block in the view (committee epoch) that contains
+    /// `height`. A member that is several views behind needs it to continue fetching, because it
+    /// cannot verify the certificates of later views yet.
     fn end_of_view(&self, height: Height) -> Vec<Message> {
         let (Some(block), Some(last)) = (self.block(height), self.block(self.last)) else {
             return Vec::new();

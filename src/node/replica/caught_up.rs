@@ -15,16 +15,18 @@ use crate::node::intake::verifier::SubmissionQueue;
 /// The log target, which operators' filters rely on.
 const LOG_TARGET: &str = "consortium::node::newcomer";
 
-/// The number of blocks after which an attempt expires. The ledger accepts the block digest that an
-/// attempt reports for about as long.
+/// The number of blocks after which a "caught up" transaction expires. The transaction quotes a
+/// recent block's digest, and the ledger accepts that digest for about as many blocks.
 const EXPIRY_BLOCKS: u64 = 512;
 /// The minimum time between two attempts, so that rejected ones do not fill the ledger.
 const RETRY_AFTER: Span = Span::from_ms(1_000);
 
-/// Submits [`Operation::CaughtUp`] until the register shows it.
+/// Submits [`Operation::CaughtUp`] until the ledger's membership list shows that this member has
+/// caught up.
 pub(crate) struct CaughtUpNotice {
     me: MemberId,
-    /// The consensus key of our pending admission, if we have one.
+    /// The consensus key with which this member has applied to join, if that application is
+    /// pending.
     admission: Option<PublicKey>,
     own_transaction: OwnTransaction,
     last_attempt: Option<Time>,
@@ -44,12 +46,12 @@ impl CaughtUpNotice {
         }
     }
 
-    /// Reports that we have caught up, if the ledger is waiting for that and no attempt is pending.
-    /// `marks` are the recent blocks whose digests the ledger accepts as proof. They and `register`
-    /// are as of the block at `height`.
+    /// Submits a "caught up" transaction, if the ledger is waiting for one from us and none is
+    /// pending. The transaction quotes one of the recent block digests in `marks` as proof. Both
+    /// `marks` and the membership list `register` come from the state at `height`.
     pub(crate) fn tend(&mut self, now: Time, height: Height, register: &Register, marks: &Marks) {
-        // While we replay the chain, the register may show an earlier admission of ours with
-        // another key, which we must ignore.
+        // While we replay old blocks, the membership list may show an earlier time that we joined,
+        // with a different key. Ignore that entry.
         let is_awaited = register.get(&self.me).is_some_and(|own| {
             let has_our_key = self.admission.is_none() || own.consensus() == self.admission;
             own.status == Status::Joining && has_our_key

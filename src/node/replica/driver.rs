@@ -1,13 +1,13 @@
 //! The `replica` thread, which feeds the replica its inputs and executes its outputs.
 //!
-//! It works in turns. Each turn handles the queued inputs and the expired timers, and then submits
-//! one group of records to the log and one batch of news to the notifier. Many inputs therefore
-//! share one sync and one wake-up.
+//! The thread runs a loop, and each iteration is called a turn. A turn handles the queued inputs
+//! and the expired timers. It then passes all new records to the log, and all new events to the
+//! notifier thread. Many inputs therefore share one disk sync and one wake-up.
 //!
 //! Invariants (see `machine` and `save_barrier`):
 //! - Outputs are executed in order.
-//! - Only bulk messages may overtake a save that is not durable yet.
-//! - A failed save stops the member, and is never retried.
+//! - An output waits until the log records before it are durable. Only bulk messages are exempt.
+//! - A failed log write stops the member, and is never retried.
 
 mod overlay;
 
@@ -42,17 +42,18 @@ const SLEEP_MAX: Duration = Duration::from_millis(500);
 /// How long records are held back if no output waits for them, so that they can share a sync with
 /// later ones.
 const LINGER: Span = Span::from_ms(10);
-/// The most saved records that the index does not need, such as votes, that may accumulate before
-/// the notifier thread is woken.
+/// The notifier thread is not woken for each saved log record that needs no indexing, such as a
+/// vote. It is woken once this many notifications have accumulated.
 const NEWS_HELD_MAX: usize = 256;
 
 /// The destinations of the driver's outputs. It is a trait so that tests can observe their order.
 pub(crate) trait Ports {
     /// Sends `frame`, which is the encoded `message`.
     fn send(&mut self, to: &[MemberId], message: &Message, frame: Bytes);
-    /// Sends an overlay message, by UDP if it `may_be_lost` and UDP works.
+    /// Sends a message of the gossip protocol (overlay). It uses UDP if `may_be_lost` is set and
+    /// UDP works.
     fn send_overlay(&mut self, to: MemberId, message: &Message, may_be_lost: bool);
-    /// Returns whether `member` runs our overlay.
+    /// Returns whether `member` runs the same gossip protocol (overlay) as we do.
     fn shares_overlay(&self, member: &MemberId) -> bool;
     /// Appends a group of records to the log, which responds with [`ToReplica::Durable`].
     fn save(&mut self, number: u64, records: Vec<(u8, Bytes)>);
@@ -68,8 +69,8 @@ pub(crate) trait Ports {
     fn keys(&mut self, work: KeyWork);
     /// Updates the peers after the membership register has changed.
     fn meet(&mut self, before: &Register, register: &Register);
-    /// Runs the periodic tasks for joining and removed members. Returns the removed members whose
-    /// connections have just been restricted.
+    /// Runs the periodic tasks for joining and removed members. Returns the removed members that
+    /// have just lost normal access to this member.
     fn tend_membership(&mut self, now: Time, replica: &Consortium) -> Vec<MemberId>;
     /// Returns whether the removal of `member` has taken effect.
     fn is_former(&self, member: &MemberId) -> bool;
@@ -99,9 +100,9 @@ pub(crate) struct Driver<P> {
     clock: Clock,
     ports: P,
     overlay: OverlayPorts,
-    /// The register from which the current peers were derived.
+    /// The membership list from which the current peers were derived.
     register: Arc<Register>,
-    /// The recipients of a broadcast: all other members in that register, and our observers.
+    /// The recipients of a broadcast: all other members, and our observers.
     others: Vec<MemberId>,
     observers: Vec<MemberId>,
     shared_status: Arc<SharedStatus>,
@@ -110,8 +111,8 @@ pub(crate) struct Driver<P> {
 }
 
 impl<P: Ports> Driver<P> {
-    /// Creates the driver. `observers` come from the settings, because the register does not list
-    /// them.
+    /// Creates the driver. `observers` come from the settings, because the ledger's membership list
+    /// does not include observers.
     pub(crate) fn new(
         replica: Consortium,
         observers: Vec<MemberId>,
@@ -295,7 +296,8 @@ impl<P: Ports> Driver<P> {
         self.obey(now);
     }
 
-    /// Passes the replica's outputs through the save barrier, and updates the timers.
+    /// Takes the replica's outputs, holds back those that must wait for a log sync, and updates the
+    /// timers.
     fn obey(&mut self, now: Time) {
         for output in self.outbox.drain() {
             match output {
@@ -313,7 +315,7 @@ impl<P: Ports> Driver<P> {
         self.carry_out();
     }
 
-    /// Executes the outputs that the barrier has released.
+    /// Executes the outputs that no longer wait for a log sync.
     fn carry_out(&mut self) {
         for leaving in std::mem::take(&mut self.leaving) {
             match leaving {
@@ -368,7 +370,7 @@ impl<P: Ports> Driver<P> {
         }
     }
 
-    /// Updates the peers if the register has changed.
+    /// Updates the peers if the membership list has changed.
     fn meet(&mut self) {
         let register = self.replica.ledger().register();
         if Arc::ptr_eq(register, &self.register) {

@@ -1,8 +1,8 @@
 //! The `executor` thread, which owns the application.
 //!
-//! It executes every block exactly once and in order. The results go to the replica, the state
-//! changes (collected at each height whose header the committee signs) go to the `write-behind`
-//! thread, and the newest state is published for readers.
+//! It executes every block exactly once and in order. It sends the results to the replica, and
+//! publishes the newest state for readers. At each block whose header the committee signs, it also
+//! sends the accumulated state changes to the `write-behind` thread, which stores them.
 
 use std::sync::mpsc::{Receiver, SyncSender};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -76,7 +76,8 @@ pub(crate) struct Executor {
     /// The target size of a snapshot segment.
     pub(crate) segment_bytes: usize,
     pub(crate) latest: Arc<Latest>,
-    /// Reports changed forgettable keys, if the application has any.
+    /// Reports changes to keys whose values can be erased on request (forgettable keys), if the
+    /// application has any.
     pub(crate) forgettable: Option<Watch>,
 }
 
@@ -98,8 +99,9 @@ impl Executor {
                     let released = if is_near { certified.0 } else { height.0 };
                     self.application.release(released);
                     certified = height;
-                    // Publish a new reader, because the old one keeps the released versions alive.
-                    // On an idle ledger, no block would replace it.
+                    // Publish a new read handle, because the old one keeps the released state
+                    // versions in memory. On an idle ledger, no new block would cause it to be
+                    // replaced.
                     self.latest.set(self.application.reader());
                 }
                 ApplicationWork::Snapshot(base) => {

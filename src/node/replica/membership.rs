@@ -1,8 +1,8 @@
-//! Keeps the network and the status in step with the register, on the replica's thread.
+//! Updates the network connections and the member's status when the membership list changes.
 //!
-//! This carries out what `peers`, `removal` and `caught_up` decide. It runs before the other
-//! threads hear of new certificates, so a member's link is restricted before any block that follows
-//! its removal can be served from the disk.
+//! The modules `peers`, `removal` and `caught_up` make the decisions, and this module applies them
+//! on the replica's thread. It runs before the other threads learn of new certificates. A removed
+//! member therefore loses normal access before any later block can be served to it.
 
 use std::sync::Arc;
 
@@ -55,8 +55,8 @@ impl Membership {
             .set_peers_and_restricted(self.peers.full(), self.peers.restricted());
     }
 
-    /// Runs the periodic tasks for joining and removed members. Returns the removed members whose
-    /// connections have just been restricted.
+    /// Runs the periodic tasks for joining and removed members. Returns the removed members that
+    /// have just lost normal access to this member.
     pub(crate) fn tend(
         &mut self,
         now: Time,

@@ -35,15 +35,16 @@ pub(crate) struct Notifier {
     pub(crate) keys: SyncSender<KeyWork>,
     pub(crate) checkpointer: SyncSender<CheckpointWork>,
     pub(crate) is_woken: Arc<AtomicBool>,
-    /// The heights whose certificates the checkpointer needs to hear about: each checkpoint block,
-    /// and the following block, whose header refers to it.
+    /// The heights whose certificates must be reported to the `checkpointer` thread. These are each
+    /// checkpoint block and the block after it, because that block's header refers to the
+    /// checkpoint.
     pub(crate) due: BTreeSet<Height>,
     /// The data directory.
     pub(crate) data: PathBuf,
-    /// After a bootstrap, the recent block that a quorum signed for us. Our chain must turn out to
-    /// contain it.
+    /// The recent block that a quorum signed while this member was bootstrapping from a snapshot.
+    /// When our chain reaches that height, it must contain the same block.
     pub(crate) anchor: Option<Link>,
-    /// Whether the settings retain blocks below the checkpoints.
+    /// Whether this member is configured to keep blocks that are older than its checkpoints.
     pub(crate) keeps_blocks: bool,
 }
 
@@ -51,9 +52,9 @@ impl Notifier {
     /// Processes the replica's events until it has stopped.
     pub(crate) fn run(mut self, news: &Receiver<Vec<News>>) {
         let mut told = self.shared_status.tip().header.height;
-        // Supply the newest certificate, which covers the transactions from before the restart. On
-        // an idle ledger, a client that resubmits one of them would otherwise wait forever for a
-        // certificate.
+        // Pass on the newest certificate at startup, because it covers the transactions from before
+        // the restart. Otherwise a client that resubmits one of them to an idle ledger would wait
+        // forever for a certificate.
         if let Some(newest) = self.shared_status.newest_certified() {
             self.pending_replies.certified(&newest.certificate);
         }
@@ -115,7 +116,8 @@ impl Notifier {
             if !threshold::IS_BUILT && register.needs_threshold() {
                 self.shared_status.fail(error::UNFIT);
             }
-            // Queue at most one such message, to leave room for urgent key work.
+            // Queue at most one `Generate` request, to leave room in the `keys` thread's queue for
+            // urgent work.
             let is_wanted = register.is_generating(height.next());
             if is_wanted
                 && !self.is_woken.swap(true, Ordering::AcqRel)

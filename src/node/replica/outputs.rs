@@ -1,6 +1,6 @@
 //! Connects the driver's outputs to the network, the log and the other threads.
 //!
-//! Outputs arrive here after the save barrier has released them.
+//! An output that must wait for a log sync arrives here only after that sync.
 
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -127,7 +127,8 @@ pub(crate) fn send(net: &Net, to: &[MemberId], message: &Message, frame: Bytes) 
     let _took = net.broadcast(&peers, lane(message), frame);
 }
 
-/// Sends an overlay message, by UDP if it `may_be_lost` and UDP works.
+/// Sends a message of the gossip protocol (overlay). It uses UDP if `may_be_lost` is set and UDP
+/// works.
 pub(crate) fn send_overlay(net: &Net, to: MemberId, message: &Message, may_be_lost: bool) {
     net.send_overlay(to.0, lane(message), message.to_bytes(), may_be_lost);
 }

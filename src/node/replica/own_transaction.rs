@@ -1,8 +1,8 @@
-//! Submits ledger operations that this member signs itself, such as its part of a threshold key.
+//! Submits transactions that this member signs itself, such as its contribution to a threshold key.
 //!
-//! The caller retries when [`OwnTransaction::waits`] returns false. Attempts are timed in blocks
-//! that we have applied ourselves, so a member that is far behind does not flood the ledger with
-//! them.
+//! The caller retries when [`OwnTransaction::waits`] returns false. The delay between attempts is
+//! measured in blocks that this member has applied, so a member that is far behind does not flood
+//! the ledger with retries.
 
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;

@@ -39,7 +39,8 @@ pub(crate) enum Leaving {
     Send(To<MemberId>, Message),
     /// An event for the other threads.
     Emit(Event),
-    /// The remembered results of the group of transactions with this digest.
+    /// The cached results for a client's resubmitted transactions. The digest identifies the signed
+    /// group that contained them.
     Recalled(Digest, Vec<Answer>),
     /// The log record with this identifier is durable at this position.
     Saved(Name, Position),
@@ -59,7 +60,7 @@ pub(crate) struct Group {
 pub(crate) struct SaveBarrier {
     held: VecDeque<Held>,
     gathered: Vec<(u8, Bytes)>,
-    /// Whether an output is waiting for the gathered records.
+    /// Whether an output is waiting for the buffered log records to become durable.
     is_awaited: bool,
     /// The number that the next group of log records will have.
     group: u64,
@@ -83,26 +84,28 @@ impl SaveBarrier {
         }
     }
 
-    /// Adds a save, for which all later outputs wait.
+    /// Buffers a log record. Later outputs wait until it is durable.
     pub(crate) fn save(&mut self, record: Record) {
         let name = log_records::name(&record);
         self.gathered.push(log_records::encode(record));
         self.held.push_back(Held::Save(self.group, name));
     }
 
-    /// Adds a message. It is released immediately if it is bulk data or nothing is held.
+    /// Adds an outgoing message. It is released immediately if it is bulk data, or if nothing is
+    /// waiting for a log sync.
     pub(crate) fn send(&mut self, to: To<MemberId>, message: Message, out: &mut Vec<Leaving>) {
         let overtakes = message.lane() == Lane::Bulk;
         self.pass(Leaving::Send(to, message), overtakes, out);
     }
 
-    /// Adds an event. It is released immediately if nothing is held.
+    /// Adds an event. It is released immediately if nothing is waiting for a log sync.
     pub(crate) fn emit(&mut self, event: Event, out: &mut Vec<Leaving>) {
         self.pass(Leaving::Emit(event), false, out);
     }
 
-    /// Adds remembered results. They are held like an event, so that they cannot overtake the
-    /// blocks that they refer to.
+    /// Adds the cached results for a client's resubmitted transactions. They wait for earlier log
+    /// records as events do, so that the client does not receive a result before its block is
+    /// durable.
     pub(crate) fn recall(&mut self, group: Digest, answers: Vec<Answer>, out: &mut Vec<Leaving>) {
         self.pass(Leaving::Recalled(group, answers), false, out);
     }
@@ -116,11 +119,11 @@ impl SaveBarrier {
         }
     }
 
-    /// Returns the gathered records as one group, unless there are none or the log already has
-    /// [`GROUPS_MAX`] groups.
+    /// Returns the buffered records as one group to write to the log. Returns `None` if there are
+    /// none, or if the log is already writing [`GROUPS_MAX`] groups.
     ///
-    /// If no output is waiting for the records, they are kept until `is_late` or until there are
-    /// many, so that they can share a sync with later ones.
+    /// If no output is waiting for the records, they stay buffered until `is_late` is set or many
+    /// have accumulated. This lets them share a sync with later records.
     pub(crate) fn take_group(&mut self, is_late: bool) -> Option<Group> {
         let is_due = self.is_awaited || is_late || self.gathered.len() >= GATHERED_MAX;
         match is_due && self.has_room() {
@@ -191,7 +194,7 @@ impl SaveBarrier {
         !self.gathered.is_empty()
     }
 
-    /// Returns the number of held saves and outputs.
+    /// Returns the number of log records and outputs that are waiting for a sync.
     pub(crate) fn held(&self) -> usize {
         self.held.len()
     }

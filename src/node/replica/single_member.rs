@@ -70,8 +70,8 @@ struct SingleMember {
     client: SecretKey,
     now: Time,
     timers: BTreeMap<Timer, Time>,
-    /// The newest log file for which we have asked the replica to copy its still needed records out
-    /// of earlier files.
+    /// The replica has been asked to copy the records that it still needs out of the log files
+    /// below this number.
     asked: u64,
 }
 

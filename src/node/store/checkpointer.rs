@@ -44,9 +44,9 @@ const TRIES_KEPT: usize = 2;
 /// How long to wait for the notifier to index a block that has been executed.
 const LAG_MAX: Duration = Duration::from_secs(60);
 const LAG_STEP: Duration = Duration::from_millis(5);
-/// Limits the pauses while a snapshot is written. Together they may last at most the time since the
-/// previous snapshot divided by this number, so that the snapshot is finished before the next one
-/// starts.
+/// Limits how long the thread pauses while it writes a snapshot, so that it finishes before the
+/// next snapshot is due. With a value of 4, the pauses total at most a quarter of the time since
+/// the previous snapshot.
 const RESTS: u32 = 4;
 
 /// The retention settings.
@@ -54,7 +54,8 @@ const RESTS: u32 = 4;
 pub(crate) struct Retention {
     /// The number of checkpoints to retain and serve, which is at least 1.
     pub(crate) checkpoints: usize,
-    /// The number of blocks to retain below the oldest of them, or `None` to retain all blocks.
+    /// The number of blocks to retain below the oldest retained checkpoint, or `None` to retain all
+    /// blocks.
     pub(crate) blocks: Option<u64>,
 }
 
@@ -75,7 +76,7 @@ pub(crate) struct Checkpointer {
     pub(crate) to_replica: WakingSender<ToReplica>,
     pub(crate) notes: SyncSender<Vec<TableNote>>,
     pub(crate) rules: CheckpointRules,
-    /// How many blocks ahead a transaction's expiry may be.
+    /// The maximum lifetime of a transaction, in blocks.
     pub(crate) span: u64,
     pub(crate) retention: Retention,
     /// The reservations that keep a snapshot from being deleted while a joining member downloads
@@ -307,7 +308,8 @@ impl Checkpointer {
     /// snapshot.
     fn certify(&self, height: Height) -> Result<bool, CheckpointerError> {
         let proof = self.proof(height)?;
-        // The proof can be verified only with the view chain that leads to it.
+        // A checkpoint's proof can be verified only with the reconfiguration blocks that lead to it
+        // from genesis, so store those first.
         self.keep_steps(proof.certificate.ballot.height)?;
         Ok(self.snapshot_store().certify(proof)?)
     }
@@ -355,9 +357,9 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Returns the heights of the snapshots to retain, and the oldest one from which a new member
-    /// may start. The latter is `None` if new members cannot use any snapshot yet and therefore
-    /// need all blocks.
+    /// Returns the heights of the snapshots to retain, and the oldest of these snapshots that a new
+    /// member may start from. The second value is `None` if new members cannot use any snapshot
+    /// yet, in which case they need all blocks.
     fn kept(&self) -> (BTreeSet<Height>, Option<Taken>) {
         let held = self.snapshot_store().held();
         let shared_leases = self.shared_leases.floor(self.clock.now());
@@ -367,8 +369,8 @@ impl Checkpointer {
         let proved: Vec<(&Arc<Held>, Height)> = proved.collect();
         let named = self.named();
         let offered = proved.iter().position(|(_, block)| *block <= named);
-        // Retain at least down to the snapshot that new members would choose, or all of them if
-        // they would choose none.
+        // Retain the snapshot that a new member would download, and every newer one. If a new
+        // member could not use any snapshot yet, retain all of them.
         let least = offered.map_or(proved.len(), |place| place + 1);
         let least = least.max(self.retention.checkpoints);
         let certified = proved.iter().enumerate();
@@ -382,9 +384,9 @@ impl Checkpointer {
         (heights.collect(), oldest.copied())
     }
 
-    /// Returns the height of the checkpoint block that new members would choose, or 0 if there is
-    /// none. They choose the one that the newest certified header refers to, so they find a
-    /// checkpoint only once a later block is certified.
+    /// Returns the height of the checkpoint block that a new member would start from, or 0 if there
+    /// is none. A new member finds it through a reference in the newest certified header. A
+    /// checkpoint therefore becomes usable only after a later block is certified.
     fn named(&self) -> Height {
         let newest = self.shared_status.newest_certified();
         newest.map_or(Height(0), |newest| newest.header.checkpoint.height)

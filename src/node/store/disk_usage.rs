@@ -13,8 +13,8 @@ use crate::node::forgettable;
 
 /// The age at which a measurement is repeated.
 const AGE_MAX: Duration = Duration::from_secs(1);
-/// Each forgettable value is a separate file, so measuring them can be slow. The result is reused
-/// for this multiple of the time that it took.
+/// Each erasable (forgettable) value is a separate file, so measuring their total size can be slow.
+/// A measurement that took one second is reused for this many seconds.
 const REST_FACTOR: u32 = 100;
 /// The unit of `st_blocks`, which does not depend on the file system.
 const STAT_BLOCK_BYTES: u64 = 512;
@@ -30,7 +30,7 @@ struct Known {
 pub(crate) struct DiskUsage {
     data: PathBuf,
     known: Mutex<Known>,
-    /// The size of the forgettable values, and when that measurement expires.
+    /// The total size of the erasable (forgettable) values, and when that measurement expires.
     forgettable: Mutex<Option<(u64, Instant)>>,
 }
 

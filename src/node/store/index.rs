@@ -46,10 +46,10 @@ pub(crate) const RESULTS: &str = "results";
 /// The table with the full bytes of the results that are stored truncated in [`RESULTS`] (see
 /// `long_results`).
 pub(crate) const LONG_RESULTS: &str = "long_results";
-/// The table that maps the first sequence number in a block to the block's height.
+/// The table that maps the sequence number of a block's first transaction to the block's height.
 pub(crate) const SEQUENCES: &str = "sequences";
-/// The table that maps the number of a sorted run and a row number to the application's entries
-/// (see `state_runs`).
+/// The table that stores the application's entries in sorted runs, as in an LSM tree. Its key is
+/// the run's number followed by a row number (see `state_runs`).
 pub(crate) const RUNS: &str = "runs";
 /// The table in which the old database format stored one application entry per row. It is emptied
 /// when its rows are first merged into a sorted run.
@@ -195,7 +195,7 @@ impl Index {
         }
     }
 
-    /// Returns the store of snapshots and of the view chain.
+    /// Returns the store of snapshots and reconfiguration blocks.
     pub(crate) fn snapshot_store(&self) -> &Arc<SnapshotStore> {
         &self.snapshot_store
     }
@@ -228,11 +228,11 @@ impl Index {
         Ok(key.map(u64::from_be_bytes))
     }
 
-    /// Returns the unexpired transactions that the ledger remembered, to detect duplicates, after
-    /// the block at `height`, in receipt order.
+    /// Returns the executed transactions that had not expired after the block at `height`, in
+    /// execution order. The ledger remembers these to detect duplicates.
     ///
-    /// All blocks up to `height` must be in the index. `span` is how many blocks ahead an expiry
-    /// may be.
+    /// All blocks up to `height` must be in the index. `span` is the maximum lifetime of a
+    /// transaction, in blocks.
     pub(crate) fn remembered(&self, height: Height, span: u64) -> Result<ByPlace, IndexError> {
         // Check memory first, because an entry may move to the database meanwhile.
         let recent: Vec<Arc<Vec<Kept>>> = {
@@ -274,7 +274,7 @@ impl Index {
         &self.trail
     }
 
-    /// Returns the receipt log, from which proofs are built.
+    /// Returns the Merkle tree of transaction receipts, from which proofs are built.
     pub(crate) fn receipt_log(&self) -> &ReceiptLog {
         &self.receipts
     }
@@ -408,7 +408,8 @@ impl Index {
         }
     }
 
-    /// Returns the results of the transactions that were executed or repeated at `height`.
+    /// Returns the results of the transactions in the block at `height`, including duplicates of
+    /// earlier transactions.
     pub(crate) fn results(&self, height: Height) -> Result<Arc<Vec<Kept>>, IndexError> {
         if let Some(kept) = self.read().results.get(&height) {
             return Ok(Arc::clone(kept));
@@ -444,7 +445,7 @@ impl Index {
         if !is_truncated(executed) {
             return Ok(Some(executed.outcome.clone()));
         }
-        // Memory comes first, because a result can move from there into the tables meanwhile.
+        // Check memory first, because the result may move from memory to the database meanwhile.
         let digest = &executed.outcome_digest;
         if let Some(long) = self.read().long_results.get(digest) {
             return Ok(Some(long.outcome.clone()));

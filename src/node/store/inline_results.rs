@@ -1,9 +1,9 @@
-//! Finds the long results that earlier releases stored in the rows of their blocks.
+//! Finds long transaction results in a database that an earlier release wrote.
 //!
-//! Those rows contain a whole copy of the result for every transaction, so a block of reads can
-//! have tens of megabytes. A client that repeats a group asks for up to 256 results, from any
-//! blocks and in any order. Each block is therefore scanned once, to note which row contains which
-//! result, and a lookup then decodes only that row.
+//! Earlier releases stored each result in full among the rows of its block, so a block of reads can
+//! take tens of megabytes. A client that resubmits transactions can ask for up to 256 results, from
+//! any blocks and in any order. We therefore scan each block once and note which row contains which
+//! result. A lookup then decodes only that row.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -20,7 +20,7 @@ use crate::storage::{Direction, Range, Tables};
 /// megabytes.
 const RESULTS_MAX: usize = 32_768;
 
-/// The key of a row that contains the result, by the result's digest.
+/// Maps a result's digest to the key of a database row that contains the result.
 type RowKeys = HashMap<Digest, Vec<u8>>;
 
 /// The locations of the long results in the blocks that have been scanned.

@@ -30,7 +30,7 @@ const COMMIT_BYTES: usize = 4 << 20;
 /// The number of height rows that pruning reads at once.
 const ROWS_AT_ONCE: usize = 1024;
 
-/// A long result and the last height that returned it.
+/// A long transaction result, and the height of the last block in which a transaction returned it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LongResult {
     pub(crate) outcome: Outcome,
@@ -100,7 +100,8 @@ pub(crate) fn load(tables: &dyn Tables, digest: &Digest) -> Result<Option<Outcom
     }))
 }
 
-/// Returns the last height that returned the stored result with this digest.
+/// Returns the height of the last block in which a transaction returned the result with this
+/// digest.
 pub(crate) fn last_height(
     tables: &dyn Tables,
     digest: &Digest,
@@ -109,7 +110,7 @@ pub(crate) fn last_height(
     Ok(row.and_then(|row| height_in(&row)))
 }
 
-/// Deletes the results that were last returned below `height`.
+/// Deletes the results that no transaction has returned at or above `height`.
 pub(crate) fn prune(tables: &dyn Tables, height: Height) -> Result<(), TableError> {
     let mut range = Range::prefix(&[HEIGHT]);
     loop {

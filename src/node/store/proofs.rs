@@ -1,7 +1,7 @@
 //! Builds offline proofs of transactions and state from a member's stored data.
 //!
-//! Each proof includes the view chain, so it can be verified with only the genesis file.
-//! `blocks::proof` defines the formats and verifies them.
+//! Each proof includes the reconfiguration blocks since genesis (the view chain), so it can be
+//! verified with only the genesis file. `blocks::proof` defines the formats and verifies them.
 
 use super::index::{Index, IndexError, Kept};
 use super::view_chain::{self, Opened};
@@ -75,7 +75,8 @@ pub(crate) fn whole_result(index: &Index, executed: &Executed) -> Result<Outcome
     outcome.ok_or_else(|| LookError::absent("its whole result"))
 }
 
-/// Builds the proof that the transaction of `client` executed as `executed` describes.
+/// Builds a proof that a transaction of `client` executed at the position and with the result given
+/// in `executed`.
 pub(crate) fn transaction(
     index: &Index,
     certified: &Certified,
@@ -123,8 +124,8 @@ pub(crate) fn transaction(
     })
 }
 
-/// Builds the proof of `key` under `certified`, which must have a state root. `map` is the
-/// application's Merkle path.
+/// Builds a proof of the value of `key` in the state of the block `certified`, whose header must
+/// have a state root. `map` is the Merkle path from the application.
 pub(crate) fn state(
     index: &Index,
     certified: &Certified,
@@ -140,7 +141,8 @@ pub(crate) fn state(
     })
 }
 
-/// Returns the view chain from genesis to the view that signed `certified`.
+/// Returns the reconfiguration blocks that lead from genesis to the committee that signed
+/// `certified`.
 fn steps(index: &Index, certified: &Certified) -> Result<Vec<Step>, LookError> {
     let opened = Opened::of(&certified.header);
     let most = (STEPS_MAX, PROOF_STEPS_BYTES_MAX);

@@ -21,7 +21,7 @@ use crate::storage::Tables;
 
 /// The number of headers in memory, which is the most that one proof needs.
 const HEADERS_KEPT: usize = GROUP_HEADERS_MAX;
-/// The number of newest leaves whose paths can be built without reading the database.
+/// The Merkle proofs of this many of the newest leaves can be built without reading the database.
 const LEAVES_KEPT: u64 = 1 << 14;
 /// If the cached tree is more than this many blocks behind, it is cheaper to reload it from the
 /// database than to extend it.
@@ -41,7 +41,7 @@ struct State {
 struct Grown {
     height: Height,
     tree: ReceiptTree<RecentNodes>,
-    /// The number of leaves at which old nodes are next dropped from memory.
+    /// When the tree reaches this many leaves, old nodes are dropped from memory again.
     thinned_at: u64,
 }
 
@@ -78,8 +78,8 @@ impl ReceiptLog {
         read: impl FnOnce(&ReceiptTree<RecentNodes>) -> T,
     ) -> Result<T, LookError> {
         let mut state = self.state();
-        // The tree is taken out, so that a failure discards it and the next call starts from the
-        // database.
+        // Move the tree out of the cache while we use it. After a failure it is then gone, and the
+        // next call reloads it from the database.
         let near = |grown: &Grown| height.0 <= grown.height.0.saturating_add(BEHIND_MAX);
         let mut grown = match state.grown.take().filter(near) {
             Some(grown) => grown,
@@ -149,7 +149,8 @@ fn stored(index: &Index) -> Result<(Height, Frontier), LookError> {
     Ok((standing.parts.tip.height, standing.parts.frontier))
 }
 
-/// The tree's complete nodes. The newest are in memory, and older ones are in the database.
+/// The roots of the Merkle tree's complete subtrees. The newest are in memory, and older ones are
+/// in the database.
 pub(crate) struct RecentNodes {
     levels: Vec<Level>,
     tiles: ReceiptTiles,

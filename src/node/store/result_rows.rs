@@ -18,8 +18,8 @@ use crate::consortium::Executed;
 use crate::crypto::{Digest, PublicKey};
 use crate::storage::Row;
 
-/// The maximum size of a row. Sizes are estimated as for the old, less compact format. Larger
-/// blocks use several rows.
+/// The maximum size of a row. A block with more results uses several rows. The size is estimated
+/// with the old, less compact encoding, so real rows are smaller.
 const ROW_BYTES: usize = 128 << 10;
 /// The marker at the start of a row. A row in the old format starts with its number of transactions
 /// instead.
@@ -44,7 +44,8 @@ const OUTCOME: u8 = 32;
 /// was truncated.
 const WHOLE: u8 = 64;
 
-/// Encodes the transactions that were executed or repeated at `height`.
+/// Encodes the results of the block at `height` as database rows, including the results of
+/// duplicate transactions.
 pub(crate) fn result_rows(height: Height, kept: &[Kept]) -> Vec<Row> {
     let mut rows = Vec::new();
     let mut piece: u32 = 0;
@@ -70,7 +71,8 @@ pub(crate) fn result_rows(height: Height, kept: &[Kept]) -> Vec<Row> {
     rows
 }
 
-/// Returns the placeholder against which the first transaction of a row is encoded.
+/// Returns a dummy predecessor for the first transaction of a row. It is needed because each
+/// transaction is encoded relative to the previous one.
 fn none(height: Height) -> Kept {
     let outcome = Outcome {
         code: 0,

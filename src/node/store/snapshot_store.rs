@@ -1,11 +1,13 @@
-//! Stores a member's snapshots and its view chain, which both outlive the pruning of the log.
+//! Stores a member's snapshots and reconfiguration blocks, which both outlive the pruning of the
+//! log.
 //!
-//! `snapshots/` contains the packs of segments. For each height H, it also contains `H.snapshot`
-//! with the snapshot's description and manifest, and `H.checkpoint` with its proof. `views/`
-//! contains one file, called a *step*, for each view after view 0.
+//! A snapshot is split into segments, which are stored in pack files in `snapshots/`. For a
+//! snapshot at height H, that directory also contains `H.snapshot` with its description and
+//! manifest, and `H.checkpoint` with its proof. `views/` contains one file, called a *step*, for
+//! each view after view 0. A step is the certified reconfiguration block that started the view.
 //!
 //! Invariants:
-//! - A snapshot is listed only after all of its segments are durable.
+//! - A snapshot becomes available only after all of its segments are durable.
 //! - A snapshot has a proof only if a quorum has certified it.
 //! - Pruning never deletes a step.
 
@@ -40,7 +42,7 @@ const LOG_TARGET: &str = "consortium::node::shelf";
 const CHECKPOINT: &str = ".checkpoint";
 /// The directory of snapshots within the data directory.
 pub(crate) const SNAPSHOTS: &str = "snapshots";
-/// The directory of the view chain within the data directory.
+/// The directory of reconfiguration blocks within the data directory.
 pub(crate) const VIEWS: &str = "views";
 
 /// A snapshot is written in slices of this size. Each is followed by a sync and a pause.
@@ -54,8 +56,9 @@ const RESTS_MAX: Duration = Duration::from_secs(300);
 /// The proof that a quorum certified a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proof {
-    /// The headers from the checkpoint block to the certified block, in order. Those in between may
-    /// be omitted if the certified header refers to the checkpoint.
+    /// The headers from the checkpoint block to the certified block, in order. If the certified
+    /// block's header refers directly to the checkpoint block, the headers between the two may be
+    /// omitted.
     pub(crate) headers: Vec<Header>,
     /// The body of the checkpoint block.
     pub(crate) body: Checkpoint,
@@ -84,7 +87,7 @@ pub(crate) struct Held {
 /// An error of the snapshot store.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SnapshotStoreError {
-    /// A pack of segments could not be read or written.
+    /// A file of snapshot segments could not be read or written.
     #[error(transparent)]
     Packs(#[from] PackError),
     /// A file with a manifest, a proof or a reconfiguration block could not be read or written.

@@ -193,7 +193,7 @@ pub(crate) fn old_rows(
     Ok(Some(range.from))
 }
 
-/// Returns the row of `run` with the index `before`, or `None` at the end of the run.
+/// Returns row number `before` of `run`, counting from 0, or `None` at the end of the run.
 fn next_row(run: &Run, before: u32, tables: &dyn Tables) -> Result<Option<Vec<u8>>, TableError> {
     let last = before.checked_sub(1).map(|last| row_key(run.number, last));
     let from = last.map_or_else(|| run_key(run.number), |last| [&last[..], &[0]].concat());
@@ -222,7 +222,8 @@ struct Reader {
     age: usize,
     /// The bytes that have been read and not yet discarded.
     bytes: Vec<u8>,
-    /// The offsets in `bytes` of the current entry, of its value (`value_at`) and of its `end`.
+    /// Offsets into `bytes`. The current entry starts at `at`, its value starts at `value_at`, and
+    /// the entry ends at `end`.
     at: usize,
     value_at: usize,
     end: usize,

@@ -23,17 +23,18 @@ pub(crate) const NAMED: &[u8] = b"runs";
 /// A run is merged with all newer runs once their total size is this many times its own size. A
 /// higher value writes less but leaves more runs.
 const SPREAD: u64 = 8;
-/// Like [`SPREAD`], but for the oldest run, which contains most entries.
+/// Like [`SPREAD`], but for the oldest run, which contains most of the entries.
 const SPREAD_LOWEST: u64 = 1;
-/// When we decide whether to merge, a tombstone counts as this many average entries of the oldest
-/// run. It counts twice because it makes one old entry obsolete and also shrinks the live state by
-/// one entry. This keeps the runs below about twice the size of the state, unless values become
-/// much shorter.
+/// The weight of a tombstone when we decide whether to merge, measured in average entries of the
+/// oldest run. The weight is 2 because a tombstone both makes an old entry obsolete and shrinks the
+/// live state by one entry. This keeps the runs below about twice the size of the state, unless
+/// values become much shorter.
 const REMOVED_WEIGHT: u64 = 2;
 
 /// The number of bytes that one step of a merge reads.
 const MERGED_AT_ONCE: u64 = 4 << 20;
-/// The number of rows of a run that one step deletes. The next constant is the same for [`STATE`].
+/// The number of rows of a sorted run that one cleanup step deletes. The next constant sets the
+/// same limit for the old [`STATE`] table.
 const ROWS_REMOVED_AT_ONCE: u32 = 64;
 const OLD_ROWS_REMOVED_AT_ONCE: usize = 4096;
 /// The number of merge or deletion steps between two flushes of the database.
@@ -43,8 +44,8 @@ const UNFLUSHED_MAX: u32 = 8;
 /// this is free, no large merge starts or continues, even if the database has unused space inside
 /// its file.
 const ROOM_LEFT_BYTES: u64 = 256 << 20;
-/// Merges up to this size run regardless of free space. Otherwise the runs of each commit would
-/// accumulate without limit on a full disk.
+/// A merge of up to this many bytes runs even if disk space is low. Every commit adds a sorted run,
+/// so their number would otherwise grow without limit on a full disk.
 const SHORT_BYTES: u64 = if cfg!(test) { 100_000 } else { 16 << 20 };
 
 /// The list of the sorted runs that make up the current state.
@@ -85,7 +86,8 @@ impl Named {
         named.map_err(|error| damaged(error.to_string()))
     }
 
-    /// Returns the live sources, oldest first.
+    /// Returns the parts of the current state, oldest first: the rows in the old format, if they
+    /// are still in use, and then the sorted runs.
     fn sources(&self) -> impl Iterator<Item = Source> {
         let rows = self.rows.then(|| Source::Rows(Some(Vec::new())));
         let runs = self.runs.iter().map(|run| Source::Run(*run, 0));
@@ -96,13 +98,14 @@ impl Named {
         self.runs.iter().map(|run| run.bytes).sum()
     }
 
-    /// Returns the size of the live sources, given that the rows of [`STATE`] have `rows_bytes`.
+    /// Returns the total size of the current state's sorted runs and old-format rows. `rows_bytes`
+    /// is the size of those rows, which are in [`STATE`].
     fn bytes(&self, rows_bytes: u64) -> u64 {
         self.runs_bytes() + if self.rows { rows_bytes } else { 0 }
     }
 
-    /// Converts an index into the list of sources to an index into `runs`. The two differ by one if
-    /// the rows of the old format are the first source.
+    /// Converts an index into the inputs of a merge to an index into `runs`. If rows in the old
+    /// database format are still in use, they are input 0, so the two indexes differ by one.
     fn run_from(&self, source: usize) -> usize {
         source.saturating_sub(usize::from(self.rows))
     }
@@ -136,7 +139,7 @@ impl Named {
     }
 }
 
-/// A merge that the sizes of the runs call for.
+/// A merge of sorted runs that is due, given their sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Due {
     /// The index of the oldest source to merge. All newer sources are included.
@@ -153,7 +156,7 @@ pub(crate) fn entries(tables: &dyn Tables) -> Result<Merged, TableError> {
 /// A merge in progress.
 struct Merge {
     due: Due,
-    /// The number of runs among its sources.
+    /// The number of sorted runs that are being merged.
     count: usize,
     entries: Merged,
     writer: RunWriter,
@@ -221,8 +224,8 @@ impl StateRuns {
         })
     }
 
-    /// Records that startup read `bytes` of entries in total. Subtracting the runs gives the size
-    /// of the rows in the old database format.
+    /// Records that startup read `bytes` of entries in total. Whatever did not come from sorted
+    /// runs is counted as rows in the old database format.
     pub(crate) fn having_read(mut self, bytes: u64) -> Self {
         self.rows_bytes = bytes.saturating_sub(self.named.runs_bytes());
         self
@@ -250,7 +253,8 @@ impl StateRuns {
         self.is_put_off = false;
     }
 
-    /// Updates the peak size, counting `more` bytes in addition to the live sources.
+    /// Updates the recorded peak size of the stored state, given that `more` bytes are in use
+    /// beyond the current state.
     fn note_bytes(&mut self, more: u64) {
         let bytes = self.named.bytes(self.rows_bytes) + more;
         self.named.most_bytes = self.named.most_bytes.max(bytes);
@@ -351,7 +355,8 @@ impl StateRuns {
         if self.is_full(tables)?
             && let Some(merge) = self.merge.take_if(is_long)
         {
-            // Its last row was never committed, but deleting a missing row is harmless.
+            // The last row of the abandoned run was never committed, but deleting a missing row is
+            // harmless.
             self.unused.push(merge.writer.finish(&mut Batch::new()));
             // The estimate of unused space was too high, so reset it.
             self.named.most_bytes = 0;

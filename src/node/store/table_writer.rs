@@ -37,7 +37,7 @@ use crate::storage::{Batch, Direction, Position, Range, TableError, Tables};
 const PENDING_MAX: usize = 100_000;
 /// A commit is forced once the state changes of this many signed (sealed) headers are buffered.
 const SEALS_MAX: usize = 64;
-/// The size of long results in memory at which they are committed without further delay.
+/// Long transaction results are committed immediately once this many bytes of them are buffered.
 const LONG_RESULT_BYTES_MAX: usize = 16 << 20;
 
 /// The number of rows that one commit deletes. It is small because a row of results can have 128
@@ -45,7 +45,7 @@ const LONG_RESULT_BYTES_MAX: usize = 16 << 20;
 const THINNED_AT_ONCE: usize = 256;
 /// The number of commits of deletions between two flushes of the database.
 const PIECES_UNFLUSHED_MAX: u64 = 64;
-/// The number of batch rows that are scanned at once.
+/// The number of rows of the `batches` table that one scan reads.
 const BATCHES_AT_ONCE: usize = 4096;
 
 /// The key of the row in [`META`] that contains the [`Standing`].
@@ -77,7 +77,7 @@ pub(crate) struct Standing {
     pub(crate) saved: (u64, u32),
     /// The *open* batches, which are in the log but not in any applied block, with their positions.
     pub(crate) open: Vec<(Digest, (u64, u32))>,
-    /// The log files, each with the highest block that needs it.
+    /// Maps each log file to the height of the last block that needs a record in that file.
     pub(crate) needed: Vec<(u64, Height)>,
     /// The snapshot that the database was restored from, as a block height and a receipt count. The
     /// database has no rows for earlier blocks.
@@ -142,7 +142,7 @@ pub(crate) struct TableWriter {
     parts: Parts,
     saved: Position,
     open: BTreeMap<Digest, Position>,
-    /// The log files, each with the highest block that needs it.
+    /// Maps each log file to the height of the last block that needs a record in that file.
     needed: BTreeMap<u64, Height>,
     base: (Height, u64),
     settled: u64,
@@ -151,10 +151,11 @@ pub(crate) struct TableWriter {
     blocks: VecDeque<Waiting>,
     changes: VecDeque<(Height, Vec<application::Change>)>,
     pending: usize,
-    /// The long results of `blocks` that are not stored yet, and their size.
+    /// The long transaction results of the buffered blocks that are not stored yet. The next field
+    /// is their total size.
     long_results: LongResults,
     long_result_bytes: usize,
-    /// How many blocks ahead a transaction's expiry may be.
+    /// The maximum lifetime of a transaction, in blocks.
     span: u64,
     /// The height of each block and the highest expiry among its transactions, starting at the
     /// oldest block that has an unexpired transaction.
@@ -223,8 +224,9 @@ impl TableWriter {
         }
     }
 
-    /// Advances [`Standing::settled`] to `file`, but not beyond the file of the newest record. The
-    /// records that were copied out of earlier files must already have been passed to `saved`.
+    /// Records that startup may skip the log files below `file`, but never the file of the newest
+    /// record. Before this call, every record that was copied out of the skipped files must have
+    /// been passed to `saved`.
     pub(crate) fn settle(&mut self, file: u64) {
         self.settled = self.settled.max(file.min(self.saved.file));
     }
@@ -318,7 +320,8 @@ impl TableWriter {
             return Ok(None);
         };
         let ready = self.changes.iter().rev();
-        // A successor's initial state is buffered at height 0, which has no block to commit.
+        // A ledger that continues another ledger has an initial state, which is buffered at
+        // height 0. There is no block to commit at that height.
         let is_done = |height: &Height| *height > Height(0) && *height <= top;
         let Some(height) = ready.map(|(height, _)| *height).find(is_done) else {
             return Ok(None);
@@ -460,8 +463,8 @@ impl TableWriter {
         let waiting: BTreeSet<Digest> = { self.blocks.iter() }
             .flat_map(|block| block.batches.iter().map(|(digest, _)| *digest))
             .collect();
-        // Of the old batches that are in no block, keep those that the transaction pool still
-        // holds. The others will never be ordered.
+        // Some batches in old log files are not in any block. Keep those that the transaction pool
+        // still holds. The others will never be ordered.
         let is_wanted = |digest: &Digest, at: &mut Position| {
             at.file >= before || held.contains(digest) || waiting.contains(digest)
         };

@@ -1,8 +1,9 @@
-//! Reads the view chain from a member's stored blocks and certificates.
+//! Reads the view chain, which is the sequence of committee changes since genesis, from a member's
+//! storage.
 //!
-//! Each *step* is a reconfiguration block with its certificate from the previous view. Every header
-//! refers to the block that started its view, so the steps are found by walking backwards, and
-//! their heights are cached. `blocks::view_chain` verifies steps.
+//! Each *step* of the chain is a reconfiguration block, certified by the outgoing committee. Every
+//! header refers to the block that started its view (committee epoch), so we find the steps by
+//! walking backwards, and cache their heights. `blocks::view_chain` verifies steps.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -35,8 +36,8 @@ impl Opened {
         }
     }
 
-    /// Returns the newest view that `certified` proves. For a reconfiguration block, this is the
-    /// view that the block starts.
+    /// Returns the newest view whose existence the certified block proves. This is the block's own
+    /// view, or the next view if the block is a reconfiguration.
     pub(crate) fn newest(index: &Index, certified: &Certified) -> Result<Self, LookError> {
         let header = &certified.header;
         let block = index.block_at(header.height)?;

@@ -56,8 +56,8 @@ pub(crate) struct WriteBehind {
     to_replica: WakingSender<ToReplica>,
     pruning: Option<Pruning>,
     resaved: Option<(u64, Vec<Digest>)>,
-    /// The newest log file for which we have asked the replica to copy needed records out of
-    /// earlier files.
+    /// The replica has been asked to copy the records that it still needs out of the log files
+    /// below this number.
     asked: u64,
     /// Whether we are waiting for the replica to copy needed records out of old log files.
     is_asking: bool,

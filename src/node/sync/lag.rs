@@ -1,13 +1,14 @@
 //! Decides whether this member is up to date enough to serve reads.
 //!
-//! We learn the ledger's height from the replica's inputs. A certificate proves a height, and is
-//! the first message that a member sends on a new connection. An unproved height counts if f + 1
-//! peers claim it, so f liars cannot block reads.
+//! We learn the ledger's height from the peers' messages. A certificate proves a height, and every
+//! member sends its newest one when it connects. Without a certificate, we believe a height only if
+//! f + 1 peers claim it, so f liars cannot block reads.
 //!
-//! After a start, or after the process was suspended, we first have to hear from a quorum. A peer
-//! that stays silent for [`SILENCE`] after connecting counts as having no certificate yet. From
-//! then on, we are behind if we lack a block that we heard of more than [`GRACE`] ago. If the
-//! ledger cannot order blocks, reads are still served.
+//! After a start, or after the process was suspended, we must learn the heights of a quorum before
+//! we serve reads. If a peer sends nothing for [`SILENCE`] after connecting, we assume that it has
+//! no certificate yet. Once we have heard from a quorum, we reject reads if we still lack a block
+//! that we heard of more than [`GRACE`] ago. If the ledger cannot order blocks, reads are still
+//! served.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -30,11 +31,11 @@ const NEAR: u64 = 90;
 const STILL: Duration = Duration::from_secs(2);
 /// How long we listen to the peers after a suspension before serving reads again.
 const LISTEN: Duration = Duration::from_millis(500);
-/// If the view is not live and no block has been applied for this long, we stop waiting for the
-/// missing blocks.
+/// If the committee cannot order blocks and we have applied none for this long, we stop waiting for
+/// the missing blocks and serve reads again.
 const STUCK: Duration = Duration::from_secs(10);
-/// The maximum number of heights in their grace period. Beyond it, the grace period of the oldest
-/// one ends early.
+/// After we hear of a new block, we have a grace period in which to apply it. This is the maximum
+/// number of such periods that are tracked. Beyond it, the oldest ends early.
 const FRESH_MAX: usize = 1024;
 
 /// This member's position in the ledger.
@@ -66,8 +67,8 @@ struct State {
     top: Height,
     /// We count as behind unless we have all blocks up to this height.
     due: Height,
-    /// Higher heights that are still in their grace period, each with the time at which we heard of
-    /// it.
+    /// The heights that we have heard of too recently to count as lag, each with the time at which
+    /// we heard of it.
     fresh: VecDeque<(Instant, Height)>,
     /// Whether we have heard from a quorum and caught up with it.
     is_settled: bool,
@@ -234,9 +235,9 @@ impl State {
         is_behind.then(|| format!("the other members have moved on to a view after view {view}"))
     }
 
-    /// Returns how many committee members' heights we know, and how many we need. The number needed
-    /// forms a quorum together with us. Such a quorum shares a correct member with every quorum
-    /// that has certified a block.
+    /// Returns the number of committee members whose height we know, and the number that we need
+    /// before we serve reads. We need enough to form a quorum together with us, because such a
+    /// quorum shares a correct member with every quorum that has certified a block.
     fn heard(&self, now: Instant, place: &Place<'_>) -> (usize, usize) {
         let (seats, me) = (place.view.seats(), place.me);
         let is_silent = |since: &Instant| now.duration_since(*since) >= SILENCE;

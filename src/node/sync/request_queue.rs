@@ -110,9 +110,9 @@ impl RequestSender {
 }
 
 impl RequestQueue {
-    /// Waits for the next request from a member that can be served now. The callback `may` decides
-    /// that, and otherwise returns how long the member has to wait. Returns `None` when the sender
-    /// has been dropped.
+    /// Waits for the next request whose sender may be served now. The callback `may` either allows
+    /// a member to be served or returns how long it has to wait. Returns `None` when the queue's
+    /// sending end has been dropped.
     pub(crate) fn next(
         &mut self,
         mut may: impl FnMut(MemberId) -> Result<(), Duration>,

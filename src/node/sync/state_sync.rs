@@ -75,7 +75,8 @@ pub(crate) struct Setup<'a> {
     /// See [`Options::pin`].
     pub(crate) pin: Option<Pin>,
     pub(crate) listen: net::Listen,
-    /// The overlay, unless it is a plain broadcast, and the data from its files.
+    /// The gossip protocol (overlay) and its saved data. The protocol is `None` if the member uses
+    /// plain broadcast.
     pub(crate) overlay: (Option<NewcomerOverlay>, Prepared),
     pub(crate) progress: &'a Progress,
     pub(crate) seed: [u8; 32],
@@ -152,9 +153,9 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
     ended
 }
 
-/// Creates the state machine from the data on disk. If the stored view chain conflicts with the
-/// trusted block in the `pin` setting, it is discarded. Segments are kept, because they are
-/// verified by their digests.
+/// Creates the bootstrap state machine from the data on disk. The stored reconfiguration blocks are
+/// discarded if they conflict with the trusted block in the `pin` setting. Snapshot segments are
+/// kept, because they are verified by their digests.
 fn machine(
     options: Options,
     (snapshot_store, folder): (&SnapshotStore, &Path),
@@ -288,8 +289,8 @@ impl StateSync<'_> {
                     Ok(Frame::Certificate(certificate)) => {
                         Input::Command(Command::Seen(from, certificate.ballot.height))
                     }
-                    // Peers also send us the messages of a running member, including the blocks
-                    // that we requested.
+                    // This is not a bootstrap message. Peers also send us ordinary protocol
+                    // messages, which include the blocks that we are prefetching.
                     Ok(message) => {
                         self.keep(from, &message);
                         return Ok(());
@@ -344,9 +345,9 @@ impl StateSync<'_> {
         Ok(())
     }
 
-    /// Stores a reconfiguration block with its certificate. If a different one is stored for the
-    /// same view, it belongs to a chain that the `pin` setting rules out. It is then discarded,
-    /// unless our own log follows it, which is an error.
+    /// Stores a reconfiguration block with its certificate. A different block may already be stored
+    /// for the same view, from a chain that conflicts with the `pin` setting. That block is
+    /// discarded. It is an error if our own log belongs to that chain.
     fn add_step(&self, step: &Step) -> Result<(), NodeError> {
         let view = step.body.next;
         let held = self.snapshot_store.steps().into_iter();

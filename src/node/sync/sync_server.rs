@@ -1,9 +1,9 @@
 //! The threads that serve stored data to new members and to members that lag.
 //!
-//! The two kinds of peer have separate threads and queues, so that a member that consensus needs
-//! never waits behind a snapshot download. Bandwidth is limited per peer and in total, and a peer
-//! that exceeds its share is delayed without losing its requests. A snapshot that a new member is
-//! fetching is protected from pruning by a temporary reservation (a *lease*).
+//! The two kinds of peer have separate threads and queues. A lagging member may be needed for a
+//! quorum, so its requests must not wait behind a snapshot download. Bandwidth is limited per peer
+//! and in total. If a peer exceeds its share, its requests are delayed but not dropped. A snapshot
+//! that a new member is fetching is protected from pruning by a temporary reservation (a *lease*).
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

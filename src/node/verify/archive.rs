@@ -34,7 +34,8 @@ pub struct VerifyArchive<'a> {
     pub objects: &'a Objects,
     /// The genesis file of the chain.
     pub genesis: Genesis,
-    /// The path of the genesis file. A successor's state file is next to it.
+    /// The path of the genesis file. If the ledger continues another ledger, the file with its
+    /// initial state is in the same directory.
     pub document: &'a Path,
     /// Receives the number of bytes processed and the total.
     pub progress: &'a mut dyn FnMut(u64, u64),
@@ -58,7 +59,8 @@ pub(crate) fn archive_group(
     look(options, Cut::FORMAT).map(|(verdict, walked)| (verdict, walked.group))
 }
 
-/// Like [`verify_archive`], but also returns the state that a successor would inherit.
+/// Like [`verify_archive`], but also returns the final state, from which a new ledger (a successor)
+/// could start.
 ///
 /// # Errors
 ///
@@ -184,8 +186,8 @@ struct Walk<'a> {
     replay: Replay,
     /// The last block read, with its header's digest.
     last: (Header, Digest),
-    /// The height and digest that an earlier proof certifies for a block that we have not read yet,
-    /// and the name of that proof.
+    /// A block that we have not read yet, but that a proof which we have read certifies. The pair
+    /// contains the block's height and digest, and the name of the proof.
     ahead: Option<(Ballot, String)>,
     /// The names of the objects read so far. Each queued signature refers to its object by an index
     /// into this list.
@@ -232,7 +234,7 @@ impl<'a> Walk<'a> {
         self.findings.add(name, Place::Height(height), what);
     }
 
-    /// Reports a fault that later blocks depend on, and stops executing.
+    /// Reports a fault that makes it impossible to execute later blocks, and stops executing.
     fn breaks(&mut self, name: &str, height: Height, what: impl Into<String>) {
         self.wrong(name, height, what);
         self.stop();
@@ -400,7 +402,8 @@ impl<'a> Walk<'a> {
         self.last.0.height = self.last.0.height.max(last);
     }
 
-    /// Checks that an extent (range of blocks) ends where the format requires.
+    /// Checks that a range of blocks ends at the block where the archive format requires a new
+    /// object to start.
     fn ends(&mut self, name: &str, extent: &Extent) {
         let blocks = extent.blocks.iter().zip(&extent.sizes).enumerate();
         let is_end = |(index, ((block, _), bytes)): (usize, (&(Block, Digest), &u64))| {
@@ -428,8 +431,8 @@ impl<'a> Walk<'a> {
             self.blocks += 1;
             self.checkpoints += u64::from(matches!(block.body, Body::Checkpoint(_)));
             let linked = self.links(block);
-            // Do this even if the link is broken, because later blocks belong to the view that this
-            // one starts.
+            // Record the committee change even if this block does not link to the previous one,
+            // because later blocks are signed by the new committee.
             let handed = self.hand_over(block, *digest, position);
             if let Err(what) = linked.and(handed)
                 && !self.is_broken
@@ -516,7 +519,8 @@ impl<'a> Walk<'a> {
             checks.map_err(|error| error.to_string())
         };
         let checks = match self.views.certifier(ballot) {
-            // The block that started its view is missing, which has already been reported.
+            // The reconfiguration block that defines this proof's signers is missing. That fault
+            // has already been reported.
             Err(_) if self.is_broken => return,
             other => other.and_then(of_view),
         };

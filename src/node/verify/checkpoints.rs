@@ -154,8 +154,8 @@ pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
             height: pair[0].height,
             digest,
         };
-        // A fetched proof has only the later header that refers to the checkpoint, without those in
-        // between.
+        // If the proof was downloaded during a bootstrap, it skips the intermediate headers. The
+        // later header must then refer directly to the checkpoint block.
         if pair[1].checkpoint != link {
             let followed = pair[1].follows(&pair[0], &digest);
             followed.map_err(|error| error.to_string())?;

@@ -128,10 +128,10 @@ pub(super) struct Compare {
     /// The height up to which blocks are not replayed. Rows that result from executing them are not
     /// compared.
     base: Option<Height>,
-    /// The log files, each with the highest block that needs it.
+    /// Maps each log file to the height of the last block that needs a record in that file.
     needed: BTreeMap<u64, Height>,
-    /// The register and the receipt log's frontier at the database's height, once the replay has
-    /// reached it.
+    /// The membership list, and the Merkle frontier of the receipts, at the database's height. It
+    /// is `None` until the replay has reached that height.
     reached: Option<(Arc<Register>, Frontier)>,
 }
 
@@ -139,11 +139,11 @@ pub(super) struct Compare {
 #[derive(Default)]
 struct Batches {
     logged: BTreeMap<Digest, Position>,
-    /// The batches that were logged twice, or after a block that contains them. Whether the
-    /// database lists such a batch as still waiting for a block depends on timing, so we do not
-    /// check it.
+    /// The batches that were logged twice, or that were logged after a block had already included
+    /// them. The database may or may not list such a batch as waiting for a block, depending on
+    /// timing, so we do not check that.
     late: BTreeSet<Digest>,
-    /// The batches that a block contained before they were logged.
+    /// The batches that were included inline in a block before they got a log record of their own.
     inlined: BTreeSet<Digest>,
     /// The logged batches that no block up to the database's height refers to.
     open: BTreeSet<Digest>,
@@ -204,9 +204,10 @@ impl Compare {
             reached: None,
         };
         if floor > Height(0) {
-            // Skip the pruned heights. The log may still contain their records, and a crash may
-            // have left their rows. The certificate that started the view is also copied to newer
-            // log files, so it outlives its block.
+            // Skip the pruned heights, because leftovers there are harmless. The log may still
+            // contain their records, and a crash may have left their rows. Also, the certificate
+            // that started the current view is copied to newer log files, so it remains after its
+            // block is pruned.
             let above = floor.next().0.to_be_bytes();
             compare.blocks.start_at(&above);
             compare.certificates.start_at(&above);
@@ -542,8 +543,8 @@ impl Compare {
 
     fn meta(&mut self, register: &Register) {
         let mut cursor = Cursor::new(META, Range::all());
-        // The rows of the membership register sort first. They exist only if the register has
-        // changed since genesis or came from a snapshot.
+        // The rows of the membership list sort first. They exist only if the list has changed since
+        // genesis or was restored from a snapshot.
         if register.is_touched() || self.filled() > Height(0) {
             for (key, value) in register.to_table_rows() {
                 let row = (key, &value[..]);
@@ -576,7 +577,8 @@ impl Compare {
         for (digest, position) in &self.batches.logged {
             let value = row(*position);
             let row = (&digest.as_bytes()[..], &value[..]);
-            // Restoring a snapshot omits the rows of the batches that it makes unnecessary.
+            // If the database was restored from a snapshot, a batch must have a row only if a
+            // retained block needs it or it is still waiting for a block.
             let is_named = self.batches.needed.contains(digest) || open.contains(digest);
             let is_due = self.filled() == Height(0) || is_named;
             if position.file >= kept && is_due {

@@ -32,8 +32,8 @@ pub(super) struct Folder<'a> {
 }
 
 impl Folder<'_> {
-    /// Checks the names and small files, and returns the store id. If its file is damaged, the id
-    /// comes from the consensus key.
+    /// Checks the file names and the small files in the data directory, and returns the directory's
+    /// ID. If the ID file is damaged, the ID is read from the consensus key file instead.
     pub(super) fn look(&self, findings: &mut Findings) -> Result<Option<StoreId>, VerifyError> {
         for name in ["", "log", "tables"] {
             self.names(name, findings)?;

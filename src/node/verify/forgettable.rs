@@ -1,4 +1,4 @@
-//! Checks the forgettable values of a member or an archive against their digests.
+//! Checks the erasable (forgettable) values of a member or an archive against their digests.
 //!
 //! Values are read one at a time. It is not a fault if one is erased during the check.
 
@@ -58,7 +58,7 @@ fn key(files: &Files, place: &Place, findings: &mut Findings) -> io::Result<()> 
     Ok(())
 }
 
-/// Checks the `listed` objects of `chain`.
+/// Checks the erasable values of `chain` in an archive. `listed` contains the archive's objects.
 pub(super) fn objects(
     (objects, chain): (&Objects, &Digest),
     listed: &[(Place, Name)],

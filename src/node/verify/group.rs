@@ -20,7 +20,7 @@ use crate::storage::Position;
 /// a block is final.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct GroupSeen {
-    /// The number of members that the newest view lists.
+    /// The number of members in the newest view, including those outside the committee.
     pub(crate) members: usize,
     /// The number of finished `quorum-broadcast` rounds with valid signatures.
     pub(crate) finished_rounds: u64,

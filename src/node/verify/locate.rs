@@ -17,9 +17,10 @@ use crate::storage::{LogError, Position, verify_log};
 /// The unit in which a disk writes. A torn write ends at a multiple of it.
 const SECTOR_BYTES: u64 = 512;
 
-/// Assigns a height to each finding that has a position.
+/// Assigns a block height to each fault for which only a log position is known.
 ///
-/// A position belongs to the next block in the log, and a batch to the block that refers to it.
+/// A fault gets the height of the next block in the log. A fault in a batch gets the height of the
+/// block that refers to the batch.
 pub(super) fn places(log: &Log, findings: &mut Findings) -> Result<(), LogError> {
     let mut wanted: Vec<Position> = Vec::new();
     let mut batches: BTreeMap<Digest, Height> = BTreeMap::new();

@@ -14,7 +14,8 @@ use crate::storage::{Direction, Range, TableError, Tables};
 /// The number of rows that are read at once. Each can be as long as a value.
 const ROWS_AT_ONCE: usize = 32;
 
-/// The long results that the table must contain, with the last height that returned each.
+/// The long transaction results that the table must contain. Each has the height of the last block
+/// in which a transaction returned it.
 #[derive(Default)]
 pub(super) struct Expected(BTreeMap<Digest, Height>);
 

@@ -130,7 +130,8 @@ pub enum VerifyError {
     /// The application that the genesis file names is not available.
     #[error(transparent)]
     Application(#[from] RegistryError),
-    /// The initial state of a successor ledger is missing or does not match the genesis file.
+    /// This ledger continues another one, and the file with its initial state is missing or does
+    /// not match the genesis file.
     #[error(transparent)]
     Carried(#[from] PredecessorStateError),
     /// The archive cannot be read.
@@ -193,10 +194,11 @@ pub(crate) fn verify_group(options: VerifyDir<'_>) -> Result<(Verdict, GroupSeen
     look(options).map(|(verdict, walked)| (verdict, walked.group))
 }
 
-/// What a successor ledger inherits from this one.
+/// The data from which a new ledger (a successor) can continue this one.
 #[derive(Debug)]
 pub struct Legacy {
-    /// The end of this ledger, as the successor's genesis file refers to it.
+    /// The description of this ledger's last block and state, to be included in the new ledger's
+    /// genesis file.
     pub predecessor: Predecessor,
     /// The height of the newest certificate.
     pub certified: Height,
@@ -212,7 +214,8 @@ pub struct Legacy {
     pub carried: PredecessorState,
 }
 
-/// Like [`verify_dir`], but also returns the state that a successor would inherit.
+/// Like [`verify_dir`], but also returns the final state, from which a new ledger (a successor)
+/// could start.
 ///
 /// # Errors
 ///
@@ -223,7 +226,7 @@ pub fn verify_legacy(options: VerifyDir<'_>) -> Result<(Verdict, Legacy), Verify
     Ok((verdict, legacy(&genesis, &walked)))
 }
 
-/// Extracts what a successor would inherit from the replayed ledger.
+/// Extracts from the replayed ledger the data that a new ledger needs in order to continue it.
 fn legacy(genesis: &Genesis, walked: &Walked) -> Legacy {
     let (ledger, application) = (walked.replay.ledger(), walked.replay.application());
     let (carried, register) = (PredecessorState::of(ledger, application), ledger.register());

@@ -181,8 +181,8 @@ impl Look<'_> {
         let at = self.of_level(level);
         let rows = at.rows();
         if rows.is_empty() {
-            // There is no row at this level, so the nodes that came from the snapshot must still be
-            // part of the current frontier.
+            // No row is stored at this level, so the tree has not grown here since the snapshot.
+            // Check that the snapshot's nodes match the current Merkle frontier.
             let index = at.first / TILE_HASHES;
             let count = at.nodes - index * TILE_HASHES;
             self.judge((at, index), (0..count).map(|_| None).collect())?;
@@ -231,8 +231,8 @@ impl Look<'_> {
         self.judge((at, index), nodes)
     }
 
-    /// Hashes a row up through its levels, and compares each node with the snapshot's frontier, the
-    /// current frontier and the row above.
+    /// Recomputes the Merkle subtree over a row of hashes. Each node is compared with any other
+    /// known copy of it: in the snapshot's frontier, the current frontier or the row above.
     fn judge(
         &mut self,
         (at, index): (Level, u64),
@@ -270,8 +270,8 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// Reports a row as wrong, together with the nodes of the snapshot's frontier that lie below
-    /// the differing nodes at `places`.
+    /// Reports a mismatch at the Merkle tree nodes `places`. The report names the row if `is_row`
+    /// is set. It also names each node from the snapshot that is in a mismatching subtree.
     fn differs(&mut self, (level, index): (u8, u64), is_row: bool, places: &[(u8, u64)]) {
         let is_under = |&&(at, index): &&(u8, u64)| {
             let mut places = places.iter();

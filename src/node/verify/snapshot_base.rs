@@ -57,8 +57,9 @@ impl Walk<'_> {
         true
     }
 
-    /// Switches to a snapshot if `record` is the first one after a fetched checkpoint. Such a
-    /// record refers to the snapshot's height, or to a view that only the view chain describes.
+    /// Restarts the replay from a snapshot if `record` shows that the member had just downloaded
+    /// one. That is the case if the record refers to a snapshot's height above the last block, or
+    /// to a view that the log has not introduced.
     pub(super) fn meet(&mut self, record: &Record) {
         let (view, height) = match record {
             Record::Voter(view, VoterRecord::Persisted(height, _)) => (*view, *height),

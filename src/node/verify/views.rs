@@ -1,8 +1,9 @@
-//! Tracks the views that a log's reconfiguration blocks define, and which heights each may sign.
+//! Tracks the views (committee epochs) that a log's reconfiguration blocks define, and which
+//! heights each committee may sign.
 //!
-//! A view may sign only heights above the block that started it. Its certificates must not be above
-//! the block that ends it. Votes and decisions may be, because several heights are in progress at
-//! once, but they have no effect there.
+//! A committee may sign only heights above the block that started its view. It may not certify a
+//! block above the one that ends its view. It may vote on and decide such heights, because several
+//! heights are in progress at once, but those votes and decisions have no effect.
 
 use super::walk::Context;
 use crate::blocks::Step;
@@ -13,7 +14,7 @@ use crate::crypto::{Check, PublicKey};
 /// The views so far, indexed by id. There is always at least view 0.
 pub(super) struct Views {
     made: Vec<View>,
-    /// The identity keys of the members that each view lists.
+    /// The identity keys of all members in each view, including those outside the committee.
     listed: Vec<Vec<PublicKey>>,
     /// The newest view whose starting block has been certified in the log.
     opened: ViewId,
@@ -31,7 +32,8 @@ impl Views {
         }
     }
 
-    /// Adds the views that `steps` prove, up to the block at `base`.
+    /// Adds the views that the certified reconfiguration blocks in `steps` start, up to the height
+    /// `base`.
     pub(super) fn proved(&mut self, steps: &[Step], base: Height) {
         for step in steps.iter().filter(|step| step.header.height <= base) {
             let opening = Opening {
@@ -54,7 +56,8 @@ impl Views {
         self.made.push(view);
     }
 
-    /// Returns the members that view `id` lists, or none if the view is unknown.
+    /// Returns all members of view `id`, including those outside the committee. The result is empty
+    /// if the view is unknown.
     pub(super) fn listed(&self, id: ViewId) -> &[PublicKey] {
         let listed = usize::try_from(id.0)
             .ok()
@@ -96,7 +99,7 @@ impl Views {
         }
     }
 
-    /// Returns view `id` if it may sign `height`.
+    /// Returns view `id` if its committee is allowed to sign at `height`.
     pub(super) fn signed(&self, id: ViewId, height: Height) -> Result<&View, String> {
         let view = self.get(id);
         let view = view.ok_or_else(|| format!("from view {id}, which no earlier block started"))?;

@@ -52,8 +52,9 @@ impl Votes {
             | VoterRecord::Forgotten(height) => *height,
         };
         let signed = match record {
-            // The base of a STOP-DATA message may be the block that started the view. That block
-            // was signed by the previous view, so check the next height.
+            // A leader-change report (STOP-DATA) names a base height, which may be the block that
+            // started this view. The previous committee signed that block, so check the height
+            // after it instead.
             VoterRecord::Stopped(data, _) => data.base.next(),
             // These records are not votes for a height.
             VoterRecord::Installed(_) | VoterRecord::Lapsed(_) | VoterRecord::Forgotten(_) => {

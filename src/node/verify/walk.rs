@@ -33,7 +33,8 @@ use crate::storage::{
 
 /// The number of log bytes between two progress reports.
 const PROGRESS_BYTES: u64 = 4 << 20;
-/// How many blocks below a certified height one of the member's votes may still appear in the log.
+/// The member's votes are remembered for this many blocks below the latest certified height, so
+/// that a late conflicting vote in the log is still detected.
 const PROMISES_KEPT: u64 = 4096;
 
 /// The ledger's definition, against which the data is checked.
@@ -44,7 +45,7 @@ pub(super) struct Context {
     pub(super) bounds: Bounds,
     /// Creates an empty application.
     pub(super) make: fn() -> Box<dyn Application>,
-    /// The initial state, if the ledger is a successor.
+    /// The initial state, if this ledger continues another one.
     pub(super) carried: Option<PredecessorState>,
 }
 
@@ -396,8 +397,8 @@ impl<'a> Walk<'a> {
         }
         let digest = block.header.digest();
         let linked = self.links(&block, digest);
-        // Do this even if the link is broken, because later blocks belong to the view that this one
-        // starts.
+        // Record the committee change even if this block does not link to the previous one, because
+        // later blocks are signed by the new committee.
         let handed = self.hand_over(&block, digest, position);
         if let Err((at, what)) = linked.and(handed) {
             self.findings.at(position, at, what);

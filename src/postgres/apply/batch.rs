@@ -22,7 +22,8 @@ use crate::tables::{Change, Column, Row, Schema, Stamp, split_key};
 
 /// Expands the statement's parameter into rows `r` with their 1-based indexes `n`.
 const ROWS: &str = "unnest($1::jsonb[]) WITH ORDINALITY u(r, n)";
-/// Converts the number of microseconds since the Unix epoch that follows it into a timestamp.
+/// An SQL prefix that converts a number of microseconds since the Unix epoch into a timestamp. The
+/// number is appended to it.
 pub(super) const TIME: &str = "timestamptz 'epoch' + interval '1 microsecond' *";
 
 /// For each key, whether the row existed before the batch, and its latest value.
@@ -58,8 +59,8 @@ impl Batch {
         self.bytes
     }
 
-    /// Adds changes to the batch. `at` gives the block, time and signer for the changes that do not
-    /// record their own.
+    /// Adds row changes to the batch. If a change does not record its own block, time and signer,
+    /// they are taken from `at`.
     pub(super) fn add(&mut self, owner: &str, changes: Vec<Change>, at: &Stamp) {
         if let Some(history) = &mut self.history {
             let stamped = |it: &Change| (it.clone(), it.stamp.as_ref().unwrap_or(at).clone());

@@ -46,8 +46,8 @@ pub(crate) struct Checked {
     pub(crate) differences: BTreeMap<String, &'static str>,
 }
 
-/// Checks every copy. The history and exclusion options in `plan` are ignored in favour of the
-/// stored ones.
+/// Compares every replicated table with the ledger. It uses the history and exclusion options that
+/// `apply` stored in the database, and ignores those in `plan`.
 pub(crate) async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let client = session(&plan.address).await?;
     let Aligned { kept, height } = aligned(&plan, &client).await?;
@@ -108,8 +108,8 @@ struct Aligned {
     height: u64,
 }
 
-/// Starts a database snapshot that can be compared with a certified state. In it, the copies of
-/// each member's tables must be exactly at the end of a ledger block.
+/// Starts a database snapshot in which every member's replicated tables are exactly at the end of a
+/// ledger block. Only such a snapshot can be compared with a certified state.
 async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
     let (start, is_set_up) = (Instant::now(), state::is_set_up(client).await?);
     while is_set_up && start.elapsed() < ALIGNED_WITHIN {

@@ -115,8 +115,8 @@ impl Filled {
     }
 }
 
-/// If the next page would start within the keys of a member that `--except` excludes, moves its
-/// start past those keys.
+/// Moves the start of the next page past the keys of a member that `--except` excludes, if the page
+/// would start among them.
 fn skip_excepted(plan: &Plan<'_>, next: &mut Option<Next>) {
     let Some(Next::Key(key)) = next else {
         return;
@@ -128,7 +128,8 @@ fn skip_excepted(plan: &Plan<'_>, next: &mut Option<Next>) {
     }
 }
 
-/// Records a gap in the history of `owner`, from its last stored version to the state `at`.
+/// Records that row versions are missing from the history of the tables of `owner`. The gap reaches
+/// from the last stored version to the ledger state `at`.
 async fn note_gap(writer: &mut Writer<'_>, owner: &str, at: &Stamp) -> Result<(), Halt> {
     let note = format!(
         "INSERT INTO consortium.gaps

@@ -31,8 +31,8 @@ use super::{Address, Halt, Report};
 use crate::api::Chosen;
 use crate::client::{AskError, Tail};
 
-/// Events are gathered into one commit until none arrives for this long, or for at most
-/// `GATHER_MOST`.
+/// Events are committed together. The commit happens when no new event arrives for this long, or
+/// after `GATHER_MOST` at the latest.
 const PAUSE: Duration = Duration::from_millis(1);
 const GATHER_MOST: Duration = Duration::from_millis(200);
 /// The interval at which the position is saved while no shared table changes.

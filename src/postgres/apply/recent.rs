@@ -1,10 +1,9 @@
-//! Keeps a reload or a check of the copies from silently using a ledger state that is older than
-//! the copies.
+//! Detects when a member offers a ledger state that is older than our replicated tables.
 //!
-//! A member that is cut off or dishonest can prove an old state. Loading that would rewind the
-//! copies and drop the tables that were shared since. However, the stored position is not certain
-//! either: earlier releases applied unverified events, which may have moved it beyond the end of
-//! the ledger, and `--check` and `--again` must still work then.
+//! A member that is cut off or dishonest can prove an old state. Loading that state would rewind
+//! our tables and drop those that were shared since. However, our stored position may be wrong too:
+//! earlier releases applied unverified events, which may have moved it beyond the end of the
+//! ledger. `--check` and `--again` must still work in that case.
 
 use std::time::Duration;
 

@@ -25,8 +25,8 @@ pub(super) struct Kept {
 /// How much of one member's database has been applied.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Source {
-    /// The member's position after its last applied transaction. `height` is that transaction's
-    /// block.
+    /// How far the member's database had been copied as of its last applied transaction. `height`
+    /// is the block that contains that transaction.
     pub(super) position: Position,
     pub(super) height: u64,
     /// The schemas of the member's tables that have a copy.

@@ -19,8 +19,9 @@ const COPIES: &str = "
 /// The names of tables, by owner.
 pub(super) type Tables = BTreeMap<String, BTreeSet<String>>;
 
-/// Returns the copies that are not among the `shared` tables. It looks only in the schemas of
-/// `sources` that are not `excepted`, so a copy that was moved elsewhere is left alone.
+/// Returns the local copies of tables that are not among the `shared` tables. It searches only the
+/// database schemas of the members in `sources`, and skips the members in `excepted`. A copy that
+/// was moved to another schema is therefore not returned.
 pub(super) async fn find(
     client: &Client,
     sources: &BTreeMap<String, Source>,

@@ -1,8 +1,8 @@
-//! Measures how far the copies lag behind the ledger.
+//! Measures how far the replicated tables lag behind the ledger.
 //!
-//! It compares the totals in each member's position on the ledger with those that were applied. It
-//! runs concurrently with the writer, so the lag is still reported while the database is
-//! unavailable.
+//! The ledger records how much data each member has shared in total, and this module compares that
+//! with how much has been applied here. It runs concurrently with the writer, so the lag is still
+//! reported while the database is unavailable.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -23,7 +23,7 @@ use crate::tables::{Place, Position, Totals};
 #[derive(Debug, Default)]
 pub(super) struct Applied {
     totals: BTreeMap<String, Totals>,
-    /// All changes that have not been applied were shared after this time.
+    /// Every change that is still waiting to be applied was shared after this time.
     since: Option<SystemTime>,
 }
 

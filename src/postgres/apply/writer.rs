@@ -134,8 +134,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Drops the copies that are not among the `shared` tables of the state that was loaded, and
-    /// forgets what was stored about them.
+    /// Drops the local copies of tables that the newly loaded ledger state does not contain, and
+    /// deletes their metadata. `shared` lists the tables in that state.
     pub(super) async fn drop_strays(&mut self, shared: &Tables) -> Result<(), Halt> {
         self.flush().await?;
         let plan = self.plan;
@@ -287,9 +287,9 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Returns whether the copies must be reloaded from a certified state, because events alone cannot
-/// bring them into line with the options in `plan`. Fails if those options are incompatible with
-/// the stored state.
+/// Returns whether the replicated tables must be reloaded from a certified state, because following
+/// events is not enough to satisfy the options in `plan`. Fails if those options are incompatible
+/// with the stored state.
 fn is_fill_due(plan: &Plan<'_>, kept: Option<&Kept>) -> Result<bool, Halt> {
     let rules = &plan.ledger.rules;
     let Some(kept) = kept else {

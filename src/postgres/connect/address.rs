@@ -40,8 +40,8 @@ const PASSED_OVER: [&str; 5] = [
     "target_session_attrs",
     "tcp_user_timeout",
 ];
-/// Unsupported variables that can restrict which servers `psql` trusts. Ignoring them would be
-/// unsafe.
+/// The environment variables that restrict which servers `psql` trusts, but that we do not support.
+/// They are rejected, because ignoring them would be unsafe.
 const REFUSED: [&str; 5] = [
     "PGREQUIREAUTH",
     "PGREQUIREPEER",

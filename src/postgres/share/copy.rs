@@ -22,7 +22,8 @@ use super::outbox::Outbox;
 use super::source::Source;
 use crate::tables::{Place, Schema};
 
-/// Copies the `tables` that have not been compared with the ledger under their current definition.
+/// Copies to the ledger each of `tables` that is new, or whose definition has changed since it was
+/// last copied.
 pub(super) async fn catch_up(
     plan: &Plan<'_>,
     source: &Source,

@@ -151,8 +151,8 @@ impl Follower<'_, '_> {
                 let unfinished = &mut self.outbox.position.unfinished;
                 let Unfinished { lsn: due, changes } =
                     *unfinished.get_or_insert(Unfinished { lsn, changes: 0 });
-                // The server may resend transactions that precede the unfinished one. They had
-                // nothing to share, so skip them entirely.
+                // One transaction is only partly on the ledger, and the server may resend earlier
+                // ones before it. Those contained no changes to share, so skip them entirely.
                 let (count, shared) = (0, if lsn < due { u64::MAX } else { changes });
                 if lsn > due {
                     return Err(Halt::stop(

@@ -62,8 +62,8 @@ pub(super) struct Outbox<'a> {
     pub(super) committed: SystemTime,
     /// The schemas that the ledger will have once all pending changes have executed.
     pub(super) schemas: BTreeMap<String, Schema>,
-    /// The encoded position that the last operation wrote. `is_open` says whether that position was
-    /// in the middle of a source transaction or a copy.
+    /// The encoded replication position that the last ledger operation wrote. `is_open` is true if
+    /// that position was in the middle of a source transaction or of a table copy.
     written: Option<Bytes>,
     is_open: bool,
     draft: BTreeMap<String, Option<Bytes>>,
@@ -85,9 +85,10 @@ impl<'a> Outbox<'a> {
         Ok(held.map(read))
     }
 
-    /// Takes over sharing for the database `source`. It replaces the ledger's position `before`
-    /// with one that has a new random `run` number. Any pending operations of an earlier `share`
-    /// process then fail, because they expect the old position.
+    /// Makes this process the only one that shares the database `source`. It rewrites the
+    /// replication position on the ledger, currently `before`, with a new random `run` number. Any
+    /// pending operations of an earlier `share` process then fail, because they expect the old
+    /// position.
     pub(super) async fn claim(
         plan: &'a Plan<'a>,
         (source, before): (&str, Option<(Position, Bytes)>),
@@ -128,7 +129,8 @@ impl<'a> Outbox<'a> {
         Ok(outbox)
     }
 
-    /// Returns whether `table` has been compared with the ledger under its current definition.
+    /// Returns whether `table` has been copied to the ledger, and its definition has not changed
+    /// since.
     pub(super) fn has(&self, table: &Table) -> bool {
         self.schemas.get(&table.name) == Some(&table.schema)
     }
@@ -209,7 +211,7 @@ impl<'a> Outbox<'a> {
     }
 
     /// Writes a row that was encoded by [`fitted`](Self::fitted), or deletes it if `row` is `None`.
-    /// `existed` is used only for the totals.
+    /// `existed` says whether the row existed before, and only affects the statistics.
     pub(super) async fn set_row(
         &mut self,
         (table, key): (&str, &str),
@@ -241,7 +243,8 @@ impl<'a> Outbox<'a> {
         self.set(Place::Schema(table), Some(json.into())).await
     }
 
-    /// Ends a source transaction or a copy at `lsn`. Sends nothing if readers would see no change.
+    /// Ends a source transaction or a table copy at the WAL position `lsn`. It sends a ledger
+    /// operation only if there are unsent changes, or if readers are waiting for the last part.
     pub(super) async fn finish(&mut self, lsn: u64) -> Result<(), Halt> {
         (self.position.lsn, self.position.unfinished) = (lsn, None);
         match self.draft.is_empty() && self.is_open == self.position.is_open() {

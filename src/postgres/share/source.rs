@@ -165,8 +165,9 @@ impl Source {
 
     /// Makes sure that the publication contains the chosen tables.
     ///
-    /// `is_open` says that a source transaction is only partly on the ledger. No table may be
-    /// removed then, because other members' copies would then show only part of that transaction.
+    /// `is_open` is true if a source transaction is only partly on the ledger. No table may be
+    /// removed from the publication then, because other members' copies would show only part of
+    /// that transaction.
     pub(super) async fn publish(&mut self, choice: &Choice, is_open: bool) -> Result<(), Halt> {
         self.publication = self.publication_of(choice).into();
         let ask = "SELECT pubinsert AND pubupdate AND pubdelete AND pubtruncate \

@@ -30,7 +30,8 @@ const OPERATIONS: usize = 48;
 const VALUE_BYTES: usize = 16 << 10;
 /// The operations expire after this many blocks, which every run's parameters allow.
 const EXPIRY_BLOCKS: u64 = 32;
-/// The keys that are read in turn, so that equal results are never adjacent.
+/// The keys to read. Reads alternate between them, so that two consecutive reads never return the
+/// same result.
 const KEYS: [&[u8]; 2] = [b"large-0", b"large-1"];
 
 /// The abusing member, and the client key with which it signs.
@@ -51,7 +52,8 @@ impl Abuser {
         }
     }
 
-    /// Returns the operations of one batch, and the counter under which it is reported.
+    /// Returns the operations of one batch, and the name of the report counter for that kind of
+    /// batch.
     fn operations(&mut self) -> (Vec<Bytes>, &'static str) {
         match self.rng.below(3) {
             0 => (large_reads(self.byte()), "abuse: large reads"),
@@ -66,8 +68,9 @@ impl Abuser {
         }
     }
 
-    /// Returns a truncated operation, or random bytes. The first of the random bytes selects a
-    /// parser: the ledger's own (0), that of `kv` (1 to 5) or that of `records` (from 0x10).
+    /// Returns a truncated operation, or random bytes. In the second case, the first byte
+    /// determines which parser receives them: the ledger's (0), the `kv` application's (1 to 5) or
+    /// the `records` application's (0x10 and above).
     fn malformed(&mut self) -> Bytes {
         if self.rng.chance(300) {
             let whole = put(b"hot", b"value");

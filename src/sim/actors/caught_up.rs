@@ -29,8 +29,8 @@ pub(crate) struct Tried {
 }
 
 impl World {
-    /// Shows an applied block to the operators, and lets a joining member announce that it has
-    /// caught up.
+    /// Reports an applied block to the simulated operators. If the member is joining, it may also
+    /// announce that it has caught up.
     pub(crate) fn follow(&mut self, index: usize, applied: &Applied) {
         if !self.oracle.is_faulty(index) {
             self.membership_plan.follow(applied);

@@ -1,9 +1,9 @@
 //! Simulates the hints that tell a lagging member to fetch a checkpoint instead of blocks.
 //!
-//! Members give such hints only if they still have the old blocks, so this module also decides what
-//! they retain. Byzantine members withhold hints and invent them. The oracle `hint` checks that
-//! false hints alone never convince a correct member. Before it follows a hint, some correct peer
-//! must have told its current process of a checkpoint above its height.
+//! A member gives such a hint only if it still has the old blocks, so this module also decides
+//! which blocks members retain. Byzantine members withhold hints and invent them. The oracle `hint`
+//! checks that false hints alone never convince a correct member: it may follow a hint only if,
+//! since its last start, a correct peer has told it of a checkpoint above its height.
 
 use std::collections::BTreeMap;
 
@@ -14,15 +14,16 @@ use crate::sim::Options;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// How many of a thousand runs with checkpoints let members retain blocks below the newest
-/// checkpoint.
+/// The probability, in thousandths, that a simulation run with checkpoints lets members retain
+/// blocks below the newest checkpoint.
 const KEEPING: u64 = 500;
-/// In a run that retains old blocks, how many of a thousand members retain all of them.
+/// The probability, in thousandths, that a member never prunes. It applies only in simulation runs
+/// in which members retain old blocks.
 const KEEPERS: u64 = 250;
 /// The possible sizes of a log file. They are small because simulated blocks are.
 const FILE_BYTES: [u64; 3] = [1 << 10, 4 << 10, 16 << 10];
-/// The possible numbers of checkpoints whose blocks a member retains, if it does not retain all
-/// blocks.
+/// A simulated member that prunes retains the blocks of its last few checkpoints. Their number is
+/// chosen from this list.
 const CHECKPOINTS: [usize; 3] = [2, 4, 8];
 /// The probability, in thousandths, that a Byzantine member sends an unsolicited checkpoint hint
 /// after it applies a block.
@@ -37,8 +38,9 @@ pub(crate) struct Keeping {
 }
 
 impl Keeping {
-    /// Returns `None` if members retain no blocks below the newest checkpoint. That is always so if
-    /// the options set `joiners`, because those new members must find the old blocks pruned.
+    /// Chooses the retention settings of a simulation run. Returns `None` if members prune all
+    /// blocks below the newest checkpoint. They always do if `joiners` is set, so that the new
+    /// members are forced to fetch a snapshot.
     pub(crate) fn draw(options: &Options) -> Option<Self> {
         let mut rng = Rng::new(options.seed, 19);
         let (is_keeping, file, kept) = (rng.chance(KEEPING), rng.index(3), rng.index(3));
@@ -84,8 +86,8 @@ impl Retention {
 /// The hints that members have received.
 pub(crate) struct Hints {
     rng: Rng,
-    /// For each member, its start count and the highest checkpoint that a correct peer has hinted
-    /// at since that start.
+    /// For each member, how often it has been started, and the highest checkpoint that a correct
+    /// peer has advised it to fetch since its last start.
     heard: BTreeMap<usize, (u64, Height)>,
 }
 
@@ -199,9 +201,9 @@ impl World {
         heard.1 = heard.1.max(height);
     }
 
-    /// Handles a replica's decision that fetching a checkpoint is faster than fetching blocks,
-    /// which it makes after hints from more than f members. The member then fetches a checkpoint,
-    /// unless it retains all blocks or is still catching up from the previous checkpoint.
+    /// Restarts a lagging member to fetch a checkpoint, after more than f peers have advised it
+    /// that this is faster than fetching blocks. The advice is ignored if the member retains all
+    /// blocks, or is still catching up from the previous checkpoint.
     pub(crate) fn on_shorter(&mut self, index: usize) {
         let member = &self.members[index];
         let Some(running) = &member.running else {

@@ -41,8 +41,8 @@ pub(crate) struct Admitted {
     pub(crate) names: Vec<Name>,
     /// The latest expiry height among the transactions.
     pub(crate) expiry: Height,
-    /// The member that admitted the transactions. They are required to commit only if that member
-    /// has not restarted since, which `life` shows.
+    /// The member that admitted the transactions. The liveness check requires them to commit unless
+    /// that member has restarted since. `life` is its start count at the time of admission.
     pub(crate) member: usize,
     pub(crate) life: u64,
 }
@@ -126,10 +126,11 @@ impl Clients {
         let who = self.rng.index(self.clients.len());
         let has_past = !self.clients[who].past.is_empty();
         let transactions = match self.rng.below(20) {
-            // Repeat a group exactly: either a random earlier one, or the oldest.
+            // Resubmit an earlier group of transactions unchanged: either a random one or the
+            // oldest.
             0..=2 if has_past => self.past(who),
             3 | 4 if has_past => self.clients[who].past[0].clone(),
-            // Repeat earlier transactions in a new group.
+            // Resubmit earlier transactions, but grouped under a new signature.
             5 if has_past => {
                 let mut again = self.past(who);
                 again.extend(self.fresh(who, height));

@@ -124,8 +124,8 @@ impl World {
             applied,
         } = self.ground.boot(member.id, keys, &mut member.disk, now);
         let height = running.replica.ledger().height();
-        // The member may be the first that the oracles see in this view, because it may have lost
-        // power before it reported the view change.
+        // Report this view to the oracles, which may not know it yet. The member may have entered
+        // it and lost power before it reported the change.
         let view = running.replica.view().clone();
         let regency = running.replica.overview().regency.0;
         let is_whole = member.keys.resume(&view, &member.id);

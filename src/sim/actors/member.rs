@@ -66,7 +66,7 @@ pub(crate) struct Member {
     /// The consensus keys that have not been erased.
     pub(crate) keys: Keyring,
     pub(crate) disk: Disk,
-    /// The member has durably stored the end of every view below this one.
+    /// The member has durably recorded that every view before this one has ended.
     pub(crate) ended: ViewId,
     /// Whether the member lost its disk and has not been on the committee since.
     pub(crate) is_wiped: bool,

@@ -18,8 +18,8 @@ use crate::sim::faults::Faults;
 use crate::sim::oracles::ledger::faulty_max;
 use crate::sim::rng::Rng;
 
-/// How many of a thousand runs include membership changes. It applies if all faults are enabled and
-/// the options do not set the number of changes.
+/// The probability, in thousandths, that a simulation run includes membership changes. It applies
+/// if all faults are enabled and the options do not set the number of changes.
 const DRAWN: u64 = 150;
 /// The maximum number of membership changes in a run, if the seed chooses the number.
 const ACTS_MAX: u64 = 12;
@@ -72,8 +72,9 @@ impl Act {
         }
     }
 
-    /// Returns every effect that this change can have on a committee, including none and a partial
-    /// one. Each is a pair of the members removed and the members added.
+    /// Returns the possible effects of this membership change on the committee. Each effect is a
+    /// pair: the members removed and the members added. The list also covers the cases in which the
+    /// change fails or takes effect only in part.
     fn ways(&self) -> Vec<(Set, Set)> {
         match self {
             Act::Join(who, _) => vec![(0, 0), (0, bit(*who))],
@@ -240,11 +241,11 @@ impl MembershipPlan {
         });
     }
 
-    /// Returns every committee that is voting now, or that could result from the pending changes
-    /// and the further change `more`.
+    /// Returns every committee that is voting now, or that could result from the pending membership
+    /// changes together with the proposed change `more`.
     ///
-    /// The previous committee is included until the `certified` height reaches the block that
-    /// started the current view.
+    /// The previous committee still counts as voting until the `certified` height reaches the block
+    /// that replaced it.
     fn committees(&self, certified: Height, more: Option<&Act>) -> Vec<Set> {
         let footing = self.register.footing();
         let mut made = vec![self.set(footing.members.keys())];
@@ -268,8 +269,9 @@ impl MembershipPlan {
         made
     }
 
-    /// Returns whether every possible committee has at most f `suspects`, whether or not the
-    /// further change `more` takes effect.
+    /// Returns whether every possible committee contains at most f of the possibly faulty members
+    /// in `suspects`. This must hold whether or not the proposed membership change `more` takes
+    /// effect.
     pub(crate) fn bears(&self, suspects: Set, certified: Height, more: Option<&Act>) -> bool {
         let count = |set: Set| set.count_ones() as usize;
         // If the whole membership votes on finality, faulty members outside the committee count

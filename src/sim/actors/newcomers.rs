@@ -1,9 +1,9 @@
-//! Adds machines that start late to a run with checkpoints. Several start together, and one more
-//! starts at the end.
+//! Adds machines that start late in a simulation run with checkpoints. Several start together, and
+//! one more starts at the end of the run.
 //!
-//! Until a machine arrives, it receives no messages and no faults. The last one arrives when the
-//! ledger is idle, and the oracle `anchor` checks that it still obtains a recent certified block in
-//! time.
+//! Before a machine starts, it receives no messages and suffers no faults. The last machine starts
+//! when the ledger is idle, and the oracle `anchor` checks that it still obtains a recent certified
+//! block in time.
 
 use super::member::Fate;
 use crate::committee::Height;
@@ -15,8 +15,8 @@ use crate::sim::world::World;
 
 /// The maximum number of new machines that start together.
 pub(crate) const CROWD_MAX: u32 = 16;
-/// How many of a thousand runs have new machines that start together. It applies if checkpoints and
-/// all faults are enabled and the options do not set `joiners`.
+/// The probability, in thousandths, that several new machines start together during a simulation
+/// run. It applies if checkpoints and all faults are enabled and the options do not set `joiners`.
 const DRAWN: u64 = 250;
 /// The longest time from the first pruning of a log until the new machines start.
 const AFTER_US_MAX: u64 = 20_000_000;
@@ -127,8 +127,8 @@ impl World {
         late.map(|(_, _, certified)| certified)
     }
 
-    /// The last machine to start has accepted the block at `height` as recent. Checks that this
-    /// height is not below `least`.
+    /// Checks the block that the last machine to start has accepted as recent. Its `height` must be
+    /// at least `least`.
     pub(crate) fn judge_idle_anchor(&mut self, index: usize, height: Height, least: Height) {
         if height < least {
             let what = format!(

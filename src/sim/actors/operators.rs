@@ -176,7 +176,7 @@ impl World {
                 assemble_blocks: [8, 16, 32][rng.index(3)],
                 ..*membership_plan.register.rules()
             })),
-            // Wipe any member. The next arm prefers one whose disk is already damaged.
+            // Erase the disk of a random member, which then has to rejoin.
             13 => Some(Act::Rejoin(member?)),
             _ => {
                 let villains = (0..self.members.len()).filter(|i| self.oracle.is_faulty(*i));
@@ -304,8 +304,8 @@ impl World {
         }
     }
 
-    /// Returns the proof of the key with which a machine applies to join. Returns `None` if its
-    /// current key has already been used on a committee.
+    /// Returns a machine's proof that it owns the consensus key with which it applies to join.
+    /// Returns `None` if its current key has already been used on a committee.
     fn admission(&mut self, index: usize, rng: &mut Rng) -> Option<KeyProof> {
         let chain = self.ground.genesis.chain();
         let setting = &self.ground.setting;
@@ -336,7 +336,8 @@ impl World {
         }
     }
 
-    /// Submits an operation of member `index` to that member, or to another one if it is down.
+    /// Submits an operation that member `index` signs. It is sent to that member, or to another one
+    /// if that member is down.
     fn act(&mut self, index: usize, operation: &Operation, rng: &mut Rng) {
         let ahead = u64::from(self.ground.genesis.parameters.expiry_blocks_max);
         let transaction = Transaction {

@@ -103,8 +103,9 @@ impl World {
         }
     }
 
-    /// Counts the blocks and batches that non-founders had to request, if the options name an
-    /// overlay.
+    /// Counts the blocks and batches that a machine had to request because gossip did not deliver
+    /// them. This applies only to non-founders, and only if the options select a gossip protocol
+    /// (overlay).
     pub(crate) fn count_pulls(&mut self, sender: usize, to: usize, heard: &Heard) {
         let options = &self.ground.options;
         if options.overlays.is_empty() {

@@ -75,8 +75,8 @@ impl World {
         }
     }
 
-    /// Responds to a bootstrapping member's request for blocks. Byzantine members send altered
-    /// blocks to half of those that ask.
+    /// Responds to a bootstrapping member's request for blocks. A Byzantine member sends altered
+    /// blocks to half of the bootstrapping members.
     pub(crate) fn answer_above(&mut self, index: usize, who: MemberId, wanted: &Wanted) {
         let mut answers: Vec<Message> = self.serve(index, who, wanted).collect();
         let is_liar = self.oracle.is_faulty(index) && usize::from(who.0.0[0]) % 2 == index % 2;

@@ -29,8 +29,9 @@ pub(crate) struct Spaces {
     members: Vec<String>,
     /// The client keys that members may register under a name.
     clients: Vec<SecretKey>,
-    /// The number of spaces requested so far. Only these are written to, because a prefix that
-    /// already has entries cannot become a space.
+    /// The number of spaces (owned key prefixes) that the generator has tried to create so far. It
+    /// writes only under these prefixes, because a prefix that already has entries cannot become a
+    /// space.
     asked: u8,
 }
 
@@ -44,8 +45,8 @@ impl Spaces {
         }
     }
 
-    /// Returns an operation for signer `who`, where the clients are numbered before the founders.
-    /// Returns `None` if the caller should use a plain `kv` operation instead.
+    /// Returns an operation for signer number `who`. The clients have the lowest numbers, and the
+    /// founders follow. Returns `None` if the caller should use a plain `kv` operation instead.
     pub(crate) fn operation(&mut self, who: usize, rng: &mut Rng) -> Option<Bytes> {
         let founder = who.checked_sub(self.clients.len());
         if founder.is_some() && self.asked < SPACES {

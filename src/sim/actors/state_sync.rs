@@ -48,8 +48,8 @@ pub(crate) struct StateSync {
     pub(crate) overlay: Option<NewcomerOverlay>,
     timers: BTreeMap<StateSyncTimer, u64>,
     armed: u64,
-    /// The bootstrap phase that produced the outputs that are now being carried out. Injected
-    /// crashes target one phase.
+    /// The current phase of the bootstrap. It is tracked because each injected crash targets one
+    /// phase.
     step: newcomer_crashes::Step,
     newcomer_crash: Option<NewcomerCrash>,
     regained: Regained,
@@ -389,7 +389,7 @@ impl World {
         }
     }
 
-    /// Arms `timer` to expire `after` that span, or cancels it if `after` is `None`.
+    /// Arms `timer` to expire after the delay `after`, or cancels it if `after` is `None`.
     pub(crate) fn set_state_sync_timer(
         &mut self,
         index: usize,
@@ -449,7 +449,8 @@ impl World {
         }
     }
 
-    /// Checks that a bootstrapping member does not request or save again what it found on its disk.
+    /// Checks that a restarted bootstrap does not request or save data that is already on the
+    /// member's disk.
     fn judge_again(&mut self, index: usize, output: &Output<Bootstrap>) {
         let Some(state_sync) = &mut self.members[index].state_sync else {
             return;

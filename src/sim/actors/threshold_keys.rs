@@ -24,8 +24,8 @@ const EXPIRY_BLOCKS: u64 = 64;
 /// The minimum number of blocks between two submissions of the same contribution.
 const REST_BLOCKS: u64 = 4;
 
-/// A member's latest contribution to a threshold key, identified by the request for keys and the
-/// stage, with the height at which it was submitted.
+/// A member's latest contribution to generating a threshold key: which key generation it belongs
+/// to, the stage of that generation, and the height at which it was submitted.
 pub(crate) type Part = (Call, Stage, Height);
 
 /// Adapts `rules` so that the committee is a sample.

@@ -19,9 +19,9 @@ impl World {
         running.map_or(&self.ground.view, |running| running.replica.view())
     }
 
-    /// Generates a member's consensus key for the next view, as `call` requests, or reuses the key
-    /// if the request is repeated. A new member sends no key until the ledger lists the key with
-    /// which it applied to join.
+    /// Generates a member's consensus key for the next view, in response to the request `call`. A
+    /// repeated request gets the same key. A new member does not respond until the ledger has
+    /// recorded the key with which it applied to join.
     pub(crate) fn make_key(&mut self, index: usize, call: Call) {
         let chain = self.ground.genesis.chain();
         let member = &mut self.members[index];
@@ -45,7 +45,7 @@ impl World {
         self.keys_done(index, Command::Key(Box::new(key)));
     }
 
-    /// Enters `view` at a member, which erases its obsolete keys.
+    /// Moves a member into `view`, and erases the keys that it no longer needs.
     pub(crate) fn step_over(&mut self, index: usize, view: &View) {
         self.known_view(index, view);
         let member = &mut self.members[index];

@@ -11,7 +11,8 @@ use crate::committee::{MemberId, View};
 use crate::crypto::{PublicKey, SecretKey};
 use crate::membership::register::Register;
 
-/// The key that currently votes, or with which the member is waiting to join its first committee.
+/// The member's current consensus key. For a member that has not been on a committee yet, this is
+/// the key with which it applied to join.
 #[derive(Debug)]
 struct Present {
     secret: SecretKey,
@@ -65,8 +66,8 @@ impl Keyring {
         self.held().map(SecretKey::public).collect()
     }
 
-    /// Returns whether all keys are erased, except the member's committee key in `view` and a key
-    /// for a later view.
+    /// Returns whether the member has erased all of its old keys. It may hold only its committee
+    /// key for `view` and a key for a later view.
     pub(crate) fn is_clean(&self, view: &View, me: &MemberId) -> bool {
         let key = wanted(view, me);
         let is_seat = |present: &Present| Some(present.secret.public()) == key;
@@ -101,9 +102,9 @@ impl Keyring {
         self.present.as_ref().is_some_and(|key| !key.is_bound)
     }
 
-    /// Returns whether the member may respond to a request for the next view's key. A member that
-    /// has not yet used the key with which it applied may respond only once `register` lists that
-    /// key and shows the member as ready.
+    /// Returns whether the member may respond to a request for its key for the next view. A member
+    /// that is still waiting to join its first committee may respond only if the membership list
+    /// `register` contains its current key and shows it as ready.
     pub(crate) fn may_answer(&self, register: &Register, me: &MemberId) -> bool {
         let waits = self.present.as_ref().filter(|key| !key.is_bound);
         waits.is_none_or(|waits| {

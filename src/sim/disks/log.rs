@@ -28,8 +28,8 @@ use crate::sim::actors::checkpoint_hints::Retention;
 use crate::sim::rng::Rng;
 use crate::storage::simulated::Crash;
 
-/// How many of a thousand power losses destroy the member's stored state, so that it has to replay
-/// its log.
+/// The probability, in thousandths, that a power loss destroys the member's stored state, so that
+/// it has to replay its log.
 const TABLES_LOST: u64 = 20;
 
 /// A member's log, stored state and snapshots.
@@ -109,7 +109,8 @@ impl Tables {
 pub(crate) enum Unreadable {
     /// The member detected damage that was injected.
     Damaged(String),
-    /// The log lost or changed synced records without a detected cause, which is a violation.
+    /// The log lost or changed synced records, and the member did not detect any damage. The
+    /// simulator reports this as a bug.
     Deceived(String),
 }
 
@@ -132,7 +133,8 @@ impl Disk {
         self.retention
     }
 
-    /// Prunes the blocks up to the snapshot at `height`, except those that the retention covers.
+    /// Prunes the blocks up to the snapshot at `height`, except those that the member is configured
+    /// to retain.
     pub(crate) fn prune(&mut self, height: Height) {
         let kept = self.retention.map_or(Some(1), Retention::checkpoints);
         self.snapshot_store.prune(height, kept);
@@ -405,8 +407,8 @@ impl Disk {
         applied
     }
 
-    /// Returns the height and header digest of each block from `certified` on, and whether the
-    /// committee signs that block's header.
+    /// Returns the blocks from height `certified` on. Each is given by its height, its header's
+    /// digest, and a flag that says whether the committee signs its header.
     fn recent(&self, certified: Height, parameters: &Parameters) -> Vec<(Height, Digest, bool)> {
         let blocks = self.blocks.range(certified..);
         let blocks = blocks.filter_map(|(_, index)| match &self.records[*index] {

@@ -16,8 +16,8 @@ use crate::sim::rng::Rng;
 use crate::storage::Packs;
 use crate::storage::simulated::{Crash, SimulatedDisk};
 
-/// The number of bytes after which the packs are synced. It is as small as the simulated segments,
-/// so that a power loss finds both synced and unsynced ones.
+/// The pack files are synced after this many bytes. The value is small, like the simulated snapshot
+/// segments, so that a power loss leaves both synced and unsynced segments.
 const SYNC_BYTES: usize = 6 << 10;
 /// The message for operations that cannot fail, because no faults are injected into them.
 const WORKS: &str = "a disk without injected faults must not fail";

@@ -134,7 +134,8 @@ pub(crate) struct SnapshotStore {
     floor: Height,
     /// The checkpoints whose blocks are retained, oldest first.
     kept: Vec<Height>,
-    /// After a bootstrap, the height of the recent block that the member has yet to reach.
+    /// The height of the recent block that a quorum signed during the member's bootstrap, until the
+    /// member has caught up to it.
     awaited: Option<Height>,
     /// The fetched snapshots, each with the length of the log when it was fetched. They are needed
     /// to reconstruct an older copy of the disk.
@@ -265,7 +266,8 @@ impl SnapshotStore {
         Some(held.find(|held| held.block.is_some())?.taken)
     }
 
-    /// Returns the store as it was when the log had `kept` records, without anything fetched later.
+    /// Returns the snapshot store as it was when the log had `kept` records. Anything that was
+    /// fetched later is dropped.
     pub(crate) fn rolled_back(self, kept: usize) -> Self {
         let mut older = Self::default();
         let origins = self.origins.into_iter();

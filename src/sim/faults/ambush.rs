@@ -13,8 +13,8 @@ use crate::sim::event_queue::Happening;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// The probability, in thousandths, that a second member receives no votes while the victim alone
-/// locks or decides. It applies only if no member is isolated yet.
+/// The probability, in thousandths, that the network also drops all votes to one member other than
+/// the victim (the member that will be isolated). It applies only if no member is isolated yet.
 const DEAF: u64 = 300;
 /// The maximum number of consecutive leader terms in which a member is isolated.
 const SERIES_MAX: u64 = 4;
@@ -33,7 +33,8 @@ struct Ambush {
     /// victim is already isolated, these votes reach no member.
     kind: Kind,
     victim: usize,
-    /// 1 to affect every height, or 2 to affect every second height and let the others be decided.
+    /// The votes are dropped at heights that are a multiple of this number, which is 1 or 2. The
+    /// other heights can be decided normally.
     every: u64,
     /// A member that receives no votes, so that its locks do not change. It is the previously
     /// isolated member, if there is one.
@@ -41,7 +42,7 @@ struct Ambush {
 }
 
 impl Ambush {
-    /// Returns whether the ambush affects votes of `kind` at `height`.
+    /// Returns whether this fault drops votes of `kind` at `height`.
     fn is_for(&self, kind: Kind, height: Height) -> bool {
         self.kind == kind && height.0.is_multiple_of(self.every)
     }
@@ -57,7 +58,7 @@ impl Ambush {
 pub(crate) struct Ambushes {
     rng: Rng,
     laid: Option<Ambush>,
-    /// The number of leader terms in which a member will still be isolated.
+    /// The number of further leader terms in which the simulator will isolate a member.
     left: u64,
 }
 
@@ -83,8 +84,8 @@ impl World {
         self.lay_ambush();
     }
 
-    /// Ends the previous leader term's ambush, and chooses the member to isolate in the next term
-    /// of the series.
+    /// Ends the targeted isolation (ambush) of the previous leader term, and chooses the member to
+    /// isolate in the next term.
     pub(crate) fn next_ambush(&mut self) {
         if self.ambushes.laid.take().is_some() {
             self.ambushes.left -= 1;
@@ -116,7 +117,7 @@ impl World {
         });
     }
 
-    /// Returns whether an ambush drops this message.
+    /// Returns whether this message is dropped as part of a targeted isolation (ambush).
     pub(crate) fn is_ambushed(&self, from: usize, to: usize, heard: &Heard) -> bool {
         if self.net.is_outcast(from) || self.net.is_outcast(to) {
             return true; // The message was already in transit when the member was isolated.
@@ -144,8 +145,8 @@ impl World {
         self.spring_ambush(member, Kind::Accept, height);
     }
 
-    /// Isolates `member` if it is the victim and has just locked or decided alone. This reconnects
-    /// the previously isolated member.
+    /// Isolates `member` if it is the chosen victim and has just become the only member to lock or
+    /// decide a block. The previously isolated member is reconnected.
     fn spring_ambush(&mut self, member: usize, kind: Kind, height: Height) {
         let laid = self.ambushes.laid.as_ref();
         let is_waited_for =

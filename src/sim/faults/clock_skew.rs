@@ -1,7 +1,7 @@
 //! A member's clock, which may be offset, may drift and may jump.
 //!
-//! A real member reads the wall clock when it starts, and uses a monotonic clock from then on. A
-//! jump therefore shows in the wall clock immediately, but in the time of timers only after a
+//! A real member reads the wall clock when it starts, and runs its timers on a monotonic clock from
+//! then on. A jump therefore affects the wall clock immediately, but affects timers only after a
 //! restart.
 
 use crate::machine::{Span, Time};

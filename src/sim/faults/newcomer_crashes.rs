@@ -16,10 +16,11 @@ use crate::sim::event_queue::Happening;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// How many of a thousand bootstrap attempts are interrupted. Each run chooses one of these rates.
+/// The possible probabilities, in thousandths, that a bootstrap attempt is interrupted. Each
+/// simulation run chooses one of them.
 const DOOMED: [u64; 4] = [0, 300, 600, 900];
-/// How many of a thousand interruptions are clean shutdowns. These preserve unsynced writes, which
-/// a later power loss may still destroy.
+/// The probability, in thousandths, that an interruption of a bootstrap is a clean shutdown. A
+/// clean shutdown preserves unsynced writes, but a later power loss may still destroy them.
 const ORDERLY: u64 = 300;
 /// The longest time for which a member stays down after its bootstrap is interrupted.
 const DOWN_US_MAX: u64 = 3_000_000;

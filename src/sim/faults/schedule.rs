@@ -177,8 +177,9 @@ impl World {
         }
     }
 
-    /// Cuts or restores the links between the two sides. If `one_way` is set, only the direction
-    /// from the members marked `true` in `side` to the others is cut.
+    /// Cuts or restores the links across a network partition. `side` assigns each member to side
+    /// `true` or side `false`. If `one_way` is set, only the direction from `true` to `false` is
+    /// cut.
     pub(crate) fn cut(&mut self, side: &[bool], one_way: bool, is_cut: bool) {
         for (from, to) in between(side) {
             self.cut_link(from, to, is_cut);
@@ -321,8 +322,8 @@ impl World {
         self.mend(is_cut_off);
     }
 
-    /// Restores all links. If `is_cut_off` is set, it instead cuts the links between the members
-    /// that run in the final phase and all other members.
+    /// Repairs the network for the final, fault-free phase. If `is_cut_off` is set, the members
+    /// that run in that phase are instead disconnected from all other members.
     fn mend(&mut self, is_cut_off: bool) {
         let count = self.members.len();
         let mut healthy: Vec<bool> = self.members.iter().map(Member::comes_back).collect();

@@ -13,7 +13,8 @@ use crate::sim::world::World;
 
 /// The number of leaders that are crashed, one after another.
 const DEATHS: usize = 2;
-/// The number of blocks that a leader orders before it is crashed, and the idle time after them.
+/// The number of blocks that a leader orders before the simulator crashes it. The next constant is
+/// how long the ledger idles before that crash.
 const BLOCKS: usize = 4;
 const REST_US: u64 = 10_000_000;
 /// An upper bound on the message delays between a crash and the next commit.

@@ -16,9 +16,9 @@ use crate::crypto::{Digest, PublicKey, Verifier};
 /// The number of violations that are recorded. Later ones usually follow from the first.
 const VIOLATIONS_MAX: usize = 16;
 
-/// How often a transaction may appear in the chain, for each signed group in which a client
-/// submitted it. Several members may receive it at the same time, and each may admit it before it
-/// hears from the others.
+/// The maximum number of times that one submission of a transaction may appear in the chain.
+/// Duplicates are possible because several members may receive the submission at once, and each may
+/// admit it before it hears from the others.
 const COPIES_MAX: usize = 4;
 
 /// To save time, the oracle verifies a certificate's signatures only if its height is a multiple of
@@ -87,8 +87,9 @@ pub(crate) struct Oracle {
     /// transaction appears in the chain.
     groups: BTreeMap<Name, BTreeSet<Digest>>,
     places: BTreeMap<Name, usize>,
-    /// Signed groups that contain a transaction that got the verdict `Busy`. They are retried as a
-    /// whole, so their transactions may appear any number of times.
+    /// The signed groups of transactions in which some transaction was rejected as `Busy`. Such a
+    /// group is retried as a whole, so its transactions may appear in the chain any number of
+    /// times.
     tried_again: BTreeSet<Digest>,
     receipts: u64,
     /// The height that each member has applied since its last start.
@@ -147,8 +148,8 @@ impl Oracle {
         self.views.values().next_back()
     }
 
-    /// Checks that a reconfiguration installs the latest committee announced in `view`, with the
-    /// member list of that time.
+    /// Checks a reconfiguration block that ends `view`. It must install the committee that was last
+    /// announced in that view, together with the member list as of that announcement.
     pub(crate) fn judge_answer(&self, view: ViewId, body: &Reconfiguration) -> Result<(), String> {
         let named = self.named.get(&view).ok_or("no committee was announced")?;
         let seats = body.seats.iter().map(|seat| &seat.member);

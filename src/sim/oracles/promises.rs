@@ -19,10 +19,12 @@ use crate::fsm;
 use crate::sim::actors::membership_plan::{Set, bit};
 use crate::sim::world::World;
 
-/// A slot in which a member, given by its index, may sign only one digest.
+/// Identifies one vote of one member: the view, height, leader term, kind of vote and member's
+/// index. A correct member signs only one digest for each.
 type Place = (ViewId, Height, Regency, Kind, usize);
 
-/// The first vote of each correct member in each slot.
+/// The first vote that each correct member sent for each view, height, leader term and kind of
+/// vote.
 #[derive(Default)]
 pub(crate) struct Promises {
     signed: BTreeMap<Place, Promise>,
@@ -30,7 +32,7 @@ pub(crate) struct Promises {
 
 struct Promise {
     digest: Digest,
-    /// The signer as it was when it sent the vote.
+    /// The signer's state at the time when it sent the vote.
     signer: Speaker,
     /// The correct committee members that received the vote before the signer restarted.
     witnesses: Set,
@@ -49,12 +51,13 @@ struct Speaker {
 }
 
 impl Promise {
-    /// Returns whether the signer may have been rolled back and then passed the rollback check
-    /// without learning of this vote. `now` describes the signer at present.
+    /// Returns whether the signer could have forgotten this vote without noticing. That requires
+    /// that its disk was rolled back, and that the peers that it asked after the restart may not
+    /// have known the vote. `now` is the signer's current state.
     fn may_be_forgotten(&self, now: &Speaker) -> bool {
         let seats = self.signer.seats;
-        // The signer counts as unaware of the vote too, because it is part of the quorum in its own
-        // rollback check.
+        // Count the signer among the members that do not know the vote. When it checks for a
+        // rollback after a restart, it counts itself towards the quorum.
         let unaware = seats - self.witnesses.count_ones() as usize;
         let have_others_forgotten = now.others_forgot > self.signer.others_forgot;
         now.is_rolled_back && (have_others_forgotten || unaware >= quorum(seats))
@@ -133,7 +136,8 @@ impl World {
                 let promise = self.promises.signed.get(&place(earlier, member));
                 promise.is_some_and(|promise| promise.may_be_forgotten(&now))
             }
-            // A STOP-DATA is sent to the next leader only, so a quorum can always be unaware of it.
+            // A leader-change report (STOP-DATA) is sent only to the next leader, so a whole quorum
+            // may never have seen it.
             Evidence::Claims(..) => now.is_rolled_back,
             Evidence::Proposal(..) | Evidence::Header(..) => false,
         }

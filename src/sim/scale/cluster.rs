@@ -57,7 +57,8 @@ impl Cluster {
         cluster
     }
 
-    /// Runs one round, in which as many transactions are answered as there are clients.
+    /// Runs the simulation for one round. With N clients, a round ends when N transactions have
+    /// been answered.
     ///
     /// # Errors
     ///

@@ -91,8 +91,9 @@ impl Clients {
     }
 }
 
-/// Returns a `put` that overwrites the signer's one entry. Execution has a fixed cost in the model,
-/// and small states let all members fit into one process.
+/// Returns a `put` that overwrites the signer's only entry. This keeps the state small, so that all
+/// members fit into one process. It does not affect the results, because the model charges a fixed
+/// cost per transaction.
 fn put(signer: usize) -> Bytes {
     let key = &(signer as u64).to_le_bytes();
     let encode = |value: &[u8]| {

@@ -33,13 +33,12 @@ pub(super) enum Task {
     Frame(Rc<Frame>),
     Request(Box<Request>),
     Command(Box<Command>),
-    /// A timer expired. The number says which setting of the timer this is, so that the expiry is
+    /// A timer expired. The number increases whenever the timer is set, so that the expiry is
     /// ignored if the timer has been set again since.
     Timer(Timer, u64),
     /// A sync completed, which made this many records durable.
     Synced(usize),
-    /// The sync of records that no output waits for was postponed, and that delay may now have
-    /// ended.
+    /// A postponed log sync may now be due. Syncs are postponed while no output waits for them.
     Lingered,
 }
 

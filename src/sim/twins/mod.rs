@@ -46,8 +46,8 @@ pub struct TwinsReport {
     pub wall_seconds: f64,
 }
 
-/// A network partition, given as the number of each machine's side. Machine 4 is the twin. Sides
-/// are numbered in the order of their first machines, so that each partition has one
+/// A network partition, which assigns a side number to each machine. Machine 4 is the duplicate
+/// (twin). Sides are numbered in order of first appearance, so that each partition has only one
 /// representation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Partition([u8; NODES]);
@@ -98,13 +98,14 @@ impl Partition {
 /// The choice of the member to duplicate, and of one network partition for each round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Scenario {
-    /// The duplicated member is the one that leads the term with this number.
+    /// Selects the member to duplicate, which is the leader of the term with this number.
     doubled: usize,
     rounds: Vec<Partition>,
 }
 
 impl Scenario {
-    /// Returns whether this scenario sorts no later than the one with the twins swapped.
+    /// Returns whether to run this scenario. Swapping the two twins gives an equivalent scenario,
+    /// and only the one that sorts first is run.
     fn is_canonical(&self) -> bool {
         let swapped = self.rounds.iter().map(|round| round.swapped(self.doubled));
         self.rounds.iter().copied().le(swapped)

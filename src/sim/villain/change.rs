@@ -12,8 +12,8 @@ use crate::fsm;
 use crate::sim::actors::member::Leaving;
 use crate::sim::rng::Rng;
 
-/// Sends each member a different false STOP-DATA, with omitted or invented locks, a nonexistent
-/// base or an extreme timeout.
+/// Sends each member a different false leader-change report (STOP-DATA). The report omits or
+/// invents locks, starts from a block that does not exist, or states an extreme timeout.
 pub(super) struct StopLiar;
 
 impl StopLiar {
@@ -71,7 +71,8 @@ impl Misbehaviour for StopLiar {
     }
 }
 
-/// As the leader, sends its SYNC to no member or to only half of them.
+/// As the new leader, sends the message that starts its term (SYNC) to no member or to only half of
+/// them.
 pub(super) struct SyncHider {
     shows: Option<Half>,
 }
@@ -93,11 +94,12 @@ impl Misbehaviour for SyncHider {
     }
 }
 
-/// As the leader, sends half of the members a second SYNC. The second one uses a different set of n
-/// − f STOP-DATA messages, omits the Byzantine member's own locks and sometimes lacks its proofs.
+/// As the new leader, sends half of the members a second version of the message that starts its
+/// term (SYNC). That version is built from a different set of n − f leader-change reports
+/// (STOP-DATA). It omits this member's own locks, and sometimes lacks its proofs.
 pub(super) struct TwoFacedSync {
     half: Half,
-    /// The latest STOP-DATA of each other committee member.
+    /// The latest leader-change report (STOP-DATA) from each other committee member.
     claims: BTreeMap<Seat, (StopData, Vec<Certificate>)>,
 }
 

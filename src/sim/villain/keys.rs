@@ -20,8 +20,8 @@ use crate::sim::rng::Rng;
 
 /// The maximum number of messages that an [`Exhumer`] remembers.
 const REMEMBERED_MAX: usize = 128;
-/// The maximum number of proposals, and of requests for the next view's keys, that a [`Usurper`]
-/// remembers.
+/// Limits how many proposals a [`Usurper`] remembers. The same limit applies to the remembered
+/// requests for the next view's keys.
 const PROPOSALS_MAX: usize = 64;
 
 /// What a Byzantine member does with its key for the next view.
@@ -182,7 +182,8 @@ impl Misbehaviour for Exhumer {
 pub(super) struct Usurper {
     /// The replacement for each proposal, so that all members receive the same one.
     made: BTreeMap<(ViewId, Height, Regency), Option<Message>>,
-    /// The next view's keys that it has received, by the attempt to form that view and by member.
+    /// The members' keys for the next view that this member has received. They are grouped by
+    /// attempt, because forming a view can take several attempts.
     keys: BTreeMap<Call, BTreeMap<MemberId, KeyProof>>,
     /// The latest genuine reconfiguration.
     last: Option<Reconfiguration>,

@@ -43,7 +43,8 @@ use crate::consortium::{Command, Consortium, Heard, Message};
 use crate::crypto::SecretKey;
 use crate::machine::{Input, Time};
 
-/// How many of a thousand runs have Byzantine members, if that fault is enabled.
+/// The probability, in thousandths, that a simulation run has Byzantine members, if that fault is
+/// enabled.
 const VILLAINS_PER_MILLE: u64 = 650;
 
 /// What a Byzantine strategy knows about its member and the simulation.
@@ -155,8 +156,8 @@ impl Villain for Unchanged {
 /// exclude its member.
 const DODGER: &str = "dodger";
 
-/// How many of a thousand Byzantine members are drawn from [`VIEW_KINDS`] in a run with view
-/// changes.
+/// The probability, in thousandths, that a Byzantine member's strategy is chosen from
+/// [`VIEW_KINDS`]. It applies in simulation runs with view changes.
 const VIEW_KINDS_PER_MILLE: u64 = 400;
 
 /// A Byzantine strategy, identified by the name that `simulate --villain` accepts.

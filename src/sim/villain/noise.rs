@@ -96,8 +96,8 @@ impl Misbehaviour for Garbler {
     }
 }
 
-/// Sends everything that a receiver might be tempted to store: votes for distant heights and leader
-/// terms, and requests and acknowledgements for data that does not exist.
+/// Tries to exhaust the receivers' memory. It sends votes for distant heights and leader terms, and
+/// requests and acknowledgements for data that does not exist.
 #[derive(Default)]
 pub(super) struct Flooder {
     /// The leader term and height of its replica's latest vote.

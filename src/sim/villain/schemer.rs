@@ -25,11 +25,11 @@ const SECONDS_MAX: usize = 64;
 enum Plan {
     /// It behaves correctly.
     Truth,
-    /// The member claims locks that do not exist. As the leader, it reuses the SYNC of an earlier
-    /// term.
+    /// The member claims locks that do not exist. As the leader, it starts its term by replaying
+    /// the opening message (SYNC) of an earlier term.
     Invent,
-    /// The member claims no locks. As the leader, it builds its SYNC from the STOP-DATA messages
-    /// that report the fewest locks.
+    /// The member claims no locks. As the leader, it starts its term from the leader-change reports
+    /// (STOP-DATA) that contain the fewest locks.
     Forget,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Schemer {
     seconds: BTreeMap<Height, fsm::Payload>,
     /// The first SYNC that the member received. It reports none of the locks that were taken later.
     sync: Option<fsm::Sync>,
-    /// The latest STOP-DATA of each other committee member.
+    /// The latest leader-change report (STOP-DATA) from each other committee member.
     claims: BTreeMap<Seat, (StopData, Vec<Certificate>)>,
     /// The behaviour that the member chose for the most recent leader term.
     plan: Option<(Regency, Plan)>,
@@ -77,8 +77,8 @@ impl Schemer {
         Some(second)
     }
 
-    /// Returns a STOP-DATA that claims either nothing, or a lock from the previous leader term on
-    /// each alternative proposal.
+    /// Returns a false leader-change report (STOP-DATA). The report either claims no locks, or
+    /// claims that the member locked each of its alternative proposals in the previous leader term.
     fn lie(&self, tools: &Toolbox<'_>, plan: Plan, data: &StopData) -> Option<StopData> {
         let regency = Regency(data.regency.0.checked_sub(1)?);
         let above = self.seconds.range(data.base.next()..);
@@ -98,8 +98,9 @@ impl Schemer {
         tools.stop_data(data.regency, base, data.timeout_us, claims)
     }
 
-    /// Returns a SYNC that reports as few locks as possible. It combines an empty STOP-DATA from
-    /// this member with the shortest ones from the others.
+    /// Returns a message that starts a leader term (SYNC) and reports as few locks as possible. It
+    /// combines an empty leader-change report (STOP-DATA) from this member with the shortest
+    /// reports from the others.
     fn least(&self, tools: &Toolbox<'_>, sync: &fsm::Sync) -> Option<fsm::Sync> {
         let own = sync.set.iter().find(|data| data.seat == tools.seat())?;
         let own = self.lie(tools, Plan::Forget, own)?;

@@ -156,11 +156,11 @@ const HABITS: &[(Habit, &str)] = &[
 /// The Byzantine members' state for lying to bootstrapping members.
 pub(crate) struct Liars {
     rng: Rng,
-    /// For each Byzantine member and each bootstrapping member, the latter's start count and the
-    /// chosen lie, as an index into [`HABITS`].
+    /// The lie that each Byzantine member tells each bootstrapping member. The value contains the
+    /// victim's start count and an index into [`HABITS`].
     habits: BTreeMap<(usize, MemberId), (u64, usize)>,
-    /// The first statement of its latest certified block that each Byzantine member sent. It
-    /// replays that statement later.
+    /// For each Byzantine member, its first signed response to a request for its latest certified
+    /// block. It replays that outdated response later.
     anchors: BTreeMap<usize, Anchor>,
 }
 
@@ -293,7 +293,8 @@ impl World {
                 let is_old = |first: &&Anchor| first.vote.nonce != anchor.vote.nonce;
                 return first.filter(is_old).cloned();
             }
-            // Validly signed for this request, but far below the Byzantine member's real height.
+            // Sign a valid response to this request, but name a block far below the Byzantine
+            // member's real height.
             Stand::Low => {
                 let Member { id, disk, keys, .. } = &self.members[index];
                 let view = self.oracle.view_of(anchor.vote.view)?;
@@ -310,9 +311,9 @@ impl World {
         Some(twisted)
     }
 
-    /// Forges a reconfiguration block that installs the Byzantine members' own committee. It
+    /// Forges a reconfiguration block that installs the Byzantine members' own committee. The block
     /// replaces the first of `steps`, or follows the newest view if `steps` is empty. It is signed
-    /// with every key that any Byzantine member has or has erased.
+    /// with all keys of the Byzantine members, including those that they should have erased.
     fn forge(&self, index: usize, steps: &[Bytes]) -> Option<Step> {
         let member = &self.members[index];
         let step = steps.first().and_then(|step| Step::from_bytes(step).ok());

@@ -124,8 +124,8 @@ impl<'a> Toolbox<'a> {
         self.vote(kind, regency, height, digest)
     }
 
-    /// Returns a WRITE certificate without signatures. A voter does not check the one that it is
-    /// given.
+    /// Returns a WRITE certificate without signatures. That is enough for signing an ACCEPT,
+    /// because the signing code does not verify the certificate.
     pub(super) fn writes(&self, regency: Regency, height: Height, digest: Digest) -> Certificate {
         let ballot = Ballot {
             kind: Kind::Write,
@@ -141,8 +141,8 @@ impl<'a> Toolbox<'a> {
         }
     }
 
-    /// Signs a STOP-DATA. Returns `None` if the claims are not canonical, because no voter signs
-    /// those.
+    /// Signs a leader-change report (STOP-DATA). Returns `None` if its claims are not in canonical
+    /// form, because the signing code rejects such claims.
     pub(super) fn stop_data(
         &self,
         regency: Regency,

@@ -90,7 +90,8 @@ impl Misbehaviour for Equivocator {
     }
 }
 
-/// Signs each WRITE, ACCEPT and PERSIST for two digests. It sends one to each half, or both to all.
+/// Signs each WRITE, ACCEPT and PERSIST vote for two different digests. It either sends one version
+/// to each half of the committee, or sends both versions to every member.
 pub(super) struct DoubleVoter {
     half: Half,
     tells_both: bool,

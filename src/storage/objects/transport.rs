@@ -3,8 +3,8 @@
 //!
 //! `object_store` builds the requests and retries them. This layer enforces timeouts, rejects plain
 //! HTTP unless it is allowed, and turns error responses into a [`Refusal`] with advice. If the
-//! response to a conditional write is lost, it has the write retried and sets a flag, because the
-//! retry may then conflict with the first attempt.
+//! response to a conditional write is lost, this layer asks `object_store` to retry. It also flags
+//! the request, because the retry will fail its condition if the first attempt succeeded.
 
 use std::path::PathBuf;
 use std::pin::Pin;

@@ -105,8 +105,9 @@ impl Checked {
         }
         self.ask(act).inspect_err(|error| {
             if !matches!(error, TableError::Damaged { .. }) {
-                // Ignore a failure to clear the rebuild history, because the disk is already
-                // rejecting writes.
+                // Forget the earlier rebuilds, because this disk reports its failures and does not
+                // corrupt data silently. That may fail too, since the disk is rejecting writes, so
+                // ignore the error.
                 damage::forgive(&self.dir).ok();
             }
         })

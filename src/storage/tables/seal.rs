@@ -82,11 +82,12 @@ pub(super) fn compare(dir: &Path) -> io::Result<Option<Vec<Difference>>> {
     Ok(Some(differences))
 }
 
-/// Returns the first difference that affects the engine. The outer `None` means that there is no
-/// readable seal, and the inner `None` that the files are intact.
+/// Compares the database files with the checksums from the last clean shutdown (the seal), and
+/// returns the first difference. The outer `None` means that there is no readable seal, and the
+/// inner `None` that the files are intact.
 ///
-/// Extra files and the rebuild history do not affect the engine, and the marker has its own
-/// checksum.
+/// Extra files and the rebuild history are ignored, because the engine does not read them. So is
+/// the marker file, which has its own checksum.
 pub(super) fn changed(dir: &Path) -> io::Result<Option<Option<Difference>>> {
     let Some(differences) = compare(dir)? else {
         return Ok(None);

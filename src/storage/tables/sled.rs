@@ -34,8 +34,9 @@ use space::{Remains, Space};
 
 /// The name of this engine.
 pub(super) const ENGINE: &str = "sled";
-/// Version 1 stored values unsplit and version 2 used a single directory. Both can still be read.
-/// Version 4 moved the application's entries out of their table, like version 2 of the redb engine.
+/// The format version. Version 1 did not split large values, and version 2 used a single directory.
+/// Both can still be read. Version 4 moved the application's entries to a different table, as
+/// version 2 of the redb engine did.
 pub(super) const VERSION: u32 = 4;
 
 /// The growth that is allowed in addition to [`SPREAD`], so that small databases are not compacted
@@ -56,8 +57,9 @@ pub(super) struct Sled {
     current: RwLock<Arc<Space>>,
     /// Serializes batches, which read before they write.
     writer: Mutex<Writer>,
-    /// Set if a failed switch left it unclear which database is current. Both have the same rows,
-    /// and writes are rejected so that this stays true.
+    /// Set if switching to a compacted copy failed, so that it is unclear which of the two
+    /// databases is current. Both have the same rows, and writes are rejected so that this stays
+    /// true.
     stopped: OnceLock<TableError>,
 }
 
@@ -286,8 +288,8 @@ impl Engine for Sled {
     }
 
     fn flush(&self) -> Result<(), TableError> {
-        // If the database is switched concurrently, the new one already has all earlier commits
-        // durably.
+        // A compaction may switch databases during this call. That is safe, because all earlier
+        // commits are durable in the new database before the switch.
         self.current().flush()
     }
 

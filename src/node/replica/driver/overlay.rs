@@ -1,7 +1,8 @@
-//! The driver's duties for the overlay.
+//! Connects the gossip protocol (overlay) to the rest of the member.
 //!
-//! It drops overlay messages from peers that run a different overlay, publishes the overlay's state
-//! for other threads, has its persistent state saved, and sends its leave message at shutdown.
+//! This module drops gossip from peers that run a different protocol, and publishes the overlay's
+//! state for other threads. It also saves that state periodically, and tells the peers when this
+//! member shuts down.
 
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TrySendError};
@@ -22,12 +23,14 @@ const KEEP_EVERY: Span = Span::from_ms(10_000);
 /// The destinations of the overlay's outputs.
 pub(crate) struct OverlayPorts {
     board: Arc<Board>,
-    /// The initial data for the overlay: its saved state, its tags and the observers.
+    /// The data with which the gossip overlay starts: its saved state, this member's tags and the
+    /// list of observers.
     notices: Vec<Notice>,
     to_keeper: SyncSender<Bytes>,
     /// State that could not be queued for saving yet.
     unkept: Option<Bytes>,
-    /// Dropped when the leave message has been queued, which lets the network shut down.
+    /// This sender is dropped once the message that announces our shutdown has been queued. That
+    /// signals that the network may shut down.
     farewell: Option<SyncSender<()>>,
     shown: Time,
     kept: Time,
@@ -54,7 +57,8 @@ impl OverlayPorts {
 }
 
 impl<P: Ports> Driver<P> {
-    /// Gives the overlay its saved state, its tags and the observers.
+    /// Initializes the gossip overlay with its saved state, this member's tags and the list of
+    /// observers.
     pub(super) fn prepare_overlay(&mut self) {
         for notice in std::mem::take(&mut self.overlay.notices) {
             self.notice(notice);
@@ -67,8 +71,9 @@ impl<P: Ports> Driver<P> {
         self.obey(now);
     }
 
-    /// For a new connection or an overlay message, tells the replica whether the peer runs our
-    /// overlay. Returns true if `input` is a message of a different overlay.
+    /// If `input` is a new connection or a gossip message, tells the replica whether the peer runs
+    /// the same gossip protocol (overlay) as we do. Returns true if `input` is a message of a
+    /// different protocol.
     pub(super) fn is_foreign(&mut self, now: Time, input: &Input<Consortium>) -> bool {
         let (member, is_message) = match input {
             Input::Command(Command::Connected(member)) => (*member, false),
@@ -109,15 +114,16 @@ impl<P: Ports> Driver<P> {
         }
     }
 
-    /// Sends the overlay's leave message, unless the member failed or is restarting, and saves its
-    /// state.
+    /// Saves the gossip overlay's state at shutdown. Also tells the peers that this member is
+    /// leaving, unless it failed or is restarting.
     pub(super) fn end_overlay(&mut self) {
         if self.shared_status.failure().is_none() && !self.shared_status.restarts() {
             let now = self.clock.now();
             self.replica
                 .tell_overlay(now, Notice::Leave, &mut self.outbox);
-            // Send directly, because the save barrier releases nothing during shutdown. That is
-            // safe, since the leave message does not depend on any saved record.
+            // Send the leave message directly, because outputs that wait for a log sync are no
+            // longer released during shutdown. This is safe, since the message does not depend on
+            // any log record.
             for output in self.outbox.drain().collect::<Vec<_>>() {
                 if let Output::Send {
                     to,

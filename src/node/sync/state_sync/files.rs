@@ -58,8 +58,8 @@ pub(crate) fn forget_anchor(data: &Path) {
     fs::remove_dir(folder).ok(); // fails if another bootstrap has files there
 }
 
-/// Discards the snapshot that an earlier attempt chose, and the reconfiguration blocks that it
-/// stored from view `first` on.
+/// Discards data from an earlier bootstrap attempt: its choice of snapshot, and the reconfiguration
+/// blocks for view `first` and later views.
 pub(crate) fn forget_from(
     first: ViewId,
     pinned: ViewId,

@@ -1,6 +1,8 @@
-//! Drives the overlay during a bootstrap, so that it can suggest which peers to ask.
+//! Runs the gossip protocol (overlay) during a bootstrap, so that it can suggest which peers to
+//! download from.
 //!
-//! Messages from peers that run a different overlay are dropped. The overlay's files are only read.
+//! Messages from peers that run a different protocol are dropped. The overlay's saved state is
+//! read, but not updated.
 
 use bytes::Bytes;
 
@@ -20,7 +22,7 @@ impl StateSync<'_> {
         self.tell_overlay(Input::Command(Command::Link(member, is_up)))
     }
 
-    /// Passes a message to the overlay if its sender runs the same one.
+    /// Passes a message to the gossip protocol (overlay), if the sender runs the same protocol.
     pub(super) fn hear_overlay(&mut self, from: MemberId, message: Bytes) -> Result<(), NodeError> {
         match self.shares_overlay(from)? {
             true => self.tell_overlay(Input::Message { from, message }),
@@ -28,7 +30,8 @@ impl StateSync<'_> {
         }
     }
 
-    /// Tells the overlay whether `member` runs it too, and returns the answer.
+    /// Returns whether `member` runs the same gossip protocol (overlay) as we do, and also tells
+    /// our overlay.
     fn shares_overlay(&mut self, member: MemberId) -> Result<bool, NodeError> {
         let shares = self.net.shares_overlay(&member.0);
         self.tell_overlay(Input::Command(Command::Shares(member, shares)))?;

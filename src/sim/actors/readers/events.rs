@@ -9,8 +9,8 @@ use crate::committee::Certificate;
 use crate::crypto::Verifier;
 use crate::sim::world::World;
 
-/// The most events in one batch. It is small so that a simulation run has many batches to lie
-/// about.
+/// The maximum number of events in one batch. It is small so that the lying member gets many
+/// opportunities to falsify a batch.
 const BATCH_MAX: usize = 8;
 
 /// The events that a member streams, and the evidence that it offers for them.
@@ -46,7 +46,8 @@ impl Readers {
         self.delivered > before
     }
 
-    /// Returns the true batch of the events with these `sequences`.
+    /// Returns the batch that an honest member would send for the events with these sequence
+    /// numbers.
     pub(super) fn batch(&self, sequences: &[u64], certificate: &Certificate) -> Batch {
         let event = |sequence: &u64| self.history.events[*sequence as usize].1.clone();
         Batch {
@@ -67,8 +68,8 @@ impl Readers {
         self.rules.learn(chain);
     }
 
-    /// Delivers the events that a member sent, and stops at the first one that its proof does not
-    /// show to be the next event of the ledger.
+    /// Delivers the events that a member sent, in order. It stops as soon as a proof fails to show
+    /// that its event is the ledger's next one.
     fn verify_and_deliver(&mut self, world: &mut World, batch: Batch) -> Result<(), ClientError> {
         let expected = (self.delivered as u64..).take(batch.claims.len());
         let expected: Vec<u64> = expected.collect();

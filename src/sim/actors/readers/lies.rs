@@ -32,7 +32,8 @@ pub(super) enum ValueLie {
     /// An invented value with a Merkle proof from an invented state, but with the real header and
     /// certificate.
     InventedPath,
-    /// The real proof of a key that was never written, to make the value look absent.
+    /// The member claims that the key is absent, and sends the real absence proof of a different
+    /// key.
     Omitted,
     /// An outdated value: the first true response that the lying member had for this key.
     Stale,
@@ -88,7 +89,7 @@ impl Liar {
         }
     }
 
-    /// Responds to a read with a random lie, or returns `None` if the member is unavailable.
+    /// Responds to a read with a random lie, or returns `None` if the lying member is unavailable.
     pub(super) fn any_value(
         &mut self,
         world: &mut World,

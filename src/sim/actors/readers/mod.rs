@@ -108,7 +108,8 @@ impl World {
         self.readers = Some(readers);
     }
 
-    /// Returns what `member` can prove, or `None` if it is unavailable or has nothing certified.
+    /// Returns the newest certified block of `member` with its proof, or `None` if the member is
+    /// unavailable or has no certified block.
     fn certified_at(&self, member: usize) -> Option<Certified<'_>> {
         let member = &self.members[member];
         let running = member

@@ -70,11 +70,12 @@ impl Readers {
         }
     }
 
-    /// Checks a value that the client accepted, given what the correct members could have said.
+    /// Checks that a value that the client accepted is recent enough.
     ///
-    /// The value must be at least as new as the oldest correct response, because the client must
-    /// not rely on the lying member alone. It must also be as new as the client's earlier reads, if
-    /// any correct member has reached that height.
+    /// The value must be at least as new as the oldest response of a correct member, because the
+    /// client must not rely on the lying member alone. It must also be at least as new as the
+    /// client's earlier reads, provided that some correct member has reached the height of those
+    /// reads.
     pub(super) fn judge_read(
         &self,
         world: &mut World,

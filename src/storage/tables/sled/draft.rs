@@ -20,11 +20,13 @@ use crate::crypto::{Digest, Domain};
 pub(super) const PIECE_BYTES: usize = 4096;
 /// The first byte of a piece's key. It is greater than every table prefix.
 const PIECES: u8 = u8::MAX;
-/// The second byte of a piece's key indicates whether the row's key or its digest follows.
+/// Large values are split into pieces. The second byte of a piece's key says how the rest
+/// identifies the value: by the value's own key, or by the digest of that key.
 const BY_KEY: u8 = 0;
 const BY_DIGEST: u8 = 1;
-/// Longer row keys are replaced by their digest. All pieces of a value share this prefix, so index
-/// pages store it in full.
+/// A piece of a split value normally includes the value's key in its own key. Above this length,
+/// the key's digest is used instead. That keeps sled's index pages small, because they store this
+/// shared prefix in full.
 const KEY_IN_PIECE_MAX: usize = 64;
 /// The size of a row that contains a piece count. Ordinary rows are longer, because they end with a
 /// checksum.

@@ -1,7 +1,7 @@
 //! Compacts a sled database by copying it incrementally while it is being written.
 //!
-//! A cursor moves through the keys. Each batch is repeated on the copy for the keys below the
-//! cursor, and then copies further rows.
+//! A cursor moves through the keys. After each write batch, the batch's changes to keys below the
+//! cursor are also applied to the copy. Some more rows are then copied, which advances the cursor.
 //!
 //! Invariants:
 //! - Both databases have the same rows below the cursor, and the copy has no others.
@@ -21,10 +21,12 @@ use super::generation::Generation;
 use super::space::Space;
 use super::{ENGINE, broken};
 
-/// The minimum budget of rows and bytes to copy for each batch.
+/// After each write batch, compaction may copy at least this many rows, however small the batch
+/// was. The next constant is the same allowance in bytes.
 const ROWS_LEAST: usize = 64;
 const BYTES_LEAST: u64 = 1 << 20;
-/// The number of rows and bytes to copy for each row and byte that a batch writes.
+/// After each write batch, compaction may copy this many times as many rows and bytes as the batch
+/// wrote.
 const PACE: usize = 2;
 /// The copy is synced after this many bytes, so that no single sync takes long.
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
