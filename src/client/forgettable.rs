@@ -15,8 +15,9 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
+use super::result_quorum::is_temporary;
 use super::salting::{Salted, needs_salt};
 use super::{Api, AskError, Client, ClientError, Keystore, Members, Rules};
 use crate::api::{ForgettableValue, Problem, Refusal, Submitted, Wait};
@@ -30,6 +31,11 @@ use crate::committee::Height;
 
 /// The maximum number of values that one client uploads at once. Further uploads wait.
 pub(super) const DELIVERIES_MAX: usize = 8;
+/// The number of failed connections after which a lookup of spaces gives up. After a member
+/// restarts, the first attempts can fail because they reuse connections to the old process.
+const LOOKUP_BREAKS_MAX: usize = 8;
+/// The pause before a lookup of spaces is retried.
+const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
 /// The first and the longest pause before retrying an upload. The pause doubles in between.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 /// How long the remaining uploads may continue once enough members have the value. Members that
@@ -214,8 +220,28 @@ impl Client {
     ) -> Result<Vec<Space>, ClientError> {
         self.shared.refresh_height().await?;
         let (members, known) = (self.members()?, self.shared.present());
-        let spaces = members.forgettable_spaces((prefix, known), &self.shared.rules);
-        spaces.await.map_err(|heard| self.failed(heard))
+        // This lookup precedes a write, so it has to survive a member's restart as the write does.
+        let deadline = Instant::now() + self.shared.options.limit;
+        let mut breaks = 0;
+        loop {
+            let spaces = members.forgettable_spaces((prefix.clone(), known), &self.shared.rules);
+            let error = match spaces.await {
+                Ok(spaces) => return Ok(spaces),
+                Err(error) => error,
+            };
+            let may_recover = match &error {
+                AskError::Broken(_) => {
+                    breaks += 1;
+                    breaks < LOOKUP_BREAKS_MAX
+                }
+                AskError::Problem(problem) => is_temporary(problem),
+                AskError::Silent | AskError::Malformed(_) => false,
+            };
+            if !may_recover || Instant::now() + LOOKUP_PAUSE >= deadline {
+                return Err(self.failed(error));
+            }
+            sleep(LOOKUP_PAUSE).await;
+        }
     }
 
     /// Fails if `operation` would write a value to a forgettable space directly, instead of its

@@ -406,7 +406,7 @@ fn ordered(submitted: &Submitted) -> Submitted {
 }
 
 /// Returns whether the same request may succeed later or on another member.
-fn is_temporary(problem: &Problem) -> bool {
+pub(super) fn is_temporary(problem: &Problem) -> bool {
     matches!(problem.status, 408 | 429 | 500..=599)
 }
 
