@@ -169,7 +169,9 @@ fn a_proxy_that_wants_a_password_gets_that_advice(place: &Place, port: u16) {
 #[test]
 fn a_client_reaches_its_member_over_tls_below_a_path_and_through_a_proxy() {
     let place = Place::new();
-    let _dev = Dev::start(&place, &[]);
+    let mut dev = place.program(&["dev", "--dir", "ledger"]);
+    dev.env("CONSORTIUM_API_HOSTS", "ledger.example");
+    let _dev = Dev::run(dev);
     let doors = doors(&place);
     let runtime = runtime();
     let port = runtime.block_on(front(doors[0].clone())).port();
