@@ -46,7 +46,11 @@ const LATE_LIMIT: Duration = Duration::from_secs(3);
 /// The default number of members.
 pub(crate) const MEMBERS_USUAL: usize = 4;
 /// The `CONSORTIUM_*` variables that members inherit.
-const PASSED_ON: [&str; 2] = ["CONSORTIUM_LOG_LEVEL", "CONSORTIUM_DATAGRAM_LOSS_PERCENT"];
+const PASSED_ON: [&str; 3] = [
+    "CONSORTIUM_LOG_LEVEL",
+    "CONSORTIUM_DATAGRAM_LOSS_PERCENT",
+    "CONSORTIUM_API_HOSTS",
+];
 /// The file in a member's directory that receives its standard error.
 const LOG_FILE: &str = "member.log";
 
