@@ -52,7 +52,7 @@ impl Reader for View {
                 Some(value) => [&[1], value].concat(),
             }),
             Ok(_) => Err(malformed(
-                "only get can be used as a read request".to_owned(),
+                "a read request supports only the `get` operation".to_owned(),
             )),
             Err(error) => Err(malformed(error.to_string())),
         }

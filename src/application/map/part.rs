@@ -134,7 +134,7 @@ impl Part {
         let count = entries.len();
         let bytes: usize = entries.iter().map(Entry::bytes).sum();
         let mut part: Arc<[u8]> = BLANK[..HEAD + count * (PLACE + 32) - 32 + bytes].into();
-        let all = Arc::get_mut(&mut part).expect("a new allocation must not be shared yet");
+        let all = Arc::get_mut(&mut part).expect("a new map node must have only one reference");
         let (head, rest) = all.split_at_mut(HEAD);
         let (places, rest) = rest.split_at_mut(count * PLACE);
         let (forks, mut free) = rest.split_at_mut((count - 1) * 32);

@@ -49,7 +49,9 @@ impl Reader for View {
         }
         let kv::Operation::Get { key } = kv::Operation::from_bytes(request).map_err(malformed)?
         else {
-            return Err(malformed("only get can be used as a read request"));
+            return Err(malformed(
+                "a read request supports only the `get` operation",
+            ));
         };
         let value = value(&self.state, key);
         Ok(value.map_or(vec![0], |value| [&[1], &value[..]].concat()))

@@ -64,7 +64,7 @@ pub(super) fn members(bench: &mut Bench<'_>) {
         bench.figure(what, fewer, "50 to 100", Target::AtLeast(100.0));
     }
     let more = 100.0 * all.messages as f64 / plain.messages as f64;
-    let what = "messages with our defaults, as a percentage of SWIM's";
+    let what = "messages sent with our default settings, in % of those sent by plain SWIM";
     bench.figure(what, more, "", Target::AtMost(110.0));
 
     let median = |parameters| {
