@@ -26,8 +26,8 @@ const SHOWN_CHARS_MAX: usize = 80;
 /// The host names under which a member may be reached.
 #[derive(Debug, Default)]
 pub(crate) struct AllowedHosts {
-    /// The `api_hosts` setting. If it is not set, requests that fail the check are logged but
-    /// served.
+    /// The `api_hosts` setting. If the setting is absent, a request that fails the host check is
+    /// logged but still served.
     names: Option<Vec<String>>,
     warned: Mutex<BTreeSet<String>>,
 }
@@ -81,8 +81,8 @@ impl AllowedHosts {
         })
     }
 
-    /// Returns whether a page at `origin` may write. Unlike in the `Host` header, an arbitrary IP
-    /// address is not accepted here, because anybody can serve a page from one.
+    /// Returns whether a web page from `origin` may send writes. The `Host` check accepts any IP
+    /// address, but this check does not, because anybody can serve a page from an IP address.
     fn allows_origin(&self, origin: &HeaderValue, host: Option<&HeaderValue>) -> bool {
         let origin = origin.to_str().ok().and_then(|it| it.split_once("://"));
         origin.is_some_and(|(_, authority)| {

@@ -76,7 +76,7 @@ pub struct NextSnapshot {
     pub bytes: Option<u64>,
     /// Whether a member has requested a snapshot.
     pub asked: bool,
-    /// The height of the snapshot for which votes are being collected.
+    /// The height of the snapshot that the members are currently voting to certify, if any.
     pub open: Option<Height>,
 }
 
@@ -97,8 +97,9 @@ pub struct Snapshot {
 /// To verify it, a client needs the keys of the committee that signed the certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotProof {
-    /// The chain of headers from the checkpoint block up to the block that `certificate` signs. The
-    /// headers in between may be omitted if the last one refers to the checkpoint directly.
+    /// The chain of headers from the checkpoint block up to the block that `certificate` signs. If
+    /// the last header links directly to the checkpoint block, the headers between the two may be
+    /// omitted.
     pub headers: Vec<String>,
     /// The body of the checkpoint block.
     pub body: String,

@@ -138,7 +138,8 @@ pub struct Submitted {
     pub sequence: u64,
     /// The height of the block that contains the transaction.
     pub height: Height,
-    /// Its position among the block's executed transactions, or `None` until it has executed.
+    /// The transaction's position among those that its block executed, or `None` until it has
+    /// executed.
     pub index: Option<u32>,
     /// The digest of the block's header, or `None` until the transaction has executed.
     pub block: Option<Digest>,
@@ -146,9 +147,9 @@ pub struct Submitted {
     pub result: Option<Outcome>,
     /// The stage that the transaction has reached: ordered, executed or durable.
     pub persistence: Wait,
-    /// A certificate for the transaction's block or a later one, or `None` until the transaction is
-    /// durable. Inside [`Answers`] it is always `None`, because [`Answers::certificate`] covers all
-    /// transactions.
+    /// The certificate of the transaction's block or of a later block, or `None` until the
+    /// transaction is durable. Inside [`Answers`], this field is always `None`, because
+    /// [`Answers::certificate`] covers all the transactions.
     pub certificate: Option<Certificate>,
     /// The member's signature over the result, or `None` until the transaction has executed.
     pub reply: Option<Reply>,
@@ -161,7 +162,8 @@ pub struct Submitted {
 pub struct Reply {
     /// The member that signed.
     pub member: MemberId,
-    /// The digest of the complete result. The `result` field next to the reply may be truncated.
+    /// The digest of the complete result. The copy of the result in [`Submitted::result`] may be
+    /// truncated.
     pub outcome: Digest,
     /// The signature of the member's identity key over [`reply_statement`].
     pub signature: Signature,
@@ -259,8 +261,8 @@ pub struct MemberName {
 pub struct Tip {
     /// The height of the newest applied block.
     pub height: Height,
-    /// The newest height that all members together have confirmed as final. This confirmation
-    /// follows the committee's own decision.
+    /// The height of the newest block that the full membership has finalized. The committee decides
+    /// a block first, and the full membership finalizes it afterwards.
     pub group_height: Height,
     /// The digest of the header at `height`.
     pub digest: Digest,
@@ -303,7 +305,7 @@ pub struct ViewStatus {
     pub due: bool,
     /// The number of new consensus keys that this member has received for the next view.
     pub keys: u32,
-    /// The number of keys that were requested for the next view.
+    /// The number of new consensus keys that were requested from the next committee.
     pub keys_named: u32,
     /// Whether this member is on the committee.
     pub seated: bool,
@@ -542,7 +544,8 @@ pub struct Membership {
     pub voters: u32,
     /// The number of approvals that a ballot needs to pass.
     pub votes_needed: u32,
-    /// Whether the members, their keys or the rules have changed, so that a new view must start.
+    /// Whether a new view (epoch) must start because the members, their keys or the rules have
+    /// changed.
     pub changed: bool,
     /// The rules for choosing and rotating committees, which apply from the next view on.
     pub parameters: ViewRules,
@@ -576,7 +579,7 @@ pub struct MemberEntry {
     pub seated: bool,
     /// Its identity key.
     pub identity: PublicKey,
-    /// Its certified consensus key.
+    /// The member's consensus key, as recorded on the ledger.
     pub consensus: Option<PublicKey>,
     /// The height at which the member was admitted. If it has not joined yet, the height at which
     /// it was invited.

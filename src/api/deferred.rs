@@ -1,8 +1,8 @@
-//! A response to a submission whose long results are loaded one at a time while it is sent.
+//! Streams the response to a submission, and loads long results one at a time while sending it.
 //!
-//! One request can contain 256 small read operations whose results total 32 MiB, and several times
-//! as much as JSON. If the response were built at once, each connection of a slow client would hold
-//! all of that in memory.
+//! One request can contain 256 small read operations whose results total 32 MiB. In JSON, those
+//! results are several times larger. If the server built the whole response at once, it would hold
+//! that much memory for each connection of a slow client.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +42,9 @@ impl DeferredAnswers {
         Ok(self.answers)
     }
 
-    /// Sends the JSON of [`ProvedAnswers`], and loads each result when the client has read the
-    /// previous one. If a result cannot be loaded, the connection ends inside the body.
+    /// Streams the JSON of [`ProvedAnswers`]. Each result is loaded after the client has read the
+    /// previous one. If a result cannot be loaded, the connection is closed before the response
+    /// body is complete.
     pub(super) fn stream(mut self, chance: Option<Chance>) -> Response {
         let transactions = std::mem::take(&mut self.answers.transactions);
         let others = serde_json::to_value(WithChance::new(&self.answers, chance)).expect(IS_JSON);

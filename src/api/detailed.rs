@@ -17,7 +17,8 @@ use crate::crypto::{Digest, PublicKey};
 /// The maximum length of `MEMBER/CLIENT`: two names of 64 bytes and a slash.
 const NAME_BYTES_MAX: usize = 129;
 
-/// An executed transaction with its time, its signer's name and the key that it concerns.
+/// An executed transaction with its time, its signer's name, and the application key that it acts
+/// on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DetailedEvent {
@@ -26,8 +27,8 @@ pub struct DetailedEvent {
     pub event: Event,
     /// The time of its block in ISO 8601 format (UTC). Members of earlier releases omit it.
     pub time: Option<String>,
-    /// The name that the signing key had at that height, such as `alice` or `alice/billing`, or
-    /// `None` if no member had registered a name for the key.
+    /// The name under which the signing key was registered when the transaction executed, such as
+    /// `alice` or `alice/billing`. It is `None` if the key had no registered name.
     pub signer: Option<String>,
     /// The key or key prefix that the operation concerns. It is `None` if the operation concerns
     /// several keys, or if the key is not a line of printable text.
@@ -95,8 +96,9 @@ impl EventFilter {
         self.prefix.is_empty() && self.signer.is_none()
     }
 
-    /// Returns whether the filter selects an operation on `keys` that was signed by `client`, whose
-    /// name is `name`.
+    /// Returns whether the filter selects an operation. `keys` are the application keys that the
+    /// operation concerns, `client` is the public key that signed it, and `name` is that signer's
+    /// registered name.
     pub fn takes(&self, keys: &[Bytes], client: &PublicKey, name: Option<&str>) -> bool {
         let member = name.and_then(|name| name.split('/').next());
         let is_signer = match &self.signer {

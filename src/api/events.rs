@@ -135,7 +135,8 @@ pub(super) fn come_again(problem: &Problem) -> String {
     format!("retry: {ms}\n{}", ending(problem))
 }
 
-/// Formats an `error` event. It has no ID, so a client that reconnects resumes where it was.
+/// Formats an `error` event. The event has no ID, so a client that reconnects resumes after the
+/// last ID that it received.
 fn ending(problem: &Problem) -> String {
     let json = serde_json::to_string(problem);
     let json = json.expect("an error response should serialize to JSON");

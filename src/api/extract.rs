@@ -20,8 +20,8 @@ use super::problem::Problem;
 use crate::blocks::SignedGroup;
 use crate::crypto::{Digest, PublicKey, Signature};
 
-/// The bytes that an encoded `SignedGroup` adds to its transactions: the client's key, a length and
-/// the signature.
+/// The size of the fields that a signed group of transactions (`SignedGroup`) has besides the
+/// transactions: the client's key, a length and the signature.
 pub(super) const GROUP_FRAME_BYTES: usize = 32 + 8 + 64;
 
 /// Extracts the query parameters.
@@ -30,7 +30,8 @@ pub(super) struct Ask<T>(pub(super) T);
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Ask<T> {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        // Invalid UTF-8 would otherwise be replaced with U+FFFD, and we would read the wrong key.
+        // Reject invalid UTF-8 here. The parser would replace it with U+FFFD, and we would then
+        // read the wrong key.
         let raw = parts.uri.query().unwrap_or_default();
         if percent_encoding::percent_decode_str(raw)
             .decode_utf8()
@@ -138,10 +139,10 @@ pub(super) async fn read_body(
     })
 }
 
-/// Decodes a [`SignedGroup`] without copying its transactions.
+/// Decodes a signed group of transactions without copying the transactions.
 ///
-/// The layout is the one in `blocks::codec`. Every field has a fixed position, so a group has only
-/// one valid encoding.
+/// The layout is that of `blocks::codec`. Every field has a fixed position, so each [`SignedGroup`]
+/// has only one valid encoding.
 pub(super) fn read_group(body: &Bytes) -> Result<SignedGroup, Problem> {
     let bad = |why: &str| Problem::malformed(format!("invalid signed transactions: {why}"));
     let Some(operations) = body.len().checked_sub(GROUP_FRAME_BYTES) else {

@@ -23,8 +23,8 @@ const VALUE_BYTES_MAX: usize = 128 << 10;
 
 /// The part of a member that stores forgettable (erasable) values outside the blocks.
 pub trait ForgettableHost: Send + Sync {
-    /// Stores `value` durably and returns its salted digest. The value is accepted only if some
-    /// version of `key` on the ledger contains that digest.
+    /// Stores `value` durably and returns its salted digest. The member accepts the value only if
+    /// the ledger already records that digest in some version of `key`.
     fn keep(&self, key: Bytes, salt: [u8; 32], value: Bytes) -> Answer<'_, Holding<Digest>>;
 
     /// Returns an erasable value and its salt. `digest` is the salted digest that the ledger stores

@@ -40,8 +40,8 @@ pub type Events = Pin<Box<dyn Stream<Item = Result<Event, Refusal>> + Send>>;
 
 /// Like [`Events`], but filtered, and with the time and signer of each event.
 ///
-/// Skipped events are reported as [`Chosen::Passed`]. This happens at least once for each batch of
-/// events that the member reads, so that the client sees progress even if nothing matches.
+/// The stream reports skipped events as [`Chosen::Passed`], at least once for each batch of events
+/// that the member reads. The client therefore sees progress even if no event matches.
 pub type ChosenEvents = Pin<Box<dyn Stream<Item = Result<Chosen, Refusal>> + Send>>;
 
 /// The operations that the HTTP server needs from a running member.
@@ -225,17 +225,17 @@ pub trait Host: Send + Sync + 'static {
         })
     }
 
-    /// Returns the reason why this member's state may be out of date, or `None` if it is current.
-    /// Must respond from memory.
+    /// Returns the reason why this member's state may be out of date, or `None` if the state is
+    /// current. Must respond from memory.
     ///
-    /// While there is a reason, the server does not serve uncertified reads, and does not report an
-    /// unknown transaction as missing.
+    /// While the state may be out of date, the server serves only certified reads. It also does not
+    /// report an unknown transaction as missing.
     fn behind(&self) -> Option<String> {
         None
     }
 
     /// Returns one proof for the events with the given sequence numbers, which must be in ascending
-    /// order. The proof may cover only the first events, but covers at least one.
+    /// order. The proof may cover only a prefix of that list, but always covers the first event.
     ///
     /// # Errors
     ///

@@ -17,8 +17,8 @@ use super::routes::Door;
 use crate::committee::MemberId;
 use crate::crypto::Signature;
 
-/// The maximum size of a request to send a user event. It fits the largest event even if every
-/// character is escaped.
+/// The maximum size of a request to broadcast a user event. The largest allowed event fits even if
+/// JSON escapes every character.
 const ORDER_BYTES_MAX: usize = 4096;
 
 /// What one member knows about its peers through the gossip overlay.
@@ -126,8 +126,8 @@ pub struct UserEventOrder {
     pub name: String,
     /// The payload of the event.
     pub text: String,
-    /// The signature over the request. It must be made with the identity key of the receiving
-    /// member.
+    /// The signature over the request. The operator must sign with the identity key of the member
+    /// that is asked to broadcast the event.
     pub signature: Signature,
 }
 

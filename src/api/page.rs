@@ -1,8 +1,9 @@
-//! Serves the web page that shows the ledger, and the genesis file that it verifies proofs against.
+//! Serves a web page that shows the ledger. Also serves the genesis file, which the page needs to
+//! verify proofs.
 //!
-//! All files are compiled into the program. The page displays data that any client can write, so a
-//! Content Security Policy with Trusted Types allows only these scripts, forbids turning text into
-//! markup, and blocks requests to other hosts.
+//! All files are compiled into the program. The page displays data that any client can write, so it
+//! has a Content Security Policy with Trusted Types. The policy allows only the built-in scripts,
+//! forbids turning text into markup, and blocks requests to other hosts.
 
 use std::sync::LazyLock;
 
@@ -29,8 +30,8 @@ macro_rules! files {
     };
 }
 
-/// The files under `/page/`: the page's own, and the modules of the JavaScript client that it
-/// imports.
+/// The files served under `/page/`: those of the web page itself, and the JavaScript client modules
+/// that the page imports.
 const FILES: &[(&str, &str)] = files! {
     "page/":
         "page.css" "app.js" "blocks.js" "dom.js" "entries.js" "member.js" "overview.js"
@@ -47,7 +48,8 @@ static POLICY: LazyLock<String> = LazyLock::new(|| {
     let script = INDEX.split_once("<script type=\"module\">");
     let script = script.and_then(|(_, rest)| rest.split_once("</script>"));
     let (script, _) = script.expect("index.html must contain an inline module script");
-    // A browser normalises line endings before hashing, and a checkout may have CRLF.
+    // Normalise line endings as a browser does before it hashes a script. A Git checkout may have
+    // CRLF line endings.
     let digest = sha256(&[script.replace("\r\n", "\n").as_bytes()]);
     format!(
         "default-src 'none'; script-src 'self' 'sha256-{}'; style-src 'self'; img-src data:; \

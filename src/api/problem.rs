@@ -45,7 +45,8 @@ pub enum Refusal {
     /// The transaction's expiry height has passed or is too far ahead, so it is not accepted.
     #[error("expired: {reason}")]
     Expired {
-        /// The expiry and the heights that it was compared with.
+        /// A message that gives the transaction's expiry height and the heights that it was
+        /// compared with.
         reason: String,
     },
     /// The requested item has been pruned.

@@ -1,9 +1,9 @@
 //! Separate timeouts for an idle connection and for an incomplete request header.
 //!
-//! hyper's `header_read_timeout` covers both cases with one duration. We want to keep idle
-//! connections open for long, without giving a client that long to finish a header. This module
-//! therefore gives hyper a custom timer, which switches to the short timeout when the first byte of
-//! a request arrives, or when the server is running out of connections.
+//! hyper's `header_read_timeout` covers both cases with one duration. We want a long timeout for
+//! idle connections, but a short one for finishing a header. This module therefore gives hyper a
+//! custom timer. The timer switches to the short timeout when the first byte of a request arrives,
+//! or when the server is running out of connections.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -68,8 +68,9 @@ impl Timer for ReadTimeout {
 /// Completes when the connection has timed out. hyper also polls it whenever bytes arrive.
 struct Wait {
     read_timeout: ReadTimeout,
-    /// The start of the timeout. This is the end of the previous response until `has_begun` is set,
-    /// and the arrival of the request's first byte afterwards.
+    /// The time from which the timeout counts. At first, this is the end of the previous response.
+    /// When the next request's first byte arrives, it is reset to that moment and `has_begun` is
+    /// set.
     since: Instant,
     has_begun: bool,
     timer: Pin<Box<tokio::time::Sleep>>,

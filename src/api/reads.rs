@@ -67,7 +67,7 @@ pub(super) struct ProofQuery {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ValueQuery {
-    /// The key, for keys that cannot be written in a URL path.
+    /// The key to read. Clients use this parameter if the key cannot be written in a URL path.
     key: Option<String>,
     #[serde(default, deserialize_with = "switch")]
     certified: bool,
@@ -161,8 +161,9 @@ pub(super) async fn transaction(
     let was_behind = door.host.behind().is_some();
     let mut found = ask().await;
     if was_behind && matches!(&found, Err(problem) if problem.status == 404) {
-        // The transaction may be in a block that this member lacks. A client that received a 404
-        // might sign it again, and it would execute twice.
+        // Catch up before responding with 404, because the transaction may be in a block that this
+        // member lacks. After a wrong 404, the client might submit the operation as a new
+        // transaction, and the operation would execute twice.
         level(&door).await?;
         found = ask().await;
     }

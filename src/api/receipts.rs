@@ -1,9 +1,9 @@
-//! `GET /v1/receipts`: proves a batch of events against the receipt log, which is the Merkle tree
-//! of all executed transactions.
+//! `GET /v1/receipts`: proves that a batch of events is in the receipt log, the Merkle tree of all
+//! executed transactions.
 //!
 //! An event stream carries no proofs, because it sends an event before the event's block is
-//! certified. A client that reads the stream collects events and asks here for one proof of all of
-//! them, so that they share a certificate and most of a Merkle path.
+//! certified. A client therefore collects events from the stream and requests one proof for all of
+//! them here. The events then share one certificate and most of a Merkle path.
 
 use axum::Json;
 use axum::extract::State;
@@ -22,13 +22,13 @@ use crate::crypto::Digest;
 /// The maximum number of events that one request may ask to have proved.
 pub(crate) const RECEIPTS_MAX: usize = 1024;
 
-/// A proof that links events to a certified header. It may cover only the first of the requested
-/// events, but covers at least one.
+/// A proof that links events to a certified header. It may cover only a prefix of the requested
+/// events, but always covers the first one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct EventProof {
-    /// Consecutive headers up to the certified one. They begin one block before the first event,
-    /// unless that block was pruned.
+    /// Consecutive block headers, ending with the certified header. The list starts with the parent
+    /// of the block that contains the first event, unless that parent was pruned.
     pub headers: Vec<Header>,
     /// The certificate of the last header.
     pub certificate: Certificate,

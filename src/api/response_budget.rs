@@ -2,7 +2,7 @@
 //!
 //! A request of a few bytes can ask for a block or a list of several megabytes, and the response
 //! stays in memory until the client has read it. Large responses therefore share one budget. Only
-//! reads are subject to it, because a read that is rejected can simply be repeated.
+//! reads count against the budget, because a client can simply repeat a rejected read.
 //!
 //! Half of the budget is reserved for callers that have no large response in progress, so one
 //! caller that reads slowly cannot lock the others out.
@@ -21,10 +21,11 @@ use super::slots::Caller;
 
 /// The maximum total size of the large responses that clients have not read yet.
 const BUDGET_BYTES: u64 = 64 << 20;
-/// A caller that already has a large response in progress gets another only if the total for all
-/// callers stays within this size.
+/// The part of the budget that is open to callers with a large response already in progress. Such a
+/// caller gets another large response only if the total for all callers stays within this size.
 const SHARED_BYTES: u64 = BUDGET_BYTES / 2;
-/// Responses up to this size are not counted. The number of connections bounds their memory.
+/// Responses up to this size do not count against the memory budget. The connection limit already
+/// bounds their total size.
 const SMALL_BYTES_MAX: u64 = 256 << 10;
 /// The size of the pieces that are handed to the connection, which may copy them.
 const PIECE_BYTES: usize = 64 << 10;
@@ -58,8 +59,9 @@ impl ResponseBudget {
     }
 
     fn reserve(&self, caller: Caller, size: u64) -> Option<Reservation> {
-        // Charge one response at most half of the budget. An even larger response can then still be
-        // sent, and the other half stays free for other callers.
+        // Count at most half of the budget for one response, however large it is. A response that
+        // exceeds the budget can then still be sent, and it leaves the other half for other
+        // callers.
         let bytes = size.min(SHARED_BYTES);
         let mut held = self.held();
         let limit = if held.contains_key(&caller) {

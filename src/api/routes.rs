@@ -25,14 +25,15 @@ use crate::blocks::WithChance;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The maximum number of open connections. At the limit, the server makes room for a new
-    /// connection by closing one from the IP address with the most connections. If the new
-    /// connection's own address already has its fair share, the server responds with 503 instead.
+    /// connection by closing one from the IP address that has the most. If the new client's IP
+    /// address already has its fair share of connections, the server responds with 503 instead.
     pub connections_max: usize,
     /// The maximum number of open event streams. They are shared fairly between IP addresses. At
     /// the limit, an address that already has its share gets a 429.
     pub readers_max: usize,
-    /// The time allowed from the first byte of a request to the end of its header. It also limits
-    /// idle time while fewer than a quarter of the connections are free.
+    /// The time allowed from the first byte of a request to the end of its header. When more than
+    /// three quarters of the connection slots are in use, idle connections are also closed after
+    /// this time.
     pub header_read: Duration,
     /// The time allowed from the end of the header to the end of the body.
     pub body_read: Duration,

@@ -41,8 +41,8 @@ const HEADER_BYTES_MAX: usize = 32 << 10;
 const HEADER_FIELDS_MAX: usize = 64;
 /// The maximum number of bytes that a connection buffers in each direction.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
-/// The maximum number of connections that may be receiving the "too many connections" error at
-/// once. Further connections are closed without a response.
+/// The maximum number of excess connections to which the server sends a "too many connections"
+/// error at the same time. Further connections are closed without a response.
 const TURNED_AWAY_MAX: usize = 32;
 /// The time allowed for sending the "too many connections" error to an excess connection.
 const TURN_AWAY: Duration = Duration::from_secs(1);
@@ -54,8 +54,9 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 ///
 /// Returns when every connection is closed, at most [`Limits::drain`] after `shutdown`.
 ///
-/// This function has no `api_hosts` setting, so it only logs requests for foreign host names. To
-/// reject them, pass the [`Entrance`] of a member's launch to [`serve_from_start`].
+/// This function does not know the `api_hosts` setting. It therefore serves a request with an
+/// unexpected `Host` header, and only logs a warning. To reject such requests, call
+/// [`serve_from_start`] with the [`Entrance`] that was created when the member was launched.
 pub async fn serve(
     listener: TcpListener,
     host: Arc<dyn Host>,

@@ -1,8 +1,9 @@
 //! Shares a fixed number of connections or event streams fairly between callers.
 //!
 //! A fixed quota for each address would throttle a reverse proxy, whose clients all arrive from one
-//! address. Instead, a caller may take every free slot. When none is free, a caller takes over the
-//! newest slot of the caller that holds the most, until their shares are equal.
+//! address. Instead, a caller may take every free slot. When no slot is free, the caller with the
+//! most slots loses its newest one to the requesting caller. This continues until the two have
+//! equal shares.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};

@@ -92,7 +92,8 @@ pub enum BootstrapStage {
     Open,
     /// Fetching and verifying the history of committees.
     Walk,
-    /// Asking the newest committee to sign a recent block.
+    /// Asking the newest committee to sign its latest certified block, to prove that the block is
+    /// recent.
     Anchor,
     /// Fetching the checkpoint block.
     Checkpoint,
@@ -203,7 +204,8 @@ impl Entrance {
     }
 }
 
-/// The routers for the startup (`front`) and for the running member (`behind`).
+/// Holds two routers: `front` serves requests during startup, and `behind` serves them once the
+/// member is running.
 #[derive(Clone)]
 struct Passage {
     entrance: Arc<Entrance>,

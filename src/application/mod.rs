@@ -4,11 +4,11 @@
 //! their meaning. [`kv`] and [`records`] are built in, and a [`Registry`] finds an application by
 //! the name in the genesis file.
 //!
-//! The *host*, which is normally a member, drives an application from one thread. It executes each
-//! block, stores the result of [`Application::drain_changes`] at *sealed* heights (those whose
-//! header the committee signs), and calls [`Application::release`] once a later state root is
-//! certified. Other threads read through a [`Reader`], which is a cheap immutable view of the
-//! state.
+//! The *host*, which is normally a member, drives an application from one thread and has it execute
+//! each block. A block is *sealed* if the committee signs its header. After a sealed block, the
+//! host stores the result of [`Application::drain_changes`]. Once a newer state root is certified,
+//! the host frees older ones with [`Application::release`]. Other threads read through a
+//! [`Reader`], which is a cheap immutable view of the state.
 //!
 //! Every application must follow these rules:
 //! - It is deterministic. The same blocks produce the same outcomes, state roots and snapshot bytes
@@ -44,8 +44,8 @@ use crate::crypto::Digest;
 /// The part of a block that an application executes.
 #[derive(Clone, Copy, Debug)]
 pub struct Block<'a> {
-    /// The height, which is greater than any executed before. Skipped heights are blocks without
-    /// operations.
+    /// The block's height, which is greater than that of every block executed before. Heights may
+    /// be skipped if their blocks contain no operations.
     pub height: u64,
     /// The block's timestamp in microseconds since the Unix epoch. It increases from block to block
     /// and is the same on every member, so use it instead of a clock.
@@ -104,9 +104,11 @@ pub trait Reader: Send + Sync {
     /// - [`QueryError::Uncertified`] if the application has no authenticated state.
     fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError>;
 
-    /// Returns a reader of the earlier state whose root is `root`. The reader stays valid for as
-    /// long as it is held. Roots are retained only for blocks whose header the committee signs.
-    /// Returns `None` if this root is not retained or the application cannot read earlier states.
+    /// Returns a reader of the earlier state whose Merkle root is `root`. The reader stays valid
+    /// until it is dropped.
+    ///
+    /// Returns `None` if the application cannot read earlier states or has not retained this one. A
+    /// state is retained only if the committee signs the header of its block.
     fn sealed(&self, root: &Digest) -> Option<Arc<dyn Reader>> {
         let _ = root;
         None
@@ -152,9 +154,9 @@ pub trait Application: Send + Sync {
         self.execute(block)
     }
 
-    /// Gives the application temporary disk storage. This is called before anything is executed,
-    /// restored or loaded. Some callers, such as the simulator, never call it, so outcomes must not
-    /// depend on having the storage.
+    /// Gives the application temporary disk storage. A member calls this before it executes,
+    /// restores or loads anything. The simulator and some other callers provide no storage, so
+    /// results must be the same with and without it.
     fn use_store(&mut self, store: Arc<dyn Store>) {
         let _ = store;
     }
@@ -162,8 +164,8 @@ pub trait Application: Send + Sync {
     /// Returns the last height that was executed, restored or loaded, which is 0 at genesis.
     fn height(&self) -> u64;
 
-    /// Returns a digest of the state. It must depend only on the contents, and not on how they were
-    /// reached.
+    /// Returns a digest of the state. The digest must depend only on the state's contents, and not
+    /// on the operations that produced them.
     fn state_digest(&self) -> Digest;
 
     /// Returns a reader of the current state.
@@ -208,7 +210,8 @@ pub trait Application: Send + Sync {
         Ok(bytes)
     }
 
-    /// Returns the keys or prefixes that `operation` concerns, which event filters match against.
+    /// Returns the keys or key prefixes that `operation` acts on. Event filters use them to
+    /// select operations.
     fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
         let _ = operation;
         Vec::new()
@@ -243,10 +246,10 @@ pub trait Application: Send + Sync {
     /// because a chunk that two snapshots share is stored and downloaded only once.
     fn snapshot(&self, piece_bytes: usize) -> Snapshot;
 
-    /// Replaces the state with that of a snapshot. After an error, the state is unchanged.
+    /// Replaces the state with the contents of a snapshot. After an error, the state is unchanged.
     ///
-    /// After success, [`Application::drain_changes`] has nothing pending. The member clears its
-    /// local database and fills it from [`Application::entries`] instead.
+    /// The restored entries do not appear in [`Application::drain_changes`]. Instead, the member
+    /// clears its local database and refills it from [`Application::entries`].
     fn restore(&mut self, chunks: Chunks<'_>) -> Result<(), RestoreError>;
 
     /// Returns the changes since the previous call, with one entry per key in key order.
@@ -285,8 +288,8 @@ pub enum QueryError {
         /// What is wrong with the request.
         reason: String,
     },
-    /// This member never retained the state with that root for proofs, or has released it. Ask for
-    /// a newer root.
+    /// This member cannot prove anything under the requested state root, because it never retained
+    /// that state or has since released it. Ask for a newer root.
     #[error("the state with root {root} is not retained")]
     Root {
         /// The requested root.

@@ -27,11 +27,12 @@ pub const BLOCK_BATCHES_MAX: usize = 256;
 /// The maximum size of a threshold public key or a threshold signature over a snapshot, in bytes.
 pub const THRESHOLD_BYTES_MAX: usize = 16 << 10;
 
-/// A defect that can be found in a block body without reading any state. It concerns only control
-/// blocks, such as reconfigurations. The leader that proposed the block is faulty.
+/// A defect in the body of a control block, such as a reconfiguration. These defects can be
+/// detected without reading any state, and show that the leader that proposed the block is faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BodyError {
-    /// A genesis body was proposed. It can only be derived from the genesis document.
+    /// A leader proposed a genesis body. That body is derived from the genesis document and must
+    /// never be proposed.
     #[error("a genesis body is never proposed")]
     Genesis,
     /// A list or a field is empty, too long or malformed.
@@ -109,8 +110,8 @@ impl Beacon {
 pub struct Assemble {
     /// The ID of the next view.
     pub next: ViewId,
-    /// The random beacon from which `seed` is derived. It is `None` if the committee is not chosen
-    /// at random, either because it includes all members or because it stays the same.
+    /// The random beacon from which `seed` is derived. It is `None` if no sample is drawn, which is
+    /// the case when all members are on the committee or the committee stays the same.
     pub beacon: Option<Beacon>,
     /// The random seed from which the committee is sampled.
     pub seed: Digest,
@@ -129,8 +130,8 @@ pub struct Listed {
     pub address: String,
     /// The member's weight when a committee is sampled.
     pub weight: u32,
-    /// The member's consensus key as recorded on the chain. The member votes with it on the next
-    /// committee, unless it supplies a fresh key.
+    /// The consensus key that the chain records for the member. If the member is on the next
+    /// committee and supplies no fresh key, it votes with this key.
     pub admitted: KeyProof,
 }
 
@@ -185,14 +186,14 @@ impl Reconfiguration {
         check_distinct("member", self.members.iter().map(|member| member.identity))?;
         let keys = self.seats.iter().filter_map(|seat| seat.fresh.as_ref());
         let identities = self.members.iter().map(|member| member.identity);
-        // Checking identity keys and consensus keys together ensures that no identity key is used
-        // for voting and that no two committee members share a key.
+        // Check for duplicates across identity keys and consensus keys together. This ensures that
+        // no identity key is used for voting and that no two committee members share a key.
         check_distinct("key", identities.chain(keys.map(|proof| proof.key)))
     }
 }
 
-/// The body of a checkpoint block, which certifies a snapshot of the state, so that the blocks up
-/// to the snapshot can be pruned.
+/// The body of a checkpoint block. The block certifies a snapshot of the state, after which the
+/// blocks up to the snapshot's height can be pruned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     /// The height of the snapshot, which is below the height of this block.

@@ -7,8 +7,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// An error bound for probabilistic finality. If a faulty committee certifies two blocks at one
-/// height, this bounds the probability that correct members finalize different ones.
+/// The error bound of an engine with probabilistic finality. Suppose that a faulty committee
+/// certifies two blocks at the same height. This value bounds the probability that two correct
+/// members then finalize different blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Chance {

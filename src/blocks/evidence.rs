@@ -70,9 +70,10 @@ pub enum Evidence {
     /// Two different reports to a new leader (STOP-DATA), signed by one member for the same leader
     /// term.
     Claims(StopData, StopData),
-    /// A member's commit vote (ACCEPT), and its report to a later leader (STOP-DATA). The vote
-    /// locked the member on a proposal, but for that height the report lists neither this lock, nor
-    /// a newer lock, nor a decision.
+    /// Two messages from one member: a vote to commit a proposal (ACCEPT), and a later report to a
+    /// new leader (STOP-DATA). The vote locked the member on the proposal. The report should
+    /// therefore list that lock, a newer lock or a decision for that height, but it lists none of
+    /// them.
     Amnesia(Vote, StopData),
     /// A leader's signed PROPOSE message, and the encoded invalid proposal that it refers to.
     Proposal(Vote, Bytes),
@@ -81,7 +82,8 @@ pub enum Evidence {
     Header(Vote, Certificate),
 }
 
-/// The reason why evidence was rejected. It says nothing about the accused committee member.
+/// The reason why evidence was rejected. A rejection shows neither that the accused member is
+/// faulty nor that it is correct.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EvidenceError {
     /// The evidence, or the proposal in it, could not be decoded.
@@ -105,8 +107,8 @@ pub struct Law<'a> {
     pub view: &'a View,
     /// The size limits for transactions and batches.
     pub bounds: &'a Bounds,
-    /// The maximum number of heights by which a proposal may be ahead of the block certificate that
-    /// it includes.
+    /// Each proposal includes the leader's latest block certificate. This is the maximum number of
+    /// blocks by which the proposal may be ahead of that certificate.
     pub ahead_max: u32,
     /// The signature verifier.
     pub verifier: &'a Verifier,
@@ -183,9 +185,9 @@ impl Evidence {
         }
     }
 
-    /// Returns the height and leader term of the fault. Two conflicting reports to a new leader
-    /// (STOP-DATA) concern no single height, so for them this returns the height of the block
-    /// certificate in the first report.
+    /// Returns the height and leader term of the fault. If the evidence is two conflicting reports
+    /// to a new leader (STOP-DATA), the fault has no height of its own. The method then returns the
+    /// height of the block certificate in the first report.
     pub fn place(&self) -> (Height, Regency) {
         match self {
             Evidence::Votes(vote, _)
@@ -229,8 +231,9 @@ fn is_twice(a: &Vote, b: &Vote) -> bool {
 /// member's earlier commit vote (ACCEPT), which proves that it held the lock.
 pub fn forgets(vote: &Vote, data: &StopData) -> bool {
     let ballot = vote.ballot;
-    // A member need not report a lock at or below `base`, the height of its latest block
-    // certificate. It may also report a decision or a later lock instead.
+    // `base` is the height of the member's latest block certificate, and locks up to that height
+    // need not be reported. Above it, the member may report a decision or a later lock in place of
+    // this lock.
     let is_due = vote.seat == data.seat
         && ballot.kind == Kind::Accept
         && ballot.view == data.view

@@ -27,16 +27,16 @@ use crate::crypto::{Digest, Domain, PublicKey, SignBytes, Tag, Verifier, sha256}
 /// operations. Both versions use [`FORMAT_VERSION`] for headers and frames.
 pub const GENESIS_VERSION: u8 = 2;
 
-/// The upper limit for `ahead_max`. A lagging member needs all blocks up to the next certificate in
-/// a single catch-up response. This many blocks fit in one response, even if each includes as much
-/// batch data as a block may.
+/// The upper limit for the parameter `ahead_max`. A lagging member must receive all blocks up to
+/// the next certified block in a single catch-up response. The limit is low enough that those
+/// blocks fit, even if each contains the maximum amount of inline batch data.
 const AHEAD_MAX: u32 = 90;
 /// The latest founding time (the start of the year 10000), which leaves block timestamps room to
 /// increase.
 const FOUNDED_US_MAX: u64 = 253_402_300_800_000_000;
-/// The maximum number of members if the ordering protocol is leaderless. Such a protocol combines
-/// one contribution from each committee member. A contribution may contain the whole member list,
-/// and all of them together must fit in one encoded message.
+/// The maximum number of members if the ordering protocol is leaderless. In such a protocol, every
+/// committee member contributes a proposal, and all contributions must fit in one encoded message.
+/// Each contribution may contain the whole member list, so that list must be short.
 const LEADERLESS_MEMBERS_MAX: usize = 64;
 /// The maximum number of participants in the `honeybadger` engine.
 pub(crate) const HONEYBADGER_MEMBERS_MAX: usize = 128;
@@ -98,11 +98,11 @@ pub struct Parameters {
     pub transaction_bytes_max: u32,
     /// The maximum size of one encoded batch, in bytes.
     pub batch_bytes_max: u32,
-    /// Seal (certify) a block at least once in this many heights. A higher value saves signatures
-    /// under load, but delays `durable` replies.
+    /// The maximum number of blocks from one certified (sealed) block to the next. A higher value
+    /// saves signatures under load, but delays `durable` replies.
     pub seal_every: u32,
-    /// The pipeline depth (W): how many heights after the last consecutively decided one may be in
-    /// consensus at once. A value of 1 disables pipelining.
+    /// The pipeline depth (W). If all heights up to h are decided, consensus may run concurrently
+    /// for the heights up to h + W. A value of 1 disables pipelining.
     pub window: u32,
     /// The number of heights that may be ordered above the latest block certificate (E). It limits
     /// how far ordering can run ahead of execution, and must be at least `window + seal_every`.
@@ -149,8 +149,8 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// Returns the maximum size of a client's encoded group of transactions, which must fit in a
-    /// batch together with its key and signature.
+    /// Returns the maximum encoded size of a group of transactions that a client signs together.
+    /// The transactions must fit in one batch along with the client's key and signature.
     pub fn group_bytes_max(&self) -> usize {
         let most = GROUP_OVERHEAD_BYTES + GROUP_TRANSACTIONS_MAX * self.transaction_bytes_max;
         most.min(self.batch_bytes_max.saturating_sub(128))
@@ -163,17 +163,18 @@ impl Parameters {
     /// for omitted fields.
     pub fn of_new_ledgers() -> Self {
         Self {
-            // Clients let a transaction expire within a few minutes. At 15,000 transactions per
-            // second, members must then remember 2.5 million transactions (3,000 large blocks).
-            // Each remembered transaction takes about 90 bytes of memory.
+            // Members remember each transaction until it expires, and clients choose an expiry of
+            // up to a few minutes. At 15,000 transactions per second, that is 2.5 million
+            // transactions (3,000 large blocks). Each remembered transaction takes about 90 bytes
+            // of memory.
             remembered_max: 4_000_000,
             ..Self::default()
         }
     }
 
-    /// Returns the maximum number of members that the consensus engines support, if that is below
-    /// the general limit. The ledger enforces it, because with more members the engine could never
-    /// order another reconfiguration block.
+    /// Returns the maximum number of members that this ledger's consensus engines support, if they
+    /// support fewer than the general limit. The ledger enforces this maximum. With more members,
+    /// the engine could never order another reconfiguration block.
     pub(crate) fn members_max(&self) -> Option<usize> {
         let bounds = [
             (&self.committee_engine, LEADERLESS_MEMBERS_MAX),
@@ -202,8 +203,8 @@ pub struct Founder {
     pub name: String,
     /// The member's permanent identity key.
     pub identity: PublicKey,
-    /// The member's consensus key for view 0, with its proofs. Without one, the founder cannot vote
-    /// until the next view.
+    /// The member's consensus key for view 0, with its proofs. A founder without a consensus key
+    /// cannot vote until the next view.
     pub consensus: Option<KeyProof>,
     /// The `host:port` at which other members connect to it. If it is empty, `member.toml` can
     /// supply the address.
@@ -227,8 +228,8 @@ pub struct Genesis {
     pub parameters: Parameters,
     /// The members of view 0, in committee order.
     pub founders: Vec<Founder>,
-    /// The ledger whose state this one inherits, if it replaces a ledger that permanently lost its
-    /// quorum.
+    /// If this ledger replaces one that permanently lost its quorum, the old ledger whose state it
+    /// inherits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor_of: Option<Predecessor>,
 }
@@ -289,7 +290,8 @@ pub enum GenesisError {
         /// The founder's name.
         name: String,
     },
-    /// A proof of a founder's consensus key is invalid.
+    /// A founder's consensus key has an invalid proof of possession or an invalid signature by the
+    /// identity key.
     #[error("founder '{name}': the proofs of its consensus key are invalid")]
     BadProof {
         /// The founder's name.

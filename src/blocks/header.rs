@@ -138,10 +138,11 @@ impl Header {
             digest: *parent_digest,
         };
         let same_log = self.receipts == parent.receipts;
-        // A header links to the latest checkpoint block and reconfiguration block before it. Each
-        // link must therefore be unchanged from the parent, or point to the parent itself.
+        // A header links to the latest checkpoint block and to the latest reconfiguration block
+        // below it. Each of these links must therefore either equal the parent's link or point to
+        // the parent itself.
         let moves = |link: &Link, held: &Link| *link == *held || *link == before;
-        // The view changes exactly after a reconfiguration block.
+        // The view number increases if and only if the parent is a reconfiguration block.
         let is_next_view = self.view == parent.view.next()
             && before.height > Height(0)
             && self.reconfiguration == before;

@@ -62,7 +62,7 @@ pub struct TransactionProof {
     pub receipt: Bytes,
     /// The Merkle path from the receipt to the receipt root in the header, lowest node first.
     pub path: Vec<Digest>,
-    /// The signed group that contains the transaction.
+    /// The client's signed group of transactions, one of which is the proved transaction.
     pub group: SignedGroup,
     /// The result of the transaction.
     pub outcome: Outcome,
@@ -182,10 +182,10 @@ impl Proof {
     }
 
     /// Parses a proof file like [`Proof::from_json`]. If the ledger's finality is probabilistic,
-    /// the file also states an error probability, which this returns.
+    /// this also returns the error probability that the file states.
     ///
-    /// That probability is not signed. To check it, have the ledger's finality engine
-    /// (`group_engine`) compute it for [`Proof::members_count`] members, and compare the two.
+    /// The stated probability is not signed. To check it, compare it with the probability that the
+    /// ledger's finality engine (`group_engine`) computes for [`Proof::members_count`] members.
     pub fn from_json_with_chance(text: &str) -> Result<(Self, Option<Chance>), ProofError> {
         #[derive(Deserialize)]
         struct Named {

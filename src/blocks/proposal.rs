@@ -68,9 +68,9 @@ pub enum ProposalError {
     /// genesis body.
     #[error("body: {0}")]
     Body(#[from] BodyError),
-    /// The proposal includes no block certificate, or one for the wrong block. It must certify an
-    /// earlier block of this view (epoch), or the block that started the view. Only in view 0 may a
-    /// proposal have no certificate.
+    /// The proposal's block certificate is missing or is for the wrong block. A proposal must
+    /// include the certificate of an earlier block of this view (epoch), or of the block that
+    /// started the view. Only in view 0 may the certificate be missing.
     #[error("the proposal does not include the certificate of an earlier block")]
     Carried,
     /// The block certificate included in the proposal is invalid.
@@ -89,7 +89,8 @@ pub enum ProposalError {
     /// The reconfiguration body is invalid.
     #[error("reconfiguration: {0}")]
     Reconfiguration(#[from] ReconfigurationError),
-    /// The proposal's height is too far above that of the block certificate that it includes.
+    /// The proposal is too many blocks ahead of the latest certified block, whose certificate it
+    /// includes.
     #[error(
         "the proposal is more than {most} blocks ahead of the certificate that it includes, \
          which is for height {carried}"
@@ -177,8 +178,9 @@ impl Proposal {
     ) -> Result<Vec<Check>, ProposalError> {
         self.check(view, height, ahead_max)?;
         let mut checks = Self::control_checks(&self.body, view, height)?;
-        // A certificate from the previous view is for the block that started this view. Every voter
-        // has already verified that block, so its signatures are not checked again.
+        // If the included certificate is from the previous view, it certifies the block that
+        // started this view. Every voter has already verified that block, so the signatures are not
+        // checked again.
         let carried = self.carried.as_ref();
         if let Some(certificate) = carried.filter(|held| held.ballot.view == view.id()) {
             checks.extend(certificate.checks(view)?);

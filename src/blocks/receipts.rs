@@ -49,9 +49,10 @@ pub struct Receipt {
     pub client: PublicKey,
     /// The sequence number that the client gave the transaction.
     pub client_sequence: u64,
-    /// The digest of the signed group that contains the transaction.
+    /// The digest of the transaction group (the transactions under one client signature) that
+    /// contains this transaction.
     pub group: Digest,
-    /// The transaction's zero-based index in that group.
+    /// The transaction's zero-based index among the transactions that its client signed together.
     pub index: u32,
     /// The digest of the result, as computed by [`outcome_digest`].
     pub outcome: Digest,

@@ -24,8 +24,8 @@ use super::body::{Listed, NextSeat, Reconfiguration};
 use crate::committee::{KeyProof, MemberId, Opening, SeatKey, Sizes, View, ViewError, ViewId};
 use crate::crypto::{Check, Digest, PublicKey};
 
-/// A request for fresh consensus keys. The block that announces the next committee makes this
-/// request. A member signs it when it submits its new key, which ties the key to that announcement.
+/// A request for fresh consensus keys, made by the block that announces the next committee. Each
+/// member signs the request together with its new key, which ties the key to that announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Call {
     /// The ID of the next view.
@@ -118,8 +118,9 @@ impl Reconfiguration {
         ids.zip(&self.members).collect()
     }
 
-    /// Returns the members of the next committee in order. It skips any that are missing from the
-    /// block's member list, although [`Reconfiguration::view`] rejects such a block.
+    /// Returns the members of the next committee in order. A committee member that is missing from
+    /// the block's member list is skipped. Such a block is invalid, and [`Reconfiguration::view`]
+    /// rejects it.
     pub fn seated(&self) -> impl Iterator<Item = &Listed> {
         let listed = self.listed();
         let seats = self.seats.iter();

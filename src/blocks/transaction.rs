@@ -18,10 +18,10 @@ use crate::crypto::{
     Check, Digest, Domain, PublicKey, SecretKey, SignBytes, Signature, Tag, Verified, Verifier,
 };
 
-/// The maximum number of transactions in one group.
+/// The maximum number of transactions that a client may sign together as one group.
 pub const GROUP_TRANSACTIONS_MAX: usize = 256;
-/// The maximum number of bytes that an encoded transaction group needs besides its operations, for
-/// length prefixes and fixed fields.
+/// The maximum encoding overhead of a transaction group, in bytes. It covers everything except the
+/// operations, such as length prefixes and fixed fields.
 pub(super) const GROUP_OVERHEAD_BYTES: usize = 8 + GROUP_TRANSACTIONS_MAX * 24;
 
 /// One operation from a client. The client's key and `sequence` together identify it.
@@ -57,13 +57,13 @@ pub struct SignedGroup {
     pub signature: Signature,
 }
 
-/// The reason why a group is invalid. None of its transactions is accepted.
+/// The reason why a signed group of transactions is invalid. None of the transactions is accepted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
-    /// The group could not be decoded.
+    /// The transaction group could not be decoded.
     #[error("group: {0}")]
     Decode(#[from] DecodeError),
-    /// The group is empty or has more than [`GROUP_TRANSACTIONS_MAX`] transactions.
+    /// The transaction group is empty or has more than [`GROUP_TRANSACTIONS_MAX`] transactions.
     #[error(
         "a transaction group must have 1 to {GROUP_TRANSACTIONS_MAX} transactions, not {count}"
     )]
@@ -116,13 +116,14 @@ impl SignedGroup {
         Digest::of(Domain::Group, &self.bytes)
     }
 
-    /// Returns the signature check that authenticates the group on the ledger `chain`.
+    /// Returns the client's signature over these transactions, as a check that the caller must
+    /// verify. `chain` is the ledger's chain ID.
     pub fn check(&self, chain: &Digest) -> Check {
         self.check_of(chain, &self.digest())
     }
 
-    /// Decodes the group and returns it with the signature that the caller must verify. The bytes
-    /// are hashed only once.
+    /// Decodes the transactions, and returns them with the client's signature, which the caller
+    /// must verify. The bytes are hashed only once.
     pub(crate) fn open(
         &self,
         chain: &Digest,
@@ -187,7 +188,7 @@ fn statement(chain: &Digest, client: &PublicKey, group: &Digest) -> SignBytes {
 /// A decoded group of transactions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// The key that signed the group.
+    /// The client key that signed the transactions.
     pub client: PublicKey,
     /// The digest of the signed bytes.
     pub digest: Digest,
@@ -195,11 +196,11 @@ pub struct Group {
     pub transactions: Vec<Transaction>,
 }
 
-/// Signed transaction groups that one member accepted from clients and sends to the other members
-/// together.
+/// A batch of signed transaction groups. One member collects them from its clients, and sends them
+/// to the other members as a unit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
-    /// The groups in execution order.
+    /// The transaction groups, in execution order.
     pub groups: Vec<SignedGroup>,
 }
 
@@ -211,11 +212,12 @@ pub struct CheckedBatch {
     pub digest: Digest,
     /// The encoded [`Batch`].
     pub bytes: Bytes,
-    /// The decoded groups.
+    /// The decoded transaction groups.
     pub groups: Vec<Group>,
 }
 
-/// A [`Transaction`] that borrows its operation from the encoded group, to avoid a copy.
+/// A [`Transaction`] that borrows its operation from the encoded transaction group, to avoid a
+/// copy.
 #[derive(Serialize, Deserialize)]
 struct TransactionIn<'a> {
     sequence: u64,

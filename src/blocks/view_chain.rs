@@ -44,7 +44,8 @@ pub struct Step {
     pub header: Header,
     /// The body, which defines the next view.
     pub body: Reconfiguration,
-    /// The certificate with which a quorum of the outgoing committee signed the header's digest.
+    /// The block's certificate: signatures over the header's digest from a quorum of the outgoing
+    /// committee.
     pub certificate: Certificate,
 }
 
@@ -108,7 +109,8 @@ pub enum StepError {
         /// The view in the block's header.
         got: ViewId,
     },
-    /// The header does not link to the block that started its view, or is not above that block.
+    /// The header's link to the latest reconfiguration block is wrong, or the header's height is
+    /// not above that block. The link must point to the block that started the header's view.
     #[error("its reconfiguration block does not link to the start of the previous view")]
     OtherOpening,
     /// The body does not match the body root in the header.
@@ -126,7 +128,8 @@ pub enum StepError {
     /// The body does not define a valid next view.
     #[error("its body: {0}")]
     Reconfiguration(#[from] ReconfigurationError),
-    /// A proof of a fresh key is invalid.
+    /// A fresh consensus key has an invalid proof of possession or an invalid signature by the
+    /// identity key.
     #[error("its reconfiguration block has an invalid key proof")]
     KeyProof,
 }
@@ -156,8 +159,8 @@ impl Seated {
 /// The verified views of a ledger, starting with view 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChain {
-    /// The genesis block. Every header links to the latest reconfiguration block, and headers of
-    /// view 0 link to this block instead.
+    /// The genesis block. A header normally links to the latest reconfiguration block. View 0 has
+    /// none, so its headers link to the genesis block instead.
     genesis: Link,
     /// Indexed by view ID and never empty.
     seated: Vec<Seated>,
@@ -202,9 +205,9 @@ impl ViewChain {
         self.seated.get(usize::try_from(id.0).ok()?)
     }
 
-    /// Returns view (epoch) `id`, if `height` falls within it. A view covers the heights after the
-    /// block that started it, up to and including the block that ended it. If its end is not known,
-    /// there is no upper limit.
+    /// Returns the view (epoch) with this `id`, if `height` belongs to that view. A view begins
+    /// after one reconfiguration block and extends up to and including the next one. The newest
+    /// known view has no upper limit.
     pub fn certifier(&self, id: ViewId, height: Height) -> Option<&Seated> {
         let seated = self.get(id)?;
         let next = self.get(id.next());
@@ -261,8 +264,8 @@ impl ViewChain {
             let wrong = |why| ViewChainError { view, why };
             let looked = self.look(&self.newest().view, step);
             if looked.is_err() {
-                // An earlier step may have an invalid signature, and the error must name the first
-                // invalid step.
+                // This reconfiguration block is invalid, but the error must name the first invalid
+                // block. Verify the pending signatures of the earlier blocks first.
                 group.settle(verifier)?;
             }
             let (seated, checks) = looked.map_err(wrong)?;
@@ -277,8 +280,8 @@ impl ViewChain {
     }
 
     /// Verifies the reconfiguration block `step` against the committee that signed it, without
-    /// changing the chain. If it is valid but we have already accepted a different block for the
-    /// same view, that committee has certified a fork.
+    /// changing the chain. The caller can use this to detect a fork: two different valid blocks
+    /// that start the same view show that the committee signed both.
     ///
     /// # Errors
     ///

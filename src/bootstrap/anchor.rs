@@ -24,8 +24,9 @@ use crate::mutants::{self, Mutant};
 const PATIENCE: Span = Span::from_ms(1_000);
 /// The maximum number of times that the timeout doubles.
 const DOUBLINGS_MAX: u32 = 5;
-/// The interval at which the request is resent within one attempt. Committee members rate-limit
-/// their responses to each joining member, and this interval is longer than that limit.
+/// The interval at which the request for a recent block is resent within one attempt. A committee
+/// member waits a minimum time between two responses to the same joining member, so this interval
+/// is longer than that time.
 const AGAIN: Span = Span::from_ms(300);
 
 /// One attempt to have a quorum of the committee report their latest certified blocks.

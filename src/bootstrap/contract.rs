@@ -16,8 +16,8 @@ use crate::checkpoint::{Leaf, Lie, Manifest, ManifestError, Page};
 use crate::committee::{Certificate, Height, MemberId, Taken, ViewId};
 use crate::crypto::{Digest, PublicKey, Verifier};
 
-/// A root of trust that is later than genesis: a view and the block that started it. Its text form
-/// is `VIEW:DIGEST`.
+/// A view (epoch) that the operator trusts in place of genesis, identified by the block that
+/// started it. Its text form is `VIEW:DIGEST`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pin {
     /// The pinned view, which must be 1 or higher.
@@ -68,7 +68,8 @@ pub struct Options {
     pub me: MemberId,
     /// The genesis document, which is the root of trust.
     pub genesis: Genesis,
-    /// An optional later root of trust. Earlier views are accepted only if they lead to it.
+    /// A view (epoch) that the operator has pinned as trusted, if any. Earlier views are accepted
+    /// only if the pinned view descends from them.
     pub pin: Option<Pin>,
     /// The signature verifier.
     pub verifier: Verifier,
@@ -76,11 +77,13 @@ pub struct Options {
     pub seed: [u8; 32],
     /// The height up to which the local ledger is certified, or 0 if there is none.
     pub local: Height,
-    /// The consensus keys for which this member still has both the secret and the record of its
-    /// votes. If we are on the newest verified committee with one of them, we count ourselves
-    /// towards the quorum that reports a recent block. This is safe: attackers cannot hold a quorum
-    /// of that committee's keys while we have not erased ours. The reported block may be old, but
-    /// it cannot be forged.
+    /// The consensus keys that this member can still vote with, because it has both the secret key
+    /// and the record of its votes.
+    ///
+    /// If one of these keys is on the newest verified committee, this member counts itself towards
+    /// the quorum that reports a recent block. This is safe, because attackers cannot hold a quorum
+    /// of that committee's keys as long as this member has not erased its own. The reported block
+    /// may be old, but it cannot be forged.
     pub own: BTreeSet<PublicKey>,
 }
 
@@ -134,8 +137,9 @@ impl Target {
     }
 }
 
-/// The anchor: a certified block that is known to be recent. A quorum of the newest committee each
-/// signed their latest block together with our nonce, and this is the highest of those blocks.
+/// A certified block that is known to be recent, called the anchor. Each member of a quorum of the
+/// newest committee signed its latest block together with our nonce. The anchor is the highest of
+/// those blocks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fresh {
     /// The view whose committee responded.
@@ -163,9 +167,9 @@ pub enum Command {
 /// Progress that is saved so that it need not be fetched again after a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
-    /// The next verified reconfiguration block. If a different block is already stored for the same
-    /// view, the stored one contradicts the view that the operator pinned. Discard it and all later
-    /// stored blocks.
+    /// The next verified reconfiguration block. The driver may already have stored a different
+    /// block for the same view. That block contradicts the view that the operator pinned, so the
+    /// driver must discard it and all later stored blocks.
     Step(Bytes),
     /// The snapshot to download, replacing any earlier target.
     Target(Box<Target>),
@@ -332,8 +336,9 @@ pub enum Misdeed {
     /// A reconfiguration block in the view chain is invalid.
     #[error("an invalid view chain: {0}")]
     Step(#[from] ViewChainError),
-    /// The operator pinned a trusted view (epoch). The peer sent a reconfiguration block for that
-    /// view or an earlier one, and the block is not on the pinned chain.
+    /// The peer sent a reconfiguration block that contradicts the view (epoch) that the operator
+    /// pinned as trusted. The block starts the pinned view or an earlier one, but is not on the
+    /// chain that leads to the pinned view.
     #[error("a view chain that starts view {view} with a block that contradicts the pin")]
     OtherRoot {
         /// The view that the block starts.
@@ -345,7 +350,8 @@ pub enum Misdeed {
     /// A block is not the requested checkpoint.
     #[error("a block that is not the checkpoint at height {}", .0.height)]
     Checkpoint(Link),
-    /// A page, segment or bitmap is invalid.
+    /// The peer sent an invalid manifest page, an invalid snapshot segment, or an invalid bitmap of
+    /// the segments that it has.
     #[error("{0}")]
     Segments(#[from] Lie),
     /// The peer has sent too many unsolicited responses.

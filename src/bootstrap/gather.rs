@@ -29,8 +29,9 @@ const RENEW: Span = Span::from_ms(10_000);
 const GONE: Span = Span::from_ms(5_000);
 /// How long the download may make no progress before we give up, whatever peers claim to have.
 const STALLED: Span = Span::from_ms(60_000);
-/// If two timer ticks are further apart than this, the process was paused. The extra time does not
-/// count towards the timeouts, because the peers did not cause it.
+/// If two timer ticks are further apart than this interval, we assume that our own process was
+/// paused. The excess time does not count towards the timeouts, because the peers did not cause the
+/// delay.
 const AWAKE: Span = Span::from_ms(1_000);
 
 /// The state of a snapshot download.
@@ -39,15 +40,16 @@ pub(super) struct Gather {
     target: Box<Target>,
     holding: Time,
     renew: Time,
-    /// The last time at which some peer had the snapshot or had not yet said whether it does.
+    /// The last time at which the snapshot still seemed available. It seems available while some
+    /// peer claims to have it or has not yet responded.
     hope: Time,
     /// The last time at which we received useful data or had no peer to ask. The stall timeout
     /// counts from here.
     pub(super) progress: Time,
     /// The time of the last tick.
     looked: Time,
-    /// The committee members that last reported having no part of the snapshot. The set also
-    /// contains this member.
+    /// The committee members whose latest report said that they have no part of the snapshot. Our
+    /// own ID is also in the set.
     bare: BTreeSet<MemberId>,
 }
 
@@ -60,8 +62,9 @@ impl Gather {
         self.looked = now;
     }
 
-    /// Returns whether at most f committee members of `view` still claim to have the snapshot. So
-    /// few members may all be faulty, and could prolong the download indefinitely.
+    /// Returns whether at most f committee members of `view` still claim to have the snapshot. In
+    /// that case, all of those members may be faulty, and they could prolong the download
+    /// indefinitely.
     fn is_stale(&self, view: &View) -> bool {
         let seats = view.seats().iter();
         let bare = seats.filter(|seat| self.bare.contains(&seat.member));
@@ -230,8 +233,8 @@ impl Bootstrap {
         self.settle(now, from, said, out);
     }
 
-    /// Tracks which committee members have none of the snapshot. Other members are ignored, which
-    /// bounds the set.
+    /// Records whether a committee member has no part of the snapshot. Peers outside the committee
+    /// are not recorded, so that the set stays bounded.
     fn note_bare(&mut self, from: MemberId, holding: &Holding) {
         let is_seat = self.chain.newest().view.seat_of(&from).is_some();
         if let State::Gather(gather) = &mut self.state {

@@ -22,8 +22,8 @@ pub enum Hint {
     Suspect(MemberId),
     /// This member is reachable again.
     Trust(MemberId),
-    /// A random sample of reachable members. If we already have the [maximum number of
-    /// peers](super::PEERS_MAX), these members replace peers that have no data for us.
+    /// A random sample of reachable members. If all [peer slots](super::PEERS_MAX) are in use,
+    /// these members replace the peers that have no data for us.
     Sample(Vec<MemberId>),
 }
 
@@ -58,10 +58,12 @@ impl Bootstrap {
         self.peers.keys().filter(is_idle).copied().collect()
     }
 
-    /// Returns the suspected peers that should get no requests now. Suspicions are ignored if the
-    /// download is stalled, no other peer can serve, or more than a third of the peers are
-    /// suspected. In the last case, either our own network is at fault or attackers are trying to
-    /// isolate us.
+    /// Returns the peers that should get no requests now, because the failure detector suspects
+    /// them.
+    ///
+    /// Suspicions are ignored in three cases: the download is stalled, no other peer can serve it,
+    /// or more than a third of the peers are suspected. So many suspicions mean that our own
+    /// network is at fault or that attackers are trying to isolate us.
     pub(super) fn passed_over(&self, now: Time) -> BTreeSet<MemberId> {
         let State::Gather(gather) = &self.state else {
             return BTreeSet::new();

@@ -1,8 +1,9 @@
 //! The bootstrap state machine: manages peers and dispatches each input to the current stage.
 //!
-//! The stages are implemented in `pinned_view`, `walk`, `anchor`, `checkpoint_block` and `gather`.
-//! Each request gives its peer credit for the expected responses. A peer that keeps responding
-//! without credit is banned, which limits the verification work that it can cause.
+//! The stages are implemented in the modules `pinned_view`, `walk`, `anchor`, `checkpoint_block`
+//! and `gather`. The machine counts how many responses it expects from each peer (the peer's
+//! *credit*). A peer that keeps sending more than that is banned, which limits the verification
+//! work that one peer can cause.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -40,8 +41,8 @@ pub(super) struct Peer {
     /// The number of solicited responses that it has sent.
     answers: u32,
     strays: u32,
-    /// Our pending request to this peer for reconfiguration blocks. It records the view after which
-    /// we asked for blocks, and the time of the request.
+    /// Our pending request to this peer for reconfiguration blocks, as a view and a time. We asked
+    /// at that time for the blocks that follow that view.
     pub(super) steps: Option<(ViewId, Time)>,
     /// The highest certified height that it has claimed.
     seen: Height,
@@ -65,13 +66,13 @@ pub(super) type Out = Outbox<Bootstrap>;
 /// The state machine that brings a new or lagging member up to a recent snapshot.
 pub struct Bootstrap {
     pub(super) options: Options,
-    /// The verified views. If the saved views do not reach the one that the operator pinned, this
-    /// starts again from view 0.
+    /// The verified views (epochs). If the operator pinned a view that the saved views do not
+    /// reach, the saved views are set aside and this chain starts again from view 0.
     pub(super) chain: ViewChain,
     /// The views from genesis to the pinned view, once a peer has supplied them.
     pub(super) trail: Option<ViewChain>,
-    /// Views saved by an earlier run that come before the view that the operator pinned. They are
-    /// not used until we know that the pinned view descends from them.
+    /// Views (epochs) that an earlier run saved, if they all precede the operator's pinned view.
+    /// They are not used until we know that the pinned view descends from them.
     pub(super) aside: Option<ViewChain>,
     pub(super) contacts: Vec<Contact>,
     pub(super) peers: BTreeMap<MemberId, Peer>,
@@ -131,8 +132,8 @@ impl Bootstrap {
             true => (root, Some(chain)),
             false => (chain, None),
         };
-        // Discard a saved download if its view precedes the pinned view, because that view's keys
-        // may have been compromised.
+        // Discard a saved download that was verified in a view (epoch) before the operator's pinned
+        // view. The keys of earlier views may have been compromised.
         let is_led = |target: &Target| options.pin.is_none_or(|pin| target.anchor.view >= pin.view);
         let target = held.target.filter(|target| is_led(target));
         Ok(Self {
@@ -417,9 +418,10 @@ impl Bootstrap {
             }
             Some(_) | None => {
                 self.stray(now, from, out);
-                // The peer has sent more responses than we requested. This one may still be wanted,
-                // because an earlier duplicate could have used up the count. Pass segments and
-                // pages on to the assembler, which knows what is missing.
+                // The peer has sent more responses than we requested. This response may still be
+                // one that we need, because an earlier duplicate may have been counted in its
+                // place. Pass snapshot segments and manifest pages on to the assembler, which knows
+                // what is missing.
                 let is_light = matches!(answer, Answer::Segment(..) | Answer::Page(..));
                 if !is_light || !self.peers.contains_key(&from) {
                     return;

@@ -34,9 +34,9 @@ pub enum Message {
 /// A request from a joining member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ask {
-    /// Requests the reconfiguration blocks after this view. The digest identifies the block that
-    /// started the view on our chain. If that block differs on the peer's chain, the peer instead
-    /// sends its blocks up to this view, so that we can find where the chains fork.
+    /// Requests the reconfiguration blocks that follow this view (epoch). The digest identifies the
+    /// block that started the view on the requester's chain. If the peer has a different block
+    /// there, it instead sends its blocks up to this view, so that the requester can find the fork.
     Steps(ViewId, Digest),
     /// Asks a committee member of this view to sign its latest certified block together with this
     /// nonce. A peer in a later view instead sends the reconfiguration blocks that lead to its
@@ -73,7 +73,7 @@ pub enum Answer {
     Page(Digest, Box<Page>),
     /// A segment of this manifest, with its index.
     Segment(Digest, u32, Bytes),
-    /// The requested parts of this manifest that the peer does not supply.
+    /// The peer cannot supply these requested pages or segments of the snapshot with this manifest.
     Lacks(Digest, Lacking),
 }
 

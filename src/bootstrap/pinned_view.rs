@@ -22,8 +22,9 @@ use crate::blocks::{Step, ViewChain};
 use crate::committee::{MEMBERS_MAX, MemberId};
 use crate::machine::{Span, Time};
 
-/// The time limit for one response from the peer that supplies the view chain, in the first round
-/// of attempts. It is also the pause between rounds.
+/// How long a peer may take to send each response while it supplies the view chain. This value
+/// applies to the first round, in which every peer gets one turn. It is also the pause between
+/// rounds.
 const PULL: Span = Span::from_ms(1_000);
 /// The time limit for one peer to supply the whole view chain, in the first round of attempts.
 const LEASE: Span = Span::from_ms(10_000);
@@ -165,16 +166,17 @@ impl Bootstrap {
             self.arrive(now, out);
             return;
         }
-        // Keep the contacts that we already know too, because this block's member list may come
-        // from a forged chain.
+        // Add the members that this block lists, but also keep the contacts that we already know.
+        // The block may come from a forged chain.
         let mut contacts = Contact::listed(&last.body);
         contacts.extend(self.contacts.iter().cloned());
         out.emit(Event::Members(contacts));
         self.ask_guide(now, out);
     }
 
-    /// Starts fetching and saving the view chain, now that a chain to the pinned view is known.
-    /// Previously saved views are reused if they lie on that chain.
+    /// Called when a peer has shown a chain of views (epochs) that leads to the pinned view. Starts
+    /// fetching that chain again in order to save it. Previously saved views are reused if they are
+    /// part of that chain.
     fn arrive(&mut self, now: Time, out: &mut Out) {
         let State::Guide(guide) = &self.state else {
             return;

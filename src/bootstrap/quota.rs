@@ -135,9 +135,10 @@ impl Quota {
     }
 }
 
-/// Returns how long a snapshot of size `bytes` is protected from pruning after a request. This
-/// includes the time to restore the snapshot, during which the joining member sends no requests but
-/// still needs the later blocks to be retained.
+/// Returns how long a snapshot of size `bytes` is protected from pruning after a request. The
+/// duration includes the time that the joining member needs to restore the snapshot. While
+/// restoring, the member sends no requests, but it will still need the blocks that follow the
+/// snapshot.
 fn lasting(bytes: u64) -> Span {
     let restored = Span::from_ms(bytes.saturating_mul(1_000) / RESTORED_PER_SECOND);
     Span(LEASE.0.saturating_add(restored.0)).min(LEASE_TOTAL_MAX)
@@ -163,12 +164,13 @@ impl Lease {
 #[derive(Debug, Default)]
 pub struct Leases {
     held: BTreeMap<MemberId, Lease>,
-    /// When each snapshot, identified by its height, was first protected from pruning. The total
-    /// time limit runs from then, so members cannot extend it by taking turns.
+    /// The time at which each snapshot was first protected from pruning, by snapshot height.
+    /// [`LEASE_TOTAL_MAX`] counts from that time, so joining members cannot protect a snapshot for
+    /// longer by taking turns.
     first: BTreeMap<Height, Time>,
-    /// The highest snapshot height whose entry was evicted from `first`. Such a snapshot gets no
-    /// new lease against pruning, because we no longer know how much of its total time limit it has
-    /// used.
+    /// The highest snapshot height that was evicted from the table `first`. Snapshots up to this
+    /// height cannot be added to the table again, because we no longer know how long they have
+    /// already been protected from pruning.
     spent: Height,
 }
 
@@ -178,12 +180,13 @@ impl Leases {
         Self::default()
     }
 
-    /// Takes or renews a lease for `who`, which protects the local snapshot with the given height
-    /// and size from pruning. Returns whether the lease is in force. A lease on a higher snapshot
-    /// replaces the member's previous lease.
+    /// Takes or renews a lease for `who`. The lease protects the local snapshot with the given
+    /// height and size from pruning. Returns whether the lease is in force. A member has at most
+    /// one lease, so a lease on a newer snapshot replaces its previous one.
     pub fn hold(&mut self, now: Time, who: MemberId, (height, bytes): (Height, u64)) -> bool {
-        // Remove only leases that were not renewed in time. A lease that has used up its total time
-        // limit stays in the table while it is renewed, but no longer prevents pruning.
+        // Remove only the leases that were not renewed in time. A lease that has reached
+        // `LEASE_TOTAL_MAX` no longer prevents pruning, but it stays in the table as long as its
+        // holder renews it.
         self.held.retain(|_, lease| now - lease.last < lease.lasts);
         let is_open = match self.held.get(&who) {
             Some(lease) => lease.height <= height,

@@ -1,9 +1,10 @@
 //! The server side of bootstrap: builds responses from a member's stored data.
 //!
-//! For each [`Ask`], the driver checks its [`Quota`](super::Quota) and sends the result of
-//! [`answer`]. For an [`Ask::Holding`] about a snapshot that it has, it also records a
-//! [lease](super::Leases). An anchor must be signed by the replica, and [`anchor`] then turns it
-//! into a response.
+//! For each request ([`Ask`]), the driver checks the requester's [`Quota`](super::Quota) and sends
+//! the result of [`answer`]. If an [`Ask::Holding`] names a snapshot that this member has, the
+//! driver also records a [lease](super::Leases), which protects the snapshot from pruning. A
+//! request for this member's latest block needs the replica's signature, and [`anchor`] builds the
+//! response from that signature.
 //!
 //! Responses stay within their size limits for any request.
 
@@ -19,8 +20,8 @@ use crate::crypto::Digest;
 
 /// No more segments are read for a request once the response has reached this size.
 pub const ANSWER_SEGMENTS_BYTES: usize = 2 << 20;
-/// The maximum number of our own reconfiguration blocks that are sent to a joining member that is
-/// on another fork.
+/// If a joining member is on another fork, we send it at most this many of our earlier
+/// reconfiguration blocks per response.
 const EARLIER_STEPS: u64 = 32;
 
 /// Read access to the data that a member serves to joining members.
@@ -54,9 +55,10 @@ pub trait SnapshotSource {
 pub fn answer(source: &dyn SnapshotSource, ask: &Ask) -> Vec<Message> {
     let answers = match ask {
         Ask::Steps(view, opened) => vec![steps_for(source, *view, opened)],
-        // The requester wants our latest block, but names a view that has ended. (The replica
-        // answers requests for the current view.) Send the reconfiguration blocks from that view
-        // on. Include the block that started it, so that the requester can detect a fork.
+        // The requester asks for our latest block in a view (epoch) that has already ended. Respond
+        // with the reconfiguration blocks that lead to the current view. Include the block that
+        // started the ended view, so that the requester can detect a fork. Requests for the current
+        // view are answered by the replica.
         Ask::Anchor(view, _) if *view < source.newest() => {
             vec![steps(source, ViewId(view.0.max(1)), source.newest())]
         }
@@ -95,9 +97,9 @@ pub fn anchor(
     }))))
 }
 
-/// Returns the reconfiguration blocks after `view`. `opened` is the block that started `view` on
-/// the requester's chain. If ours differs, this instead returns our blocks up to `view`, so that
-/// the requester can find the fork.
+/// Returns the reconfiguration blocks that follow `view`. `opened` identifies the block that
+/// started `view` on the requester's chain. If a different block started it on our chain, the
+/// function instead returns our blocks up to `view`, so that the requester can find the fork.
 fn steps_for(source: &dyn SnapshotSource, view: ViewId, opened: &Digest) -> Answer {
     if source.opened(view) == Some(*opened) {
         return steps(source, view.next(), source.newest());

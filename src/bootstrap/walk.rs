@@ -103,7 +103,8 @@ impl Bootstrap {
             let until = walk.until;
             let is_agreed = peers.clone().all(|who| walk.agreed.contains(who));
             match self.is_below_pin() {
-                // No connected peer has supplied the views up to the pin, so start over.
+                // No connected peer has supplied the views up to the one that the operator pinned,
+                // so start over.
                 true if now >= until => self.begin_walk(now, out),
                 false if is_agreed || now >= until => self.begin_seek(now, out),
                 true | false => {}
@@ -221,8 +222,8 @@ impl Bootstrap {
         }
     }
 
-    /// Compares our chain with a peer's response to a request for the reconfiguration blocks after
-    /// view `asked`.
+    /// Compares our chain with the reconfiguration blocks that a peer sent. We had asked the peer
+    /// for the blocks that follow view `asked`.
     fn judge(&mut self, asked: ViewId, steps: &[Bytes], out: &mut Out) -> Found {
         let Some(steps) = Answer::decode_steps(steps) else {
             return Found::Lie(Misdeed::Malformed);
@@ -243,17 +244,18 @@ impl Bootstrap {
         if makes > newest {
             return self.follow(&steps[common..], out);
         }
-        // The peer's block conflicts with ours. Up to the view that the operator pinned, our chain
-        // is known to be correct, so a conflict there means that the peer is wrong.
+        // The peer's block conflicts with ours. Our chain is known to be correct up to the view
+        // that the operator pinned. If the conflict is in that part of the chain, the peer is
+        // wrong.
         let pinned = self.options.pin;
         if pinned.is_some_and(|pin| makes <= pin.view) {
             return Found::Lie(Misdeed::OtherRoot { view: makes });
         }
         match self.chain.examine(first, &self.options.verifier) {
             Ok(()) => Found::Fork(Box::new(first.clone())),
-            // The block is invalid on our chain, but the peer may be on a fork that began earlier.
-            // Ask for earlier blocks, unless the peer has already sent a preceding block that
-            // matches ours.
+            // The block is invalid on our chain, but it may be valid on a fork that began earlier.
+            // Ask the peer for earlier blocks to find that fork. This is unnecessary if the
+            // response began with a block that matches ours.
             Err(_) if common == 0 && makes <= asked && makes > ViewId(1) => {
                 Found::Earlier(ViewId(makes.0 - 1))
             }

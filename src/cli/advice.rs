@@ -21,8 +21,8 @@ const NEWER_PROGRAM: &str = "use the version of the program that wrote this data
 
 impl From<NodeError> for Failure {
     fn from(error: NodeError) -> Self {
-        // The usual advice for "permission denied" is to check who owns the directory. That does
-        // not help if the member was denied a network port.
+        // The usual advice for "permission denied" is to check who owns the directory. That advice
+        // is wrong if the error came from binding a network port.
         let is_denied = |cause: &io::Error| cause.kind() == io::ErrorKind::PermissionDenied;
         let is_port_denied = matches!(error, NodeError::Net(_))
             && system_errors::cause(&error).is_some_and(is_denied);

@@ -54,8 +54,8 @@ impl Clock {
     }
 
     /// Returns whether a retry may succeed. If the object store has denied access from the start, a
-    /// setting is wrong and retrying is useless. If access worked earlier, someone is probably
-    /// rotating a credential, so it is worth waiting.
+    /// setting is wrong and retrying is useless. If the store denies access after allowing it
+    /// earlier, someone is probably rotating a credential, so waiting may help.
     fn is_worth_waiting(&self, error: &ArchiveError) -> bool {
         error.may_pass() || self.has_worked && error.is_refusal()
     }

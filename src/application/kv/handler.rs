@@ -25,8 +25,11 @@ use crate::crypto::Digest;
 /// [`STATE_BYTES_MAX`](super::STATE_BYTES_MAX).
 pub const FULL: u16 = 255;
 
-/// The result code for three cases: the operation is invalid, it writes a key or value of an
-/// invalid length, or the handler rejects it with a code outside the allowed range.
+/// The result code of an operation that fails for one of these reasons:
+///
+/// - The operation is invalid.
+/// - The operation writes a key or value of an invalid length.
+/// - The handler rejects the operation with a code outside the allowed range.
 pub const UNFIT: u16 = 254;
 
 /// The logic of an application whose state is a key-value map. Wrap it in [`Handled`] to get an
@@ -72,8 +75,8 @@ pub struct State<'a> {
     timestamp_us: u64,
     signer: &'a Signer,
     changes: BTreeMap<Bytes, Option<Bytes>>,
-    /// The size of the whole state, including these writes, as counted towards the state's size
-    /// limit.
+    /// The size of the whole state after this operation's writes, in the bytes that count towards
+    /// the state's size limit.
     bytes: u64,
 }
 
@@ -185,7 +188,8 @@ fn unreadable(error: serde_json::Error) -> CheckError {
 /// Executes one operation atomically on `kv`.
 fn apply<H: Handler>(handler: &H, kv: &mut Kv, operation: &[u8], asked: Asked<'_>) -> Outcome {
     let Ok(operation) = read(handler, operation) else {
-        // Correct members do not admit such an operation.
+        // This should not happen, because correct members reject an invalid operation before it
+        // enters a block.
         return refused(UNFIT, "it is no operation".to_owned());
     };
     let mut state = State::new(kv, asked);

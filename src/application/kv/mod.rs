@@ -35,17 +35,17 @@ use super::{
 };
 use crate::crypto::{Digest, Domain, Hasher};
 
-/// The maximum size of the state, counting each entry's key and value plus [`ENTRY_BYTES`]. A put
-/// beyond it fails with `Full`, so all members must use the same value.
+/// The maximum size of the state. Each entry counts as its key and value plus [`ENTRY_BYTES`]. A
+/// put that would exceed the limit fails with `Full`, so all members must use the same limit.
 pub const STATE_BYTES_MAX: u64 = 4 << 30;
 
 /// When the buffered changes exceed this size, they are applied to the map without waiting for the
 /// end of the block.
 const WAITING_BYTES_MAX: u64 = 4 << 20;
 
-/// The number of bytes that each entry counts towards [`STATE_BYTES_MAX`] in addition to its key
-/// and value. It is about the real memory overhead of a long entry, and four times that of a short
-/// one. Outcomes depend on it, so it must not change.
+/// The fixed overhead that each entry counts towards [`STATE_BYTES_MAX`], in addition to its key
+/// and value. It roughly equals the real memory overhead of a long entry, and is four times the
+/// overhead of a short entry. Results depend on this number, so it must not change.
 pub const ENTRY_BYTES: u64 = 320;
 
 /// The maximum number of past states that are retained for proofs. The oldest is released first.
@@ -168,8 +168,8 @@ impl Kv {
         }
     }
 
-    /// Returns whether `key` exists, and the size that the state would have if `key` were set to
-    /// `value`. The size is counted as for the state's size limit.
+    /// Returns whether `key` exists, and how many bytes would count towards the state's size limit
+    /// after setting `key` to `value`.
     fn counts_with(&self, path: &Digest, key: &[u8], value: Option<&[u8]>) -> (bool, u64) {
         let before = self
             .value(path, key)
@@ -208,8 +208,8 @@ impl Kv {
         self.waiting += entry_bytes(&edit.key, edit.value.as_deref().unwrap_or_default());
         self.edits.push(edit);
         self.bytes = bytes;
-        // A handler can write a long value for a short operation, so even a small block can buffer
-        // many bytes of edits.
+        // Check the buffer's size after every change. A short operation can make a handler write a
+        // long value, so even a small block can fill the buffer.
         if self.waiting > WAITING_BYTES_MAX {
             self.apply_edits();
         }

@@ -86,7 +86,7 @@ pub(super) fn read(chunks: Chunks<'_>, state_bytes_max: u64) -> Result<(Map, u64
 /// A buffered reader over a snapshot's chunks.
 struct Stream<'a> {
     chunks: Chunks<'a>,
-    /// The buffered bytes that have not been read yet. Their size is less than that of one entry
+    /// The buffered bytes that have not been read yet. The buffer is always smaller than one entry
     /// plus one chunk.
     held: BytesMut,
 }

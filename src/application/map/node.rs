@@ -32,8 +32,8 @@ pub(super) fn empty_hash() -> Digest {
     hash(0, &[])
 }
 
-// Leaves and branches are hashed from a single buffer for speed, because they are most of the work
-// of computing a root.
+// Returns the hash of a leaf. Hashing leaves and branches is most of the work of computing a root,
+// so each is hashed from a single buffer for speed.
 pub(super) fn leaf_hash(path: &Digest, value: &Digest) -> Digest {
     let mut bytes = [0; 65];
     bytes[0] = 1;
@@ -127,8 +127,8 @@ pub(super) enum Node {
 #[derive(Debug)]
 pub(super) struct Branch {
     bit: u8,
-    /// The first 32 bits of the digest of any one key in this subtree. All keys in the subtree have
-    /// digests that agree up to `bit`.
+    /// The first 32 bits of the digest of an arbitrary key in this subtree. Any key will do,
+    /// because all their digests share the bits before `bit`.
     prefix: u32,
     children: [Node; 2],
     hash: OnceLock<Digest>,
@@ -206,8 +206,8 @@ impl Node {
         }
     }
 
-    /// Returns the first bit in which the key digest `path` differs from the prefix that all key
-    /// digests in this subtree share. Returns `None` if `path` has that prefix.
+    /// Compares the key digest `path` with the common prefix of all key digests in this subtree.
+    /// Returns the first bit that differs, or `None` if `path` starts with that prefix.
     fn parting(&self, path: &Digest) -> Option<u8> {
         match self {
             Node::Branch(branch) => {
@@ -281,8 +281,8 @@ pub(super) fn merge(node: Option<&Node>, edits: &[Edit]) -> Option<Node> {
             let (low, high) = split(branch.bit);
             join(branch.bit, [merge(left, low), merge(right, high)])
         }
-        // An edit that reaches a leaf with no differing bit is for the leaf's own key, so it
-        // replaces the leaf.
+        // The edited key's digest matches this leaf's digest in every bit. The edit is therefore
+        // for the leaf's own key, and replaces the leaf.
         Node::Part(_) | Node::Leaf(_) => merge(None, edits),
     }
 }
@@ -337,13 +337,13 @@ fn join(bit: u8, children: [Option<Node>; 2]) -> Option<Node> {
     })))
 }
 
-/// A subtree of the trie, regardless of how it is stored. Several entries can be packed into one
-/// allocation (a `Part`), and this subtree may cover only some of them.
+/// A logical subtree of the trie. Several entries can be packed into one allocation (a `Part`), so
+/// a logical subtree may be a whole node or only a range of the entries in a `Part`.
 #[derive(Clone, Debug)]
 pub(super) struct Trie {
     node: Node,
-    /// The range of this subtree's entries within a packed `Part`. It has length one for a leaf,
-    /// and is empty for a branch.
+    /// The indexes of this subtree's entries, if they are packed in a `Part`. For a leaf node the
+    /// range has length one, and for a branch node it is empty.
     places: Range<usize>,
 }
 

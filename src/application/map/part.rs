@@ -27,15 +27,15 @@ const ENTRY_BYTES_MAX: usize = 256;
 /// of entries (u8).
 const HEAD: usize = 32 + 2 + 1;
 
-/// The size of an entry's slot: the first bits of its path (u32), and the start and end offsets of
-/// its key (u16 each).
+/// The size of an entry's slot. A slot contains the first 32 bits of the key's digest, and the
+/// start and end offsets of the key (u16 each).
 const PLACE: usize = 4 + 2 + 2;
 
 /// A flag in a key's end offset, which says that only the value's digest is stored.
 const IS_DIGEST: usize = 1 << 15;
 
-/// A block of zeros. A new `Part` starts as a copy of a slice of it, which takes a single
-/// allocation.
+/// A block of zeros. A new `Part` is initialized by copying a slice of this block, so creating it
+/// needs only one allocation.
 static BLANK: [u8; HEAD + ENTRIES_MAX * (PLACE + 32) + BYTES_MAX] =
     [0; HEAD + ENTRIES_MAX * (PLACE + 32) + BYTES_MAX];
 
@@ -55,8 +55,8 @@ pub(super) struct Entry<'a> {
     pub(super) is_digest: bool,
     /// The edit that sets this entry, or `None` if the entry is copied from an existing `Part`.
     pub(super) edit: Option<&'a Edit>,
-    /// The stored hash of the branch point (fork) between the previous entry and this one, if this
-    /// entry comes from an existing part.
+    /// The hash of the branch point (fork) between the previous entry and this one. It is known
+    /// only if this entry was copied from an existing `Part`.
     fork: Option<&'a [u8; 32]>,
     /// Whether the stored hashes of the branch points above this entry may be out of date.
     is_changed: bool,
@@ -225,8 +225,9 @@ impl Part {
         Some(alike.find(|entry| entry.key == key)?.value)
     }
 
-    /// Finds the top branch point of the subtree that consists of the entries at `places`. Returns
-    /// the bit that it tests, and the index of the first entry in which that bit is 1.
+    /// Finds the root branch point of the subtree formed by the entries at `places`. Returns the
+    /// index of the digest bit that the branch point tests, and the index of the first entry on its
+    /// right side.
     pub(super) fn top(&self, places: &Range<usize>) -> (u8, usize) {
         let (first, last) = (self.entry(places.start), self.entry(places.end - 1));
         let bit = first.difference(&last);
@@ -250,8 +251,9 @@ impl Part {
     pub(super) fn edited<'a>(&'a self, edits: &'a [Edit]) -> Vec<Entry<'a>> {
         let mut entries: Vec<Entry<'_>> = Vec::with_capacity(self.len() + edits.len());
         let mut old = self.entries().peekable();
-        // Removing an entry makes the hashes of the branch points above it stale. Each of them is
-        // also above a neighbour of that entry, so it is enough to mark the neighbours as changed.
+        // Removing an entry invalidates the hashes of its ancestors. Every such ancestor is also an
+        // ancestor of the previous or the next entry, so it is enough to mark those two neighbours
+        // as changed.
         let mut is_beside_gone = false;
         for edit in edits {
             while let Some(mut entry) = old.next_if(|entry| entry.is_before(edit)) {
@@ -277,7 +279,8 @@ impl Part {
     }
 }
 
-/// A subtree that `hash_forks` has finished, which is a branch point (fork) or a single entry.
+/// A subtree whose hash `hash_forks` has already computed. Its root is either a branch point (fork)
+/// or a single entry.
 struct Below {
     /// For a branch point, the index of the first entry in its right subtree. For a single entry,
     /// its own index.
@@ -306,9 +309,9 @@ fn hash_forks(entries: &[Entry<'_>], forks: &mut [[u8; 32]]) -> Digest {
             entries[below.at].hash()
         }
     };
-    // The stack of branch points whose right subtree is still being read, with increasing bit
-    // indexes. A branch point is complete when the next entry differs at an earlier bit, because
-    // that entry lies outside its subtree.
+    // A stack of the branch points whose right subtree is still being read. The bits that they test
+    // increase towards the top. If the next entry differs at an earlier bit than a branch point
+    // tests, the entry lies outside that subtree, so the branch point is complete.
     let mut open: Vec<Low> = Vec::with_capacity(ENTRIES_MAX);
     let mut above = Digest::ZERO;
     for (place, entry) in entries.iter().enumerate() {

@@ -67,8 +67,9 @@ impl MapProof {
         Self { end, steps }
     }
 
-    /// Creates a proof that the key with the digest `path` is absent. Following that digest leads
-    /// to another entry, whose key has the digest `leaf` and whose value has the digest `value`.
+    /// Creates a proof that a key is absent. `path` is the digest of that key. A lookup of `path`
+    /// in the trie ends at a different entry: `leaf` is the digest of that entry's key, and `value`
+    /// is the digest of its value.
     pub(super) fn other(
         path: Digest,
         leaf: Digest,
@@ -97,8 +98,8 @@ impl MapProof {
             End::Present { value } => (leaf_hash(&asked, &value_digest(value)), Some(value)),
             End::Other { leaf, value, .. } => (leaf_hash(leaf, value), None),
         };
-        // The side at each branch comes from the key and not from the proof, so a prover cannot
-        // steer the path to another leaf.
+        // At each branch, the key's digest decides whether the path goes left or right. The proof
+        // has no say, so a prover cannot steer the path to another leaf.
         let folded = self.steps.iter().rev().fold(leaf, |node, (bit, sibling)| {
             let pair = [&node, sibling];
             let high = side(&asked, *bit);
@@ -193,8 +194,9 @@ impl MapProof {
         Ok(proof)
     }
 
-    /// Checks that the bit indexes increase. An absence proof must also end at another key's leaf,
-    /// and the digests of both keys must agree in every bit that the branches test.
+    /// Checks that the bit indexes increase. An absence proof must also end at the leaf of a
+    /// different key. The digests of the two keys must agree in every bit that a branch on the path
+    /// tests.
     fn check_shape(&self) -> Result<(), ProofError> {
         if !self
             .steps

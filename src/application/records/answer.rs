@@ -1,9 +1,9 @@
 //! Evaluates queries on the Merkle B+ tree of `records`. The member runs this code to build a
 //! proof, and the verifier runs it again on the tree pages in that proof.
 //!
-//! A response has no gaps: it contains every matching item up to the position at which the next
-//! response starts. If a tree page is missing, for example because the proof reached its size
-//! limit, the response ends there. It must cover at least one row.
+//! Results are paginated without gaps: a response contains every matching item before the start of
+//! the next response. A response ends early if a tree page is missing, for example because the
+//! proof reached its size limit. Every response must cover at least one row.
 
 use bytes::Bytes;
 
@@ -35,8 +35,8 @@ pub(super) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
             let head = read_head(&body)?;
             let before = past.entry(&key, &head, Some(*since))?;
             let after = past.entry(&key, &head, *until)?;
-            // If the versions for both moments have been pruned, we cannot tell whether they
-            // differed. Report the key in that case too.
+            // Also report the key as changed if its versions at both compared moments have been
+            // pruned, because we cannot tell whether they differed.
             let is_unknown = before.as_ref().is_some_and(|it| it.version.is_none());
             if before != after || is_unknown {
                 page.differences.push(Difference { key, before, after });
@@ -145,9 +145,9 @@ fn read_head(body: &Bytes) -> Result<Head, Missing> {
 /// Looks up the version that a key had at a given moment.
 struct Past<'a> {
     walk: &'a Walk,
-    /// The time of this ledger's first block, if it was restored from the state of an earlier
-    /// ledger. Older versions record heights of that earlier ledger, so a query by height treats
-    /// them as older than every block of this one.
+    /// If this ledger was restored from an earlier ledger, the time of this ledger's first block.
+    /// Versions written before that time contain block heights of the earlier ledger. A query by
+    /// height therefore treats them as older than every block of this ledger.
     succeeded_us: u64,
 }
 

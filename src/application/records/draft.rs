@@ -24,14 +24,14 @@ use super::space::{Keep, Space};
 /// Results depend on this limit, so it must not change.
 pub const ROWS_BYTES_MAX: u64 = 64 << 30;
 
-/// When the buffered rows exceed this size, they are applied to the tree without waiting for the
-/// end of the block. The timing affects how the tree splits into pages, and thus the state root.
-/// This and the next two constants must therefore not change.
+/// When the buffered rows exceed this size, they are applied to the tree before the block ends. The
+/// moment at which rows are applied affects how the tree splits into pages, and thus the state
+/// root. This constant must therefore not change, and neither must `DROPPED_MAX` or `EXPIRED_MAX`.
 const WAITING_BYTES_MAX: u64 = 4 << 20;
 /// The maximum number of versions of one key that are dropped in one step.
 const DROPPED_MAX: u64 = 16;
-/// The base number of keys that each block checks for expired versions. A block checks one more key
-/// for each of its operations.
+/// Each block checks this many keys for expired versions, plus one key for each operation in the
+/// block.
 const EXPIRED_MAX: usize = 64;
 
 /// The two Merkle trees of the state at one point in time. Cloning it takes constant time.
@@ -49,8 +49,8 @@ impl State {
         state
     }
 
-    /// Applies `edits` to the map, and stores the tree's root under the empty key, which no
-    /// operation can write.
+    /// Applies `edits` to the Merkle map, and stores the B+ tree's root hash in the map under the
+    /// empty key. No operation can write the empty key.
     fn bind(&mut self, mut edits: Vec<Edit>) {
         let root = Bytes::copy_from_slice(&self.tree.root().0);
         edits.push(Edit::new(key_path(&[]), Bytes::new(), Some(root)));
@@ -198,8 +198,8 @@ impl Draft {
             self.drop_oldest(key, &mut head);
             next = self.expiry(key, &head, keep);
         }
-        // A deleted key that no space (owned key prefix) covers is removed with all its history.
-        // Otherwise short-lived keys would eventually fill the state.
+        // If a deleted key lies outside every space (owned key prefix), remove it with all its
+        // history. Otherwise short-lived keys would eventually fill the state.
         if next.is_none() && space.is_none() && head.version.value.is_none() {
             return self.purge(key, head);
         }
@@ -235,8 +235,8 @@ impl Draft {
     pub(super) fn set(&mut self, key: Bytes, body: Option<Bytes>) {
         self.waiting += (key.len() + body.as_ref().map_or(0, Bytes::len)) as u64;
         self.rows.insert(key, body);
-        // A short operation can move a long value into the history, so even a small block can
-        // buffer many bytes.
+        // Check the buffer's size after every change. A short operation can move a long value into
+        // the history, so even a small block can fill the buffer.
         if self.waiting > WAITING_BYTES_MAX {
             self.apply();
         }

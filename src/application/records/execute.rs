@@ -22,8 +22,8 @@ use super::rows::{self, ENTRY, Head, SPACE, Version};
 use super::space::{Keep, Space};
 use crate::crypto::{Digest, PublicKey};
 
-/// A space (an owned key prefix) cannot be created if more deleted keys than this lie under its
-/// prefix. Creating it purges those keys, so the limit bounds that work.
+/// The maximum number of deleted keys under a prefix that is to become a space (an owned key
+/// prefix). Creating the space purges those keys, and this limit bounds that work.
 const DELETED_MAX: usize = 1024;
 
 /// The context in which one operation executes.
@@ -33,8 +33,8 @@ pub(super) struct Step<'a> {
     pub(super) block: &'a Block<'a>,
     pub(super) signer: &'a Signer,
     pub(super) signers: &'a Signers,
-    /// A cache of the values that reads in this block have returned. It holds only values that have
-    /// not changed since.
+    /// A cache of the values that this block's read operations have returned. A value is removed
+    /// from the cache when its key changes.
     pub(super) returned: &'a mut BTreeMap<Vec<u8>, Bytes>,
 }
 
@@ -139,9 +139,9 @@ impl Step<'_> {
         for (key, new) in &transaction.changes {
             self.allowed(key, new.as_deref())?;
         }
-        // Skip repeated conditions, because checking even a short one can mean reading a long
-        // value. `held` lists the conditions already found true for each key. Each list stays
-        // short, because only a few different conditions can be true of one key.
+        // Check each distinct condition only once, because a check may have to read a long value.
+        // For each key, `held` lists the conditions that were already found true. These lists stay
+        // short, because only a few different conditions can be true for one key.
         let mut held: BTreeMap<&Bytes, Vec<&Condition>> = BTreeMap::new();
         for (index, (key, condition)) in transaction.conditions.iter().enumerate() {
             let held = held.entry(key).or_default();
@@ -164,8 +164,8 @@ impl Step<'_> {
         }
         let is_told = transaction.changes.iter().any(|(key, _)| is_reserved(key));
         let mut told = String::new();
-        // Read each entry again. Keeping the entries that the checks above read could hold
-        // thousands of long values in memory.
+        // Read each entry again instead of keeping it from the checks above. Keeping the entries
+        // could hold thousands of long values in memory.
         for (key, new) in transaction.changes {
             let head = self.draft.head(&key);
             let version = head.as_ref().map_or(0, |head| head.version.number) + 1;

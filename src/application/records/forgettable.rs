@@ -2,8 +2,8 @@
 //! digest, called the *stand-in*. Members store the value itself separately, so that they can erase
 //! it.
 //!
-//! Without the salt, the digest reveals nothing about the value. The key is hashed into the digest
-//! too, so nobody can prevent erasure by copying the digest to another key.
+//! Without the salt, the digest reveals nothing about the value. The digest also covers the key, so
+//! a copy of the digest under another key does not match the value and cannot prevent its erasure.
 
 use bytes::Bytes;
 

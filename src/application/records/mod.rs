@@ -128,7 +128,8 @@ impl Records {
     }
 }
 
-/// The stateless methods delegate to `kv` for anything that is not an [`Operation`] of `records`.
+/// The methods that need no state handle the [`Operation`]s of `records` themselves, and pass all
+/// other input to the `kv` application.
 impl Application for Records {
     fn check(&self, operation: &[u8]) -> Result<(), CheckError> {
         match Operation::is_meant(operation) {
@@ -196,8 +197,8 @@ impl Application for Records {
         })
     }
 
-    /// Verifies a proof. The empty key is a special case: `proof` must then prove a query result,
-    /// and the returned value is the root of the B+ tree that queries read.
+    /// Verifies a proof of a key's value. If `key` is empty, `proof` must instead be the proof of a
+    /// query result. The method then returns the root hash of the B+ tree on which the query ran.
     fn verify(
         &self,
         root: &Digest,

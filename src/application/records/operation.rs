@@ -31,23 +31,24 @@ const PREFIX: Bound = Bound {
 pub enum Operation {
     /// Applies several changes atomically.
     Transact(Transaction),
-    /// Creates a space, which gives an owner and access rules to a key prefix that has no entries.
-    /// The signer must be a member or one of its registered clients, and becomes the owner.
+    /// Creates a space, which is a key prefix with an owner and access rules. The prefix must not
+    /// have any entries yet. The signer must be a member or one of its registered clients, and
+    /// becomes the owner.
     CreateSpace(Bytes, Rules),
     /// Changes the owner or rules of the space (owned key prefix) with this prefix. The owner may
     /// do this alone, but a change that loosens the rules requires a vote of the members.
     ChangeSpace(Bytes, SpaceChange),
     /// Erases all past and current values of a key. The key must be in a space (owned key prefix)
-    /// that allows erasure, and the signer must be its owner.
+    /// that allows erasure, and the signer must own that space.
     Forget(Bytes),
-    /// Removes the space (owned key prefix) with this prefix. The owner may remove an empty space.
-    /// Removing one with entries requires a vote of the members, and anyone can then change those
-    /// entries. A space with erasable values can be removed only if it is empty.
+    /// Removes the space (owned key prefix) with this prefix. The owner alone may remove an empty
+    /// space. Removing a non-empty space requires a vote of the members, and leaves its entries
+    /// writable by anyone. A space with erasable values can be removed only if it is empty.
     RemoveSpace(Bytes),
 }
 
-/// Changes that are applied atomically, if all conditions hold and the signer may make every
-/// change.
+/// A set of changes that is applied atomically. It takes effect only if all its conditions hold and
+/// the signer is allowed to make every change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Transaction {
     /// The conditions on the state before the transaction, each with its key.

@@ -38,8 +38,9 @@ const PART: Bound = Bound {
 /// Returns the proof for the encoded `query` on `state`. Fails if the query is invalid.
 pub(super) fn prove(state: &State, query: &[u8]) -> Result<Vec<u8>, FormError> {
     let walk = Walk::of_tree(&state.tree, PAGES_BYTES);
-    // The query can fail if this ledger was restored from a faulty ledger with malformed rows.
-    // Return the proof anyway, and let the verifier reject it.
+    // Running the query records the tree pages that it reads. It can fail if this ledger inherited
+    // malformed rows from a faulty earlier ledger. In that case, return the proof anyway and let
+    // the verifier reject it.
     answer(&walk, &Query::from_bytes(query)?).ok();
     let way = state.map.prove(&[]).to_bytes();
     let mut out = vec![VERSION];
@@ -92,8 +93,9 @@ fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
         value => return Err(unknown("proof version", value).into()),
     }
     let (digest, query) = (cursor.digest()?, cursor.bytes(PART)?);
-    // Someone could edit the query in a proof file, for example its limit, and the same tree pages
-    // might still answer it correctly. Check the digest so that every edit is detected.
+    // Check the query's digest to detect any edit to the query in a proof file. The tree pages
+    // alone might not reveal an edit, because they can also answer a similar query, such as one
+    // with another limit.
     demand(
         digest == query_digest(query),
         "the query does not match its digest",

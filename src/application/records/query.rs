@@ -31,16 +31,16 @@ const PREFIX: Bound = Bound {
     min: 0,
     max: KEY_BYTES_MAX,
 };
-/// The length limit for the key at which a page starts. It is one byte more than the limit for
-/// stored keys, so that a page can start just after a key of maximum length.
+/// The length limit for the start key of a page of results. To start right after a key, a query
+/// appends one byte to that key, so this limit is one byte more than the limit for stored keys.
 const FROM: Bound = Bound {
     field: "from",
     min: 0,
     max: KEY_BYTES_MAX + 1,
 };
 
-/// A point in the ledger's history. The state at that point includes the effects of a block at
-/// exactly that height or time.
+/// A point in the ledger's history, given as a block height or a time. The bound is inclusive: the
+/// state at that point includes a block with exactly that height or time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
     /// A block height.
@@ -119,9 +119,9 @@ impl Range {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Query {
-    /// The version of a key at a moment, even if it is a deletion.
+    /// Returns the version that a key had at a point in history. The version may be a deletion.
     Get(Bytes, Option<Moment>),
-    /// The keys that had a value at a moment, with their versions.
+    /// Lists the keys that had a value at a point in history, with their versions.
     List(Range, Option<Moment>),
     /// The versions of a key, newest first.
     History {
@@ -310,7 +310,8 @@ pub struct Answer {
 pub struct Entry {
     /// The key that the version belongs to.
     pub key: Bytes,
-    /// The version, or `None` if the one for the requested moment is no longer retained.
+    /// The version, or `None` if the version that the key had at the requested height or time has
+    /// been pruned.
     pub version: Option<Version>,
 }
 

@@ -36,9 +36,9 @@ pub(super) fn refusal() -> Outcome {
     refused(Code::Denied, why)
 }
 
-/// The effect of one change in a transaction, with the version number that it created. If a
-/// transaction changes any key under [`TABLES`], its result lists the effects of all its changes,
-/// separated by spaces.
+/// The effect of one change in a transaction, with the version number that the change created. If a
+/// transaction changes any key under [`TABLES`], its result is a space-separated list of the
+/// effects of all its changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// The key had no value before. It is written as, for example, `c1`.

@@ -18,9 +18,9 @@ pub(super) const ENTRY: u8 = b'e';
 /// key, and the bitwise inverse of the version number (u64), with big-endian integers. The body is
 /// the version.
 const EARLIER: u8 = b'h';
-/// The key of a row that exists only if this ledger was restored from an earlier one. The row
-/// stores the time of this ledger's first block. Versions older than that record heights of the
-/// earlier ledger.
+/// The key of a row that stores the time of this ledger's first block. The row exists only if this
+/// ledger was restored from an earlier ledger. In versions written before that time, block heights
+/// refer to the earlier ledger.
 pub(super) const SUCCEEDED: &[u8] = b"m";
 /// The first byte of the row for a space. The space's key prefix follows, and the body is its owner
 /// and rules.
@@ -94,8 +94,8 @@ impl Version {
         out.extend_from_slice(self.value.as_deref().unwrap_or_default());
     }
 
-    /// Decodes a version. `forgotten` is the highest version number that has been erased. A version
-    /// up to that number is marked as erased, unless it is a deletion.
+    /// Decodes a version. The key's values have been erased up to and including version number
+    /// `forgotten`. If this version is in that range and is not a deletion, it is marked as erased.
     pub(super) fn read(body: &Bytes, forgotten: u64) -> Result<Self, ReadError> {
         let mut cursor = Cursor(body);
         let (number, height, time_us) = (cursor.u64()?, cursor.u64()?, cursor.u64()?);

@@ -33,8 +33,9 @@ const WHO: Bound = Bound {
 pub enum Who {
     /// Any key that may submit transactions. It is written as `everybody`.
     Everybody,
-    /// A member, written as `alice`. If it is a writer, its identity key and all its registered
-    /// clients may write. If it is the owner, only its identity key has the owner's rights.
+    /// A member, written as `alice`. If the member is a writer, its identity key and all its
+    /// registered clients may write. If the member is the owner, only its identity key has the
+    /// owner's rights.
     Member(String),
     /// A member's named client, written as `alice/billing`. It matches whichever key is currently
     /// registered under that name.
@@ -70,9 +71,11 @@ impl Who {
         }
     }
 
-    /// Returns whether `signer` may act as the owner when this principal is the owner. An operation
-    /// that the members approved by vote always may. If the owner is a client, its member may too,
-    /// because the member could register another key under the client's name anyway.
+    /// Returns whether `signer` has the owner's rights, given that `self` is the owner.
+    ///
+    /// An operation that the members approved by vote always has these rights. If the owner is a
+    /// client, the member that registered the client has them too, because that member could
+    /// register its own key under the client's name anyway.
     pub(super) fn owns_as(&self, signer: &Signer) -> bool {
         match (self, signer) {
             (_, Signer::Vote) => true,
@@ -207,14 +210,14 @@ pub struct Keep {
 }
 
 impl Keep {
-    /// The retention rules for keys outside every space (owned key prefix). If such a key is
-    /// deleted, it is removed with its history once the time limit has passed.
+    /// The retention rules for keys that lie outside every space (owned key prefix). After such a
+    /// key is deleted and the retention time has passed, the key is removed with its history.
     pub const OUTSIDE: Self = Self {
         versions: 10,
         seconds: 30 * 86_400,
     };
 
-    /// Returns whether this retains every version that `other` does.
+    /// Returns whether these rules retain at least the versions that the rules `other` retain.
     pub(super) fn covers(self, other: Self) -> bool {
         // Subtracting one with wraparound turns 0, which means no limit, into the highest value.
         let covers = |ours: u32, theirs: u32| ours.wrapping_sub(1) >= theirs.wrapping_sub(1);

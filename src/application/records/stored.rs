@@ -95,8 +95,9 @@ pub(super) fn load(
 /// Builds the state from entries in ascending key order.
 struct Filling<'a> {
     loader: Loader<'a>,
-    /// The page boundaries (fences) seen so far, which are kept in case the input turns out to be
-    /// unsorted. There are far fewer of them than rows.
+    /// The tree's page boundaries (fences) that have been read so far. They are kept so that
+    /// loading can start over if the input turns out to be unsorted. This is cheap, because there
+    /// are far fewer boundaries than rows.
     fences: Vec<Bytes>,
     map: Map,
     edits: Vec<Edit>,
@@ -163,8 +164,8 @@ impl<'a> Filling<'a> {
 /// A buffered reader over a snapshot's chunks.
 struct Stream<'a> {
     chunks: Chunks<'a>,
-    /// The buffered bytes that have not been read yet. Their size is less than that of one row plus
-    /// one chunk.
+    /// The buffered bytes that have not been read yet. The buffer is always smaller than one row
+    /// plus one chunk.
     held: BytesMut,
 }
 

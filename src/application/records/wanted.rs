@@ -19,9 +19,9 @@ use super::rows::{self, ENTRY, Head, SPACE, Version};
 use super::space::Space;
 use crate::crypto::Digest;
 
-/// The tag byte of an internal request that reads raw rows. It is followed by the row count (u8), a
-/// prefix length (u16), and the key at which to start. Only rows that share that many leading bytes
-/// with the start key are returned.
+/// The tag byte of an internal request that reads raw rows. The tag is followed by the row count
+/// (u8), a prefix length n (u16), and the key at which to start. The response contains only rows
+/// whose keys have the same first n bytes as the start key.
 const ROWS: u8 = 0x1f;
 /// How many rows are read per request.
 const PAGE_ROWS: u8 = 64;
@@ -61,12 +61,13 @@ fn read_body(reader: &dyn Reader, row: &[u8]) -> Option<Bytes> {
     (key == row).then_some(body)
 }
 
-/// Returns the key prefix that covers `key`, if values under that prefix are erasable (a
-/// forgettable space).
+/// Returns the prefix of the space (owned key prefix) that contains `key`, if that space's values
+/// are erasable.
 pub(crate) fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [u8]> {
     for length in 1..=key.len() {
         let (prefix, row) = (&key[..length], rows::row(SPACE, &key[..length]));
-        // If no space starts with this prefix, none starts with a longer one either.
+        // Stop if no space's prefix starts with these bytes of the key. A longer part of the key
+        // cannot match a space either.
         let (found, body) = read_rows(reader, &row, row.len(), 1).pop()?;
         if found == row {
             return is_forgettable(prefix, &body).then_some(prefix);
@@ -212,8 +213,9 @@ impl<'a> StandIns<'a> {
         self.head.forgotten
     }
 
-    /// Returns whether an erased version has the salted digest `digest`. Digests are public, so a
-    /// writer could put the same one again, and that must not bring the erased value back.
+    /// Returns whether an erased version of the key has the salted digest `digest`. Digests are
+    /// public, so a writer could store the same digest again in a new version. Doing so must not
+    /// bring the erased value back.
     pub(crate) fn was_forgotten(&self, digest: &Digest) -> bool {
         self.find(1..=self.forgotten(), digest).is_some()
     }
@@ -225,8 +227,8 @@ impl<'a> StandIns<'a> {
         found.map(|(number, _)| number)
     }
 
-    /// Returns the number and digest of each retained version among `numbers`, newest first and
-    /// without deletions. It reads every version once, a page at a time.
+    /// Returns the version number and salted digest of each retained version in the range
+    /// `numbers`, newest first. Deletions are skipped. Each version is read only once, in pages.
     pub(crate) fn digests(
         &self,
         numbers: RangeInclusive<u64>,

@@ -70,8 +70,8 @@ impl Tree {
         found.expect("a member's own tree must have no missing page")
     }
 
-    /// If a single long row makes the leaf for `key` larger than a normal page, returns that leaf's
-    /// size. Otherwise returns 0. It does not read the disk.
+    /// Returns the size of the leaf that `key` belongs in, if that leaf is oversized because it
+    /// holds one long row. Returns 0 for a leaf of normal size. This does not read the disk.
     pub(crate) fn long_row_bytes(&self, key: &[u8]) -> usize {
         let mut node = &self.root;
         while node.level() > 0 {
@@ -109,9 +109,9 @@ impl Tree {
         }))
     }
 
-    /// Encodes [`Tree::entries`] with [`write_row`] and splits the output into pieces. A piece has
-    /// at most `most` bytes, unless it is a single larger leaf. Pieces end at page boundaries, so a
-    /// change affects few of them.
+    /// Encodes [`Tree::entries`] with [`write_row`] and splits the output into pieces of at most
+    /// `most` bytes. A leaf that alone exceeds `most` forms its own piece. Pieces end at page
+    /// boundaries, so a change to the tree affects only a few pieces.
     pub(crate) fn pieces(&self, most: usize) -> impl Iterator<Item = Bytes> + Send + use<> {
         let mut fences = vec![Vec::new()];
         for key in self.fences() {

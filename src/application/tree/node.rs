@@ -43,9 +43,9 @@ enum Place {
     Store(Box<dyn Stored>),
 }
 
-/// An oversized page on disk. While the bytes from one read are still in use, later reads return
-/// the same allocation. A long value is therefore in memory only once, however many results contain
-/// it.
+/// An oversized page on disk, whose readers share one buffer. As long as the buffer from one read
+/// is still in use, later reads return that buffer. A long value is therefore in memory only once,
+/// however many results contain it.
 #[derive(Debug)]
 struct SharedReads {
     stored: Box<dyn Stored>,

@@ -16,7 +16,7 @@ use crate::crypto::{Digest, Domain};
 const LEAF: u8 = 5;
 const INNER: u8 = 6;
 
-/// The limits of a row's body, which is a value plus its metadata.
+/// The length limits for the body of a row. A body is a value plus its metadata.
 pub(crate) const BODY: Bound = Bound {
     field: "row",
     min: 0,

@@ -26,8 +26,9 @@ pub(crate) struct Walk {
     pages: RefCell<BTreeMap<Digest, Page>>,
     /// The total size of `pages`.
     bytes: Cell<usize>,
-    /// The size limit for the recorded pages. Once `bytes` exceeds it, no further page is opened,
-    /// but a scan may always continue until it has returned its first row.
+    /// The size limit for the tree pages that are recorded for the proof. Once `bytes` exceeds the
+    /// limit, reads open no more pages. The exception is a scan that has not yet returned its first
+    /// row.
     bytes_max: usize,
     has_answer: Cell<bool>,
 }
@@ -92,9 +93,9 @@ impl Walk {
     }
 }
 
-/// Builds the subtree with the digest `hash` from `pages`. Each page is used only once, because
-/// forged pages could otherwise share children to form an exponentially large tree. Only empty
-/// leaves may repeat.
+/// Builds the subtree with the digest `hash` from `pages`. Each page may appear in the tree only
+/// once, except for empty leaves. Otherwise a few forged pages could refer to the same children
+/// repeatedly and form an exponentially large tree.
 fn link(hash: &[u8], pages: &mut BTreeMap<Digest, Page>, levels: u8) -> Node {
     let hash = hash.try_into().map(Digest).ok().filter(|_| levels > 0);
     let Some(page) = hash.and_then(|hash| pages.remove(&hash)) else {

@@ -1,9 +1,10 @@
-//! Proves the results of all transactions in a group against one certified header.
+//! Proves the results of a transaction group (the transactions under one client signature) against
+//! one certified header.
 //!
-//! The client rebuilds each receipt from the group that it signed and the results that a member
-//! reports, and checks one combined Merkle path. This verifies the height, the position in the
-//! block, the block's digest and the result of each transaction together. `blocks::proof` has the
-//! self-contained offline proof of a single transaction.
+//! The client rebuilds each receipt from the transactions that it signed and the results that a
+//! member reports. It then checks one combined Merkle path, which verifies each transaction's
+//! height, position in the block, block digest and result. For the self-contained offline proof of
+//! a single transaction, see `blocks::proof`.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,22 +20,23 @@ pub const GROUP_HEADERS_MAX: usize = 64;
 /// certified header. The verifier must already know the group's digest and the client's key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupProof {
-    /// Consecutive headers that end at the certified one. They start one block before the first
-    /// block that executed a proved transaction. There are at most [`GROUP_HEADERS_MAX`].
+    /// Consecutive block headers, ending with the certified header. The list starts with the parent
+    /// of the earliest block that executed one of the proved transactions. It has at most
+    /// [`GROUP_HEADERS_MAX`] entries.
     pub headers: Vec<Header>,
-    /// The executed transactions that this proof does not cover, by their index in the transaction
-    /// group. Such a transaction either executed earlier as part of another group, or is in a block
-    /// too far before the certified header.
+    /// The indexes, within the transaction group, of executed transactions that this proof leaves
+    /// out. A transaction is left out if it already executed as part of another transaction group,
+    /// or if its block is too far below the certified header.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub others: Vec<u32>,
     /// The combined Merkle path for the remaining executed transactions. See [`verify_several`].
     pub path: Vec<Digest>,
 }
 
-/// A member's unverified report about one transaction in a group.
+/// A member's unverified report of where a submitted transaction executed and what its result was.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Told {
-    /// The transaction's zero-based index in the group.
+    /// The transaction's zero-based index among the transactions that its client signed together.
     pub place: u32,
     /// The sequence number that the client gave the transaction.
     pub sequence: u64,
@@ -69,9 +71,11 @@ pub enum GroupProofError {
 }
 
 impl GroupProof {
-    /// Verifies the results that a member reported (`told`) for a transaction group that `client`
-    /// signed. `certified` is the digest of the certified header. Returns the digest of the block
-    /// that executed each reported transaction.
+    /// Verifies the results that a member reported for a group of transactions. Returns, for each
+    /// transaction, the digest of the block that executed it.
+    ///
+    /// `told` contains the member's reports, `client` is the key that signed the transactions, and
+    /// `certified` is the digest of the certified header.
     pub fn check(
         &self,
         (client, group): (&PublicKey, &Digest),

@@ -42,8 +42,8 @@ impl Frontier {
         self.append_with(leaf, |_, _, _| {});
     }
 
-    /// Appends a leaf hash. The leaf and the root of every subtree that it completes are pushed
-    /// onto `completed`, so that [`ReceiptTree::adopt`] need not hash them again.
+    /// Appends a leaf hash. Also pushes onto `completed` the leaf hash and the root of every
+    /// subtree that the leaf completes. [`ReceiptTree::adopt`] can then reuse those hashes.
     pub(crate) fn append_into(&mut self, leaf: Digest, completed: &mut Vec<Digest>) {
         self.append_with(leaf, |_, _, node| completed.push(node));
     }
@@ -55,8 +55,8 @@ impl Frontier {
             .unwrap_or_else(empty_root)
     }
 
-    /// Appends a leaf and calls `completed` with the level, index and hash of the leaf and of every
-    /// node that it completes.
+    /// Appends a leaf. Calls `completed` for the leaf and for the root of every subtree that the
+    /// leaf completes, passing the node's level, index and hash.
     fn append_with(&mut self, leaf: Digest, mut completed: impl FnMut(u8, u64, Digest)) {
         let (mut level, mut index, mut node) = (0, self.size, leaf);
         completed(level, index, node);
@@ -147,11 +147,11 @@ pub struct ReceiptTree<N> {
 }
 
 impl<N: Nodes> ReceiptTree<N> {
-    /// Continues a tree from `frontier` and the stored `nodes`, to which the frontier's own nodes
-    /// are added.
+    /// Reopens a tree from its right edge (`frontier`) and its stored `nodes`. The nodes of the
+    /// right edge are added to the store.
     ///
-    /// Older nodes may be missing, for example after starting from a checkpoint. Proofs that need
-    /// them fail until they are supplied through [`ReceiptTree::fill`].
+    /// Older nodes may be missing, for example after starting from a checkpoint. A proof that needs
+    /// a missing node fails until [`ReceiptTree::fill`] supplies that node.
     pub fn resume(frontier: Frontier, mut nodes: N) -> Self {
         for (level, index, node) in frontier.placed() {
             nodes.put(level, index, node);

@@ -52,8 +52,8 @@ pub const SERVERS_MAX: usize = 256;
 pub const STRAYS_MAX: u32 = 64;
 /// The number of candidate segments that are scanned to find the rarest ones for a request.
 const SCAN_MAX: usize = 1024;
-/// Limits the size of a request to the remaining bytes divided by `CUTS` times the number of
-/// servers. Requests therefore shrink towards the end of a download.
+/// A request asks for at most `remaining_bytes / (CUTS * servers)` bytes. Requests therefore shrink
+/// towards the end of a download.
 const CUTS: u64 = 4;
 /// The timeout for a page request.
 const PAGE_PATIENCE: Span = Span::from_ms(1_500);
@@ -70,8 +70,8 @@ pub struct Assembler {
     missing: Bits,
     /// The missing segments that have no outstanding request.
     todo: Bits,
-    /// For each segment, the number of servers that have it. Servers with the complete snapshot are
-    /// not counted.
+    /// For each segment, the number of servers that have it. Servers that have the complete
+    /// snapshot are not counted, because they make no segment rarer than another.
     rarity: Vec<u16>,
     servers: BTreeMap<MemberId, Server>,
     /// Disconnected servers, whose responses may still arrive after they reconnect.
@@ -82,9 +82,9 @@ pub struct Assembler {
 }
 
 impl Assembler {
-    /// Starts downloading the snapshot `taken`, skipping the segments whose digests are in `held`.
-    /// `seed` randomizes the starting point for each server, so that concurrent downloaders request
-    /// different segments.
+    /// Starts downloading the snapshot that `taken` describes. Segments whose digests are in `held`
+    /// are skipped. `seed` randomizes the first segment that is requested from each server, so that
+    /// members that download at the same time request different segments.
     ///
     /// # Errors
     ///
@@ -164,8 +164,8 @@ impl Assembler {
         Holding::Some(held.to_bytes().into())
     }
 
-    /// Returns the number of connected servers that have segments or have not yet reported what
-    /// they hold.
+    /// Returns the number of connected servers that may be able to supply segments. These are the
+    /// servers that claim to have segments, and those that have not reported yet.
     pub fn hopeful(&self) -> usize {
         self.servers.keys().filter(|who| self.may_give(who)).count()
     }
@@ -481,10 +481,10 @@ impl Assembler {
         wants
     }
 
-    /// Chooses the segments to request from the server `who`, up to `most` bytes but at least one
-    /// segment. It prefers the rarest segments, and searches from that server's cursor. If every
-    /// missing segment is already requested and `who` is idle, it gets a segment that is overdue at
-    /// another server.
+    /// Chooses which segments to request from the server `who`. They total at most `most` bytes,
+    /// but one segment is always allowed. The search starts at that server's cursor and prefers the
+    /// rarest segments. If `who` is idle and every missing segment is already requested, this
+    /// chooses a segment that is overdue at another server.
     fn choose(
         &mut self,
         now: Time,
@@ -535,8 +535,8 @@ impl Assembler {
             .collect()
     }
 
-    /// Makes abandoned segments available again, unless they are still outstanding at another
-    /// server.
+    /// Puts segments whose requests were abandoned back on the list of segments to request. A
+    /// segment is skipped if another server still has a request for it.
     fn reopen(&mut self, segments: &[u32]) {
         for segment in segments {
             let mut others = self.servers.values();

@@ -12,8 +12,9 @@ use crate::machine::{Span, Time};
 
 /// The maximum number of outstanding requests to one server.
 pub const ASKS_MAX: usize = 16;
-/// The maximum number of bytes that may be outstanding at one server. The server's send queue for
-/// us (see `net`) holds this much, and would drop any more.
+/// The maximum number of requested bytes that may be outstanding at one server. This is the
+/// capacity of the server's send queue to us (see `net`), so the server would drop responses beyond
+/// it.
 pub const WINDOW_BYTES_MAX: u64 = 6 << 20;
 /// The initial limit on the bytes that may be outstanding at one server.
 const WINDOW_START: u64 = 64 << 10;
@@ -29,7 +30,8 @@ const SECOND_AFTER: Span = Span::from_ms(400);
 /// The bounds on the request timeout.
 const PATIENCE_MIN: Span = Span::from_ms(1_000);
 const PATIENCE_MAX: Span = Span::from_ms(20_000);
-/// How long to wait before requesting an abandoned segment from the same server again.
+/// After we give up on a request for a segment, how long we wait before asking the same server for
+/// that segment again.
 const AGAIN: Span = Span::from_ms(3_000);
 
 /// The segments that a server claims to have.
@@ -77,7 +79,8 @@ pub(super) struct Server {
     pub(super) strays: u32,
     /// The outstanding page request and its deadline.
     pub(super) page: Option<(u32, Time)>,
-    /// The manifest page whose request we gave up on most recently. It may still arrive.
+    /// The most recent manifest page that we requested but stopped waiting for. The page may still
+    /// arrive.
     late_page: Option<u32>,
     /// The number of page requests that failed or timed out.
     pub(super) refused_pages: u32,
@@ -135,13 +138,15 @@ impl Server {
         }
     }
 
-    /// Returns whether `segment` was abandoned too recently to be requested again.
+    /// Returns whether we gave up waiting for `segment` from this server too recently to ask the
+    /// server for it again.
     pub(super) fn is_late(&self, segment: u32, now: Time) -> bool {
         let given_up = self.late.get(&segment);
         given_up.is_some_and(|at| now - *at < AGAIN)
     }
 
-    /// Returns whether `segment` is outstanding or is remembered as abandoned.
+    /// Returns whether we requested `segment` from this server. This includes remembered requests
+    /// that we have given up on.
     pub(super) fn was_asked(&self, segment: u32) -> bool {
         self.late.contains_key(&segment) || self.is_asked(segment)
     }
@@ -198,8 +203,8 @@ impl Server {
         }
     }
 
-    /// Abandons a segment without penalty, for example because another server supplied it. It may
-    /// still arrive.
+    /// Stops waiting for a segment without penalizing this server, for example because another
+    /// server supplied the segment. The segment may still arrive from this server.
     pub(super) fn spare(&mut self, now: Time, segment: u32, bytes: u64) {
         if self.is_asked(segment) {
             self.remember(now, segment);
