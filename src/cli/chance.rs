@@ -1,8 +1,8 @@
 //! Finds the error probability (`Chance`) to report if a ledger's finality is probabilistic.
 //!
 //! The probability depends on the number of members and on the group engine, which is the protocol
-//! by which all members confirm blocks. For a proof it is derived from the genesis file and the
-//! signed membership changes since then, so no member has to be trusted.
+//! by which all members confirm blocks. When a proof is checked, the probability is derived from
+//! the genesis file and the signed membership changes, so no member has to be trusted.
 
 use std::path::Path;
 
@@ -46,7 +46,7 @@ pub(super) fn write_proof(path: &Path, proof: &Proof, targets: &Targets) -> Resu
     written.map_err(|error| Failure::file(path, &error))
 }
 
-/// Appends a line about the error probability to `text`, if there is one.
+/// Appends a line about the error probability to `text`, unless `chance` is `None`.
 pub(super) fn below(text: String, chance: Option<Chance>) -> String {
     match chance {
         Some(chance) => format!("{text}\nfinality is {}: {chance}", Chance::FINALITY),

@@ -1,8 +1,8 @@
 //! The `dev` command, which runs a test ledger on this machine until it receives a signal.
 //!
 //! It prints `CONSORTIUM_READY=1` once a transaction can be committed. A member that exits is not
-//! restarted, so that users can try out failures. The directory is kept afterwards. `processes`
-//! manages the member processes.
+//! restarted, so that users can try out failures. The directory is kept afterwards. The `processes`
+//! module manages the member processes.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

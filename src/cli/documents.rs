@@ -15,7 +15,8 @@ pub(crate) enum Document {
     Report,
 }
 
-/// For each kind of file, a top-level JSON field that identifies it. The first match counts.
+/// For each kind of file, a top-level JSON field that identifies it. If a file has several of these
+/// fields, the first one in this list decides.
 const MARKS: [(&str, Document); 5] = [
     ("founders", Document::Genesis),
     ("identity", Document::Founder),

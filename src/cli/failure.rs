@@ -14,8 +14,8 @@ use super::{output, system_errors, terminal};
 use crate::api::Problem;
 use crate::client::ClientError;
 
-/// Advice for an operation that is too large. It names the limit on a whole operation, because a
-/// long value hits that limit before the limit on the value itself.
+/// Advice for an operation that is too large. The advice names the size limit for operations,
+/// because a long value exceeds that limit before it exceeds the limit for values.
 pub(super) const SIZE_LIMIT: &str = "a whole operation must fit into transaction_bytes_max of the \
                                      genesis file (131072 bytes by default). The size of a put \
                                      counts the key, the value and 9 more bytes";
@@ -36,7 +36,7 @@ pub(crate) enum Exit {
 /// The causes of a failure that a caller treats specially.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// The reader of standard output went away, as `head` does. The program exits quietly.
+    /// Standard output was closed by its reader, for example by `head`. The program exits quietly.
     OutputClosed,
     Other,
 }
@@ -113,7 +113,8 @@ impl Failure {
         output::print_stderr(&self.to_string());
     }
 
-    /// Completes the advice with the global options, prints the failure and returns its exit code.
+    /// Prints the failure and returns its exit code. The user's global options are first added to
+    /// any commands that the advice suggests.
     pub(crate) fn report(mut self, common: &Common) -> ExitCode {
         self.next = self.next.with_options(common);
         self.print();

@@ -59,8 +59,8 @@ struct Row {
     /// Problems that the member's operator should fix.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
-    /// The committee changes from the genesis file up to the newest view (epoch) that the evidence
-    /// names. The list is empty for view 0.
+    /// The committee changes that are needed to verify the evidence. They lead from the genesis
+    /// file to the newest view (epoch) in the evidence. The list is empty for view 0.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     views: Vec<Step>,
 }

@@ -2,8 +2,8 @@
 //!
 //! A forgettable space is a key prefix whose values can be erased. The chain stores only a salted
 //! digest of each value (called its stand-in), and members store the value separately. A value that
-//! reaches a block can never be erased, so the spaces are looked up before a write is signed. See
-//! `docs/use/forgetting.md`.
+//! is written into a block can never be erased. Before signing a write, the command therefore
+//! checks whether the key is in such a space. See `docs/use/forgetting.md`.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -38,8 +38,8 @@ const SPACES_AGE: Duration = Duration::from_secs(1);
 /// If the input pauses for this long, the key prefixes with erasable values are looked up again.
 /// The program that writes the input may have been waiting for such a prefix to be created.
 const INPUT_PAUSE: Duration = Duration::from_millis(20);
-/// How long a failed refresh of the cached spaces is retried, so that a brief outage does not abort
-/// a long input.
+/// How long to keep retrying if the cached list of key prefixes with erasable values cannot be
+/// refreshed. Retrying keeps a brief outage from aborting a long input.
 const REFRESH_LIMIT: Duration = Duration::from_secs(10);
 const REFRESH_PAUSE: Duration = Duration::from_millis(200);
 

@@ -12,7 +12,7 @@ use crate::blocks::{GENESIS_VERSION, Genesis};
 use crate::membership::register::is_signer_name;
 use crate::node::init::Founding;
 
-/// The maximum length of `--names`.
+/// The maximum number of names in `--names`.
 const NAMES_MAX: usize = 64;
 
 /// The options that `dev` and `init` share.
@@ -91,7 +91,7 @@ impl FoundingArgs {
         })
     }
 
-    /// Rejects names that differ from those of an existing ledger.
+    /// Fails if `--names` differs from the founders' names in the existing ledger.
     pub(crate) fn check_against(&self, founded: &Genesis) -> Result<(), Failure> {
         let names: Vec<&str> = founded.founders.iter().map(|f| f.name.as_str()).collect();
         match self.names.is_empty() || self.names == names {

@@ -13,7 +13,8 @@ use super::processes::MEMBERS_USUAL;
 use super::target::read_genesis;
 use crate::blocks::Genesis;
 
-/// Options that `commands` ignore if `applies` returns true.
+/// A rule that says when options have no effect: the `commands` ignore the `options` if `applies`
+/// returns true.
 struct Rule {
     /// The names of the commands, separated by spaces.
     commands: &'static str,
@@ -38,8 +39,9 @@ const RULES: &[Rule] = &[
         applies: |given| existing_ledger(given).is_some(),
         why: "because the ledger in --dir already exists",
     },
-    // On an existing ledger of another size, `dev` ignores `--members` only if it was given its
-    // default value. Any other mismatch is an error, so it needs no note.
+    // If the ledger already exists with a different number of members, `dev` normally rejects
+    // `--members`. The exception is `--members` with its default value, which is ignored and
+    // therefore needs a note.
     Rule {
         commands: "dev",
         options: "members",

@@ -99,7 +99,7 @@ pub(crate) fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder,
     Ok(founder)
 }
 
-/// Prepares `dir` for a new member of the ledger of `genesis`, keeping any files that exist.
+/// Prepares `dir` for a new member of the ledger that `genesis` defines. Existing files are kept.
 pub(crate) fn furnish(
     dir: &Path,
     name: &str,

@@ -342,9 +342,9 @@ async fn submit_operation(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Votes for a ballot. A ballot on an application operation takes a separate code path. The vote
-/// that passes such a ballot executes the operation, so it returns the application's result instead
-/// of the ballot's state.
+/// Votes for a ballot (a proposal that members vote on). Ballots on application operations are
+/// handled separately, because the deciding vote also executes the operation. That vote returns the
+/// application's result instead of the ballot's state.
 async fn approve(common: &Common, targets: &Targets, id: &Digest) -> Result<ExitCode, Failure> {
     let ballot = ballot(targets, id).await?;
     if ballot.kind == "application" {
@@ -498,7 +498,8 @@ fn own_folder(common: &Common) -> Result<PathBuf, Failure> {
     }
 }
 
-/// Returns the directories of the members that vote: the one in `--dir`, or all in a `dev` ledger.
+/// Returns the directories of the members that will vote. This is the member in `--dir`, or every
+/// member if `--dir` is a `dev` ledger.
 fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
     let dir = common.dir.as_deref().unwrap_or(Path::new("."));
     Ok(match Cluster::read(dir)? {
@@ -530,8 +531,8 @@ async fn request(
 }
 
 /// Returns the operation with which a joining member reports that it has caught up. The report must
-/// name a recent block. The ledger accepts blocks only at certain heights, so this picks the newest
-/// acceptable one.
+/// name a recent block. Only blocks at certain heights may be named, so this function picks the
+/// newest of them.
 async fn caught_up(targets: &Targets) -> Result<Operation, Failure> {
     let status = targets
         .first(async |api, limit| api.status(limit).await)
@@ -543,7 +544,8 @@ async fn caught_up(targets: &Targets) -> Result<Operation, Failure> {
     Ok(Operation::CaughtUp(height, found.digest))
 }
 
-/// Returns the ballot with this id, or the only open ballot about the member with this id.
+/// Looks up a ballot by `id`. If `id` is a member's id instead, returns the only open ballot about
+/// that member.
 async fn ballot(targets: &Targets, id: &Digest) -> Result<BallotEntry, Failure> {
     let found = membership(targets, false).await?;
     if let Some(ballot) = found.ballots.iter().find(|ballot| ballot.id == *id) {

@@ -140,7 +140,8 @@ impl<T: Into<String>> From<T> for NextStep {
 /// Returns the options that select the same ledger as `common`, or `None` if it has none.
 fn ledger_options(common: &Common) -> Option<String> {
     if common.api.is_empty() {
-        // A member that is down cannot report on the others, so prefer the whole test ledger.
+        // If the directory belongs to one member of a test ledger, suggest the whole ledger's
+        // directory. That member may be down, and could then not report on the others.
         let dir = common.dir.as_deref()?;
         return Some(format!("--dir {}", word(test_ledger(dir).unwrap_or(dir))));
     }
@@ -175,7 +176,7 @@ fn test_ledger(dir: &Path) -> Option<&Path> {
     (is_member && parent.join(CLUSTER_FILE).exists()).then_some(parent)
 }
 
-/// Fills the member's directory into a note that the member sent over HTTP.
+/// Replaces the placeholder in a member's status note with the path of that member's directory.
 ///
 /// Members do not reveal their paths, so their notes contain the placeholder `--dir MEMBER_DIR`.
 /// This is a convention of the HTTP API, which members of every release follow.

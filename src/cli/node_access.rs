@@ -71,7 +71,7 @@ pub(crate) fn make_cluster(dir: &Path, plan: &Plan) -> Result<Genesis, Failure> 
     Ok(node::init::found(dir, &cluster, &plan.founding)?)
 }
 
-/// Creates a member's keys and returns its public file.
+/// Creates a member's keys and returns its public description (name, address and public keys).
 pub(crate) fn generate_keys(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
     Ok(keys::generate(dir, name, address).map_err(NodeError::from)?)
 }
@@ -317,7 +317,7 @@ pub(crate) fn ports_beside(dir: &Path) -> BTreeSet<u16> {
         .collect()
 }
 
-/// Returns the public file for the existing keys in `dir`.
+/// Returns the public description (name, address and public keys) of the member in `dir`.
 pub(crate) fn show_keys(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
     Ok(keys::show(dir, name, address).map_err(NodeError::from)?)
 }
@@ -394,8 +394,8 @@ pub(crate) struct Checked {
     pub(crate) timing: CheckedTiming,
 }
 
-/// How many times the disk and network measurement is tried before the configured timeout is
-/// rejected as too short. A single measurement can be slow by chance.
+/// The maximum number of attempts to measure disk and network latency. The configured timeout is
+/// rejected as too short only after all attempts, because one measurement can be slow by chance.
 const SELFTESTS_MAX: usize = 3;
 
 /// The measured disk and network latency, and whether `progress_timeout_least_ms` is long enough
@@ -558,8 +558,8 @@ pub(crate) fn door_of(folder: &Path) -> Result<Option<(String, Option<Genesis>)>
     Ok(Some((format!("http://{}", config.listen_api), genesis)))
 }
 
-/// Returns the path of the initial state file that `restore` writes next to the genesis file
-/// `document`.
+/// Returns the path of a restored ledger's initial state file. `restore` writes it next to the
+/// genesis file, whose path is `document`.
 pub(crate) fn state_file(document: &Path) -> PathBuf {
     node::PredecessorState::path(document)
 }
@@ -569,7 +569,8 @@ pub(crate) fn write_state(carried: &node::PredecessorState, path: &Path) -> Resu
     Ok(carried.write(path).map_err(NodeError::from)?)
 }
 
-/// Returns the founders' directories under `dir`, which are named after them or numbered.
+/// Returns the founders' directories under `dir`. Each directory has the founder's name or a
+/// number.
 pub(crate) fn founder_dirs(dir: &Path, genesis: &Genesis) -> Vec<PathBuf> {
     let folder = |(number, founder): (usize, &Founder)| {
         let named = is_folder_name(&founder.name).then(|| dir.join(&founder.name));

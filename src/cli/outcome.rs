@@ -1,8 +1,9 @@
 //! Describes the result of a transaction for people, for example `done (created)`.
 //!
-//! A result is a code and some bytes whose meaning depends on the operation. The rejection reasons
-//! of `records` are part of the certified result and can never change, so they are reworded here,
-//! for display only. JSON output always contains the original result.
+//! A result is a code and some bytes whose meaning depends on the operation. When the `records`
+//! application rejects an operation, its reason is part of the certified result, so that text can
+//! never change. This module rewords such reasons for display only. JSON output always contains the
+//! original result.
 
 use serde_json::Value;
 
@@ -144,7 +145,8 @@ fn success(kind: Kind, bytes: &[u8]) -> Option<String> {
 }
 
 /// Counts the rows that a write to shared tables created, updated and deleted. `effects` is the
-/// result of the write, which has one word per row, as in `c1 c1 u2`.
+/// result of the write. It has one word per row, and the word's first letter gives the kind of
+/// change. For example, `c1 c1 u2` means two created rows and one updated row.
 fn count_effects(effects: &str) -> Option<String> {
     let (mut created, mut updated, mut deleted) = (0, 0, 0);
     for effect in effects.split_whitespace() {

@@ -27,9 +27,9 @@ use crate::committee::Sizes;
 use crate::node::init::Founding;
 use crate::node::shell_quoting::word;
 
-/// How long members get to stop before they are killed.
+/// How long to wait for members to stop before killing them.
 const END_LIMIT: Duration = Duration::from_secs(8);
-/// How long the ledger gets to become ready.
+/// How long to wait for the ledger to become ready.
 const READY_LIMIT: Duration = Duration::from_secs(30);
 /// The extra time per member process that is added to `END_LIMIT` and `READY_LIMIT`, because all
 /// processes share this machine.
@@ -119,8 +119,8 @@ struct Process {
 }
 
 impl Processes {
-    /// Starts up to `AT_ONCE` members of the ledger in `dir`, and `ready` starts the rest. The
-    /// ledger is created if `dir` is missing or empty.
+    /// Starts the first `AT_ONCE` members of the ledger in `dir`. The `ready` method starts any
+    /// others later. The ledger is created if `dir` is missing or empty.
     pub(crate) fn start(dir: &Path, ledger_options: &LedgerOptions) -> Result<Self, Failure> {
         let cluster = match known(dir)? {
             Some(cluster) => {
@@ -326,8 +326,8 @@ impl Process {
 /// Returns the existing ledger in `dir`, or `None` if `dir` is missing or empty.
 fn known(dir: &Path) -> Result<Option<Cluster>, Failure> {
     if let Some(cluster) = Cluster::read(dir)? {
-        // In a copied directory, `cluster.json` still points to the original members, which must
-        // not start.
+        // If the directory is a copy, its `cluster.json` still lists the original members'
+        // directories. We must not start those members.
         let place = dir.canonicalize();
         let place = place.map_err(|error| Failure::file(dir, &error))?;
         let is_here = |member: &ClusterMember| member.dir.parent() == Some(&place);

@@ -1,8 +1,8 @@
 //! The commands `get`, `block` and `tail`.
 //!
-//! With a genesis file, everything they print is verified against it. Without one, or if this
-//! program cannot verify the state of the ledger's application, `get` compares the members'
-//! responses.
+//! If a genesis file is available, the commands verify everything that they print against it.
+//! Otherwise `get` compares the responses of several members. It also compares responses if this
+//! program cannot verify state proofs for the ledger's application.
 
 mod agreed;
 pub(super) mod proved;
@@ -35,7 +35,7 @@ use crate::crypto::Digest;
 pub(crate) enum Lookup {
     /// The value was printed.
     Found,
-    /// The key has no value, which the failure explains.
+    /// The key has no value. Contains the error to show to the user.
     Absent(Failure),
 }
 
@@ -98,8 +98,8 @@ async fn plain(targets: &Targets, key: &[u8], args: &GetArgs) -> Result<Printed,
     if let Some(genesis) = targets.genesis.as_ref().filter(|it| is_provable(it)) {
         if targets.members.len() == 1 {
             // We have only one member to ask. If it is still catching up, it would return a valid
-            // proof of an old state. Such a member rejects unproved reads, so send one first to
-            // detect this.
+            // proof of an old state. To detect that, first send a read that asks for no proof,
+            // because a member rejects such reads while it catches up.
             targets.first(ask).await?;
         }
         let progress = Progress::ask(targets).await?;

@@ -105,7 +105,7 @@ fn written_keys(operation: &[u8]) -> Vec<Bytes> {
     key.map(Bytes::copy_from_slice).into_iter().collect()
 }
 
-/// Looks up the space that denied a write to one of `keys`.
+/// Looks up the space (a key prefix with access rules) whose rules denied a write to one of `keys`.
 async fn denying_space(client: &Client, keys: Vec<Bytes>, outcome: &Outcome) -> Option<Space> {
     // The reason is part of the certified result, so it always has the form
     // `space PREFIX of OWNER: WHY`.

@@ -1,9 +1,10 @@
 //! The `restore` command, which creates a new ledger (a successor) to continue one that can no
 //! longer commit.
 //!
-//! It verifies one member's directory or an archive, and writes the last state together with a new
-//! genesis file that names the old chain's last block. No vote approves a successor, so the
-//! founders must compare its chain id by hand. See `docs/operate/recover.md`.
+//! The command verifies one member's directory or an archive. It then writes the old ledger's last
+//! state, and a new genesis file that names the old ledger's last block. Members do not vote on a
+//! successor, so its founders must check by hand that they all have the same chain id. See
+//! `docs/operate/recover.md`.
 //!
 //! Invariants:
 //! - Nothing is written if the source fails verification, and no file is overwritten.
@@ -198,8 +199,8 @@ fn tell(args: &RestoreArgs, dir: Option<&Path>, source: &Source<'_>, made: &Made
     }
 }
 
-/// Returns the founders in `--founder`, or else the member in `dir`, whose keys are created if
-/// needed.
+/// Returns the new ledger's founders, as given by `--founder`. Without that option, the member in
+/// `dir` is the only founder, and its keys are created if needed.
 fn founders(args: &RestoreArgs, dir: Option<&Path>) -> Result<Vec<Founder>, Failure> {
     let Some(dir) = dir.filter(|_| args.founder.is_empty()) else {
         return keys::founders(&args.founder);
@@ -278,8 +279,8 @@ fn successor(
     })
 }
 
-/// Copies the erasable (forgettable) values, which are stored outside the state, from the old
-/// ledger to a directory next to the new genesis file `out`.
+/// Copies the old ledger's erasable (forgettable) values to a directory next to `out`, the new
+/// genesis file. They need a separate copy because they are stored outside the state.
 fn carry_forgettable(source: &Source<'_>, legacy: &Legacy, out: &Path) -> Result<(), Failure> {
     let objects;
     let origin = match source {

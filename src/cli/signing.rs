@@ -1,8 +1,8 @@
 //! Chooses the key that signs a transaction.
 //!
-//! It is either a client key in `$CONSORTIUM_HOME` or a member's identity key. An identity key is
-//! only ever read from `--dir` (by default the working directory) or from a member of the `dev`
-//! ledger there.
+//! The key is either a client key in `$CONSORTIUM_HOME` or a member's identity key. An identity key
+//! is read only from `--dir`, which defaults to the working directory. If `--dir` is a `dev`
+//! ledger, the key is read from one of its members' subdirectories.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -45,9 +45,9 @@ impl Signing {
         }
     }
 
-    /// Returns the key that `--key` or `--as` names, or else the identity key of the member in
-    /// `--dir`. If `--dir` is a `dev` ledger, the member named `preferred` signs, or else the first
-    /// member.
+    /// Returns the key that `--key` or `--as` names. Without those options, returns the identity
+    /// key of the member in `--dir`. If `--dir` is a `dev` ledger, it uses the member named
+    /// `preferred`, falling back to the first member.
     pub(crate) fn or_member(
         &self,
         common: &Common,
@@ -71,7 +71,8 @@ impl Signing {
         identity(folder)
     }
 
-    /// Returns `common` with `--dir` narrowed to the member that `--as` names.
+    /// Returns a copy of `common` in which `--dir` is the directory of the member that `--as`
+    /// names.
     pub(crate) fn of_member(&self, common: &Common) -> Result<Common, Failure> {
         let named = self.member.as_ref().map(|name| folder_of(common, name));
         Ok(Common {

@@ -43,8 +43,8 @@ pub(crate) struct StartArgs {
     pub(crate) until_input_ends: bool,
 }
 
-/// How long to wait for a previous, killed process of this member to release its ports and its lock
-/// on the data directory.
+/// How long to wait for the member's ports and data directory lock. An earlier process that was
+/// just killed may still hold them.
 const LEFT_BEHIND_MAX: Duration = Duration::from_secs(2);
 /// How often the progress of a start is updated.
 const SHOW_EVERY: Duration = Duration::from_millis(200);

@@ -1,8 +1,9 @@
 //! The `status` command, which queries all members in parallel and prints one row for each.
 //!
-//! A member that is unreachable or still starting is listed too. The condition of the whole ledger
-//! (live, stalled or dead) is the worst one that more than f members report, so a few lying or
-//! partitioned members cannot raise a false alarm. See `docs/operate/monitor.md`.
+//! A member that is unreachable or still starting is listed too. Each member reports whether the
+//! ledger is live, stalled or dead. The command shows the worst condition that more than f members
+//! report, so that a few lying or partitioned members cannot raise a false alarm. See
+//! `docs/operate/monitor.md`.
 
 use std::cmp::Reverse;
 use std::path::Path;
@@ -42,7 +43,7 @@ struct Report {
     /// Why the ledger is stalled or dead, or `None` if it is live.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
-    /// The newest view (epoch). The next field lists its committee, ordered by index.
+    /// The number of the newest view (epoch).
     view: Option<ViewId>,
     committee: Vec<SeatEntry>,
 }
@@ -171,8 +172,9 @@ pub(crate) fn voice<'a>(serving: impl Iterator<Item = &'a Status> + Clone) -> Op
     highest(serving, |status| status.views.condition)
 }
 
-/// Returns the status with the (f + 1)th highest value of `of`, so that at least one correct member
-/// reports that value or a higher one. Observers count only if no committee member responded.
+/// Ranks the members' statuses by the key function `of`, and returns the (f + 1)th highest. At
+/// least one correct member then reports that value or a higher one. Observers count only if no
+/// committee member responded.
 fn highest<'a, K: Ord>(
     serving: impl Iterator<Item = &'a Status> + Clone,
     of: impl Fn(&Status) -> K,
@@ -191,8 +193,8 @@ fn highest<'a, K: Ord>(
     voices.get(borne.min(voices.len() - 1)).copied()
 }
 
-/// Returns the reason why the ledger is not live, according to the status `spoken`. Adds a hint
-/// about `restore` if more than f members are down.
+/// Returns the reason why the ledger is not live. It is taken from `spoken`, the member status that
+/// represents the whole ledger. Adds a hint about `restore` if more than f members are down.
 fn reason(spoken: &Status, silent_count: usize) -> Option<String> {
     let reason = spoken.views.reason.as_ref()?;
     let borne = spoken.order.faults_tolerated;
@@ -304,8 +306,9 @@ impl Report {
         let quorum = newest.map(|status| status.order.quorum);
         let borne = newest.map(|status| status.order.faults_tolerated);
         let spoken = voice(serving);
-        // If possible, take the committee from the same member as the ledger's condition. The list
-        // of members with lost keys is then consistent with that condition.
+        // If possible, take the committee list and the ledger's condition (live, stalled or dead)
+        // from the same member's status. The members shown as having lost their keys then match
+        // that condition.
         let seats = spoken.filter(|s| newest.is_some_and(|n| n.order.view == s.order.view));
         let seats = seats.or(newest);
         let silent_count = answers.iter().filter(|answer| answer.is_err()).count();
@@ -325,8 +328,8 @@ impl Report {
         report
     }
 
-    /// Adds a note to each member that reports a worse condition than the ledger's, which indicates
-    /// a problem with that member.
+    /// Adds a note to each member whose reported condition (live, stalled or dead) is worse than
+    /// the overall result. Such a report indicates a problem with that member.
     fn note_dissent(&mut self) {
         let (condition, quorum) = (self.condition, self.quorum);
         for part in self.members.iter_mut().map(|row| &mut row.part) {

@@ -1,7 +1,7 @@
 //! The `submit` command for a single operation. `submit_lines` handles standard input.
 //!
-//! A transaction that executed but was rejected still has its result printed, and then exits
-//! with 1.
+//! If the transaction executes but is rejected, the command prints its result and then exits with
+//! code 1.
 
 use std::process::ExitCode;
 

@@ -75,8 +75,8 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
     let (mut code, mut failure) = (ExitCode::SUCCESS, None);
     let mut known = KnownSpaces::default();
     let mut rejections = Rejections::default();
-    // A line that must be sent alone waits for the earlier lines, and later lines wait for its
-    // result.
+    // Some lines must be sent alone, for example one that creates a key prefix with erasable
+    // values. Such a line waits for all earlier lines, and later lines wait for its result.
     let (mut waiting, mut is_alone) = (None, false);
     loop {
         if under_way.is_empty() {
@@ -229,8 +229,9 @@ impl Source {
     }
 }
 
-/// Rejects input whose lines end with a bare carriage return. A pipe is split at line feeds, so
-/// such input arrives as one piece, and a leading comment would silently hide all of it.
+/// Rejects input whose lines end with a bare carriage return. We split piped input at line feeds,
+/// so such input would be read as a single line. If it began with a comment, all of it would be
+/// silently ignored.
 fn one_line(text: &str) -> Result<&str, Failure> {
     match text.trim_end().contains('\n') {
         false => Ok(text),

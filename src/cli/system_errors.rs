@@ -10,8 +10,8 @@ use rustix::io::Errno;
 
 use super::next_step::{NextStep, Piece, next};
 
-/// Returns advice for the system error that caused `error`, or `None` if there is no such cause or
-/// no specific advice for it.
+/// If `error` was caused by an operating system error, returns advice for that error. Returns
+/// `None` if there is no specific advice.
 pub(crate) fn of(error: &(dyn Error + 'static)) -> Option<NextStep> {
     let error = cause(error)?;
     if error.kind() == io::ErrorKind::InvalidData {

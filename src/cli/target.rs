@@ -1,8 +1,8 @@
 //! Finds the members that a command contacts, and the genesis file that it verifies against.
 //!
-//! They come from `--api`, from a `dev` ledger's `cluster.json`, or from one member's settings. If
-//! a genesis file is available, a member that serves another ledger is treated as an error, because
-//! ports are easily reused.
+//! They come from `--api`, from a `dev` ledger's `cluster.json`, or from one member's settings. A
+//! port may since have been reused by a member of another ledger. If a genesis file is available,
+//! the command detects this and reports an error.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -253,7 +253,8 @@ impl Targets {
         })
     }
 
-    /// Returns the HTTP client of every member, including observers, which forward submissions.
+    /// Returns an HTTP client for every member. Observers are included, because they forward
+    /// submissions to the members.
     pub(crate) fn doors(&self) -> Vec<Api> {
         self.members.iter().map(|m| m.api.clone()).collect()
     }
@@ -402,8 +403,8 @@ impl Targets {
         asked.map_err(|heard| self.in_vain(&heard))
     }
 
-    /// Sends `ask` to all members in parallel. A member that is much slower than the first counts
-    /// as silent.
+    /// Sends `ask` to all members in parallel. A member that is much slower than the first to
+    /// respond is treated as timed out.
     pub(crate) async fn every<T>(
         &self,
         ask: impl AsyncFn(Api, Duration) -> Result<T, AskError>,
@@ -427,8 +428,8 @@ impl Targets {
         &self.asks
     }
 
-    /// Returns the successful responses. If there are none, it fails, preferring an error response
-    /// to a connection error as the reason.
+    /// Returns the successful responses, or fails if there are none. The failure reports a member's
+    /// error response if there is one, and otherwise a connection error.
     pub(crate) fn heard<T>(&self, answers: Vec<Result<T, AskError>>) -> Result<Vec<T>, Failure> {
         let (mut heard, mut why) = (Vec::new(), AskError::Silent);
         for answer in answers {

@@ -58,8 +58,8 @@ pub(crate) struct Report {
     pub(crate) views: u64,
     pub(crate) checkpoints: u64,
     pub(crate) signatures: u64,
-    /// For the `quorum-broadcast` finality protocol: how many completed rounds have their
-    /// signatures stored in the member's directory.
+    /// The number of completed rounds whose signatures are stored in the member's directory. It
+    /// applies only to the `quorum-broadcast` finality protocol.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) finished_rounds: Option<u64>,
     pub(crate) seconds: f64,
@@ -78,14 +78,15 @@ pub(crate) struct Report {
     pub(crate) successor_of: Option<Link>,
 }
 
-/// The block of an earlier ledger that this ledger was restored from, and how thoroughly that link
-/// was checked.
+/// Identifies the earlier ledger and block that this ledger was restored from, and says how
+/// thoroughly that origin was checked.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Link {
     #[serde(flatten)]
     predecessor: Predecessor,
-    /// How the link was checked: `named` if it was not checked, `document` if the earlier ledger's
-    /// genesis file matches, or `replayed` if its whole chain was verified and ends at that block.
+    /// How this ledger's origin in an earlier ledger was checked. `named` means that it was not
+    /// checked. `document` means that the earlier ledger's genesis file matches. `replayed` means
+    /// that the whole earlier chain was verified and ends at the stated block.
     followed: &'static str,
 }
 
@@ -202,7 +203,8 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Failur
     })
 }
 
-/// Returns the report for a genesis file alone, when only the link to its predecessor is checked.
+/// Returns an initial report that covers only the genesis file. It is used when the command checks
+/// nothing except which earlier ledger this one was restored from.
 fn of_genesis(genesis: &Genesis) -> Report {
     let header = genesis.header();
     Report {
@@ -269,8 +271,8 @@ pub(crate) fn follow(
     Ok(())
 }
 
-/// Verifies the predecessor's directory or archive, if one was given, and returns its location and
-/// the results.
+/// Verifies the directory or archive of the earlier ledger that this one was restored from, if the
+/// user gave one. Returns its location and the results.
 fn predecessor_read(
     common: &Common,
     args: &VerifyArgs,
@@ -398,9 +400,9 @@ fn is_of_other(dir: &Path, genesis: &Genesis) -> bool {
     own.is_ok_and(|own| own.chain() != genesis.chain())
 }
 
-/// Returns the name of the founder whose identity key is `key`, if it is still a member after the
-/// committee changes in `steps`. Returns `None` for a member that joined later, because the proof
-/// cannot rule out that it copied another member's name.
+/// Returns the name of the founder whose identity key is `key`. The founder must still be a member
+/// after the committee changes in `steps`. Returns `None` for a member that joined later, because
+/// it could have copied another member's name and the proof would not show that.
 fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<String> {
     let founders = || genesis.founders.iter();
     let name = &founders().find(|it| it.identity == *key)?.name;

@@ -22,7 +22,7 @@ const TIMEOUT_MS_FIRST: u64 = 1_000;
 /// checks whether the member is still alive.
 const LOOK_MS: (u64, u64) = (100, 2_000);
 /// The capacity of the token bucket that limits resends to other members. A resend costs ten
-/// tokens, so this allows a burst of 32.
+/// tokens, so a full bucket allows a burst of 32 resends.
 const TENTHS_MAX: u32 = 320;
 
 /// The response time estimate, and the budget for resending submissions to other members.
@@ -60,9 +60,9 @@ impl Backoff {
         });
     }
 
-    /// Doubles the timeout after a request has gone unanswered for `waited`. If several requests
-    /// time out together, the timeout doubles only once, because `waited` is then below the new
-    /// timeout.
+    /// Doubles the timeout after a request has gone unanswered for `waited`. It does nothing if
+    /// `waited` is below the current timeout, so several requests that time out together double the
+    /// timeout only once.
     pub(crate) fn silent(&mut self, waited: Duration) {
         if waited >= self.timeout() {
             self.doublings = (self.doublings + 1).min(8);
@@ -98,7 +98,8 @@ impl Backoff {
         Duration::from_millis((base << self.doublings).min(TIMEOUT_MS_MAX))
     }
 
-    /// Returns the usual response time, after which a silent member should be probed.
+    /// Returns the usual response time. The client probes a member that takes longer than this to
+    /// respond.
     pub(crate) fn usual(&self) -> Duration {
         let (least, most) = LOOK_MS;
         let usual = self

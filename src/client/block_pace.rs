@@ -1,8 +1,8 @@
 //! Chooses a transaction's expiry from the observed block rate.
 //!
 //! Expiry is counted in blocks, and members must remember every transaction until it expires. On a
-//! busy ledger that costs a lot of memory, so the client asks for only about a minute's worth of
-//! blocks.
+//! busy ledger that costs a lot of memory, so the client sets the expiry only about a minute's
+//! worth of blocks ahead.
 
 use std::time::Duration;
 

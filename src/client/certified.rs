@@ -1,7 +1,7 @@
 //! Reads the value of a key with a proof that leads back to the genesis file.
 //!
-//! The client trusts nothing in a response except what its proof shows. `freshness` decides how
-//! many members are asked and which response is used.
+//! The client trusts nothing in a response except what its proof shows. The `freshness` module
+//! decides how many members are asked and which response is used.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

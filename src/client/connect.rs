@@ -34,8 +34,8 @@ use super::transport::AskError;
 
 /// The timeout for connecting. It is short because another member can be tried instead.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long an idle connection is reused. This is shorter than the server's idle timeout in every
-/// release, so that the client does not reuse a connection that the member is closing.
+/// How long an idle connection may be reused. This is shorter than the idle timeout of every server
+/// release, so that the client never reuses a connection while the server is closing it.
 const IDLE: Duration = Duration::from_secs(4);
 
 /// The maximum number of redirects that one request follows.

@@ -24,8 +24,8 @@ pub enum ClientError {
         /// The last connection error.
         reason: String,
     },
-    /// The request was rejected, either by enough members that one of them must be correct, or by
-    /// the client's own validation.
+    /// The request was rejected. Either the client's own validation failed, or so many members
+    /// rejected the request that at least one of them must be correct.
     #[error("refused: {}", problem.message)]
     Refused {
         /// The reason for the rejection.

@@ -1,9 +1,9 @@
 //! Checks the events that a member streams against the receipt log, without any I/O.
 //!
 //! The receipt log is a Merkle tree with one receipt for each executed transaction. A receipt
-//! proves an event's sequence, height, client key and result, and has the digest of the signed
-//! transactions that contain its operation. The headers that lead to the certificate prove the time
-//! and the index in the block.
+//! proves an event's sequence number, height, client key and result. It also proves the operation,
+//! because it contains the digest of the client's signed transactions. Block headers, which are
+//! hash-linked to a certified header, prove the event's time and its index in the block.
 //!
 //! The event (the claim) and its proof may come from different members, so checking has two steps:
 //! [`EventChecker::facts`] verifies a proof, and [`EventChecker::compare`] checks a claim.
@@ -44,8 +44,8 @@ pub(crate) struct CheckedEvent {
     pub(crate) event: DetailedEvent,
     /// The header of its block.
     pub(super) header: Header,
-    /// The keys that its operation concerns, or `None` if this program lacks the ledger's
-    /// application.
+    /// The keys that the event's operation concerns, or `None` if this program was built without
+    /// the ledger's application.
     pub(super) keys: Option<Vec<Bytes>>,
     /// Whether the proof also covers the event's index in its block and the JSON form of its
     /// operation.
@@ -73,9 +73,9 @@ impl EventChecker {
         Self { rules, application }
     }
 
-    /// Verifies `proof` and returns the proved facts about the events in `sequences`. The proof may
-    /// cover only the first events. The committee that signed its certificate must already have
-    /// been verified and added to the [`Rules`].
+    /// Verifies `proof` and returns the proved facts about the events in `sequences`. A proof is
+    /// allowed to cover only a prefix of `sequences`. The [`Rules`] must already contain the
+    /// committee that signed the proof's certificate.
     pub(crate) fn facts(
         &self,
         proof: &EventProof,

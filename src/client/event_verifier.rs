@@ -5,11 +5,12 @@
 //!
 //! 1. one proof for the whole batch from `GET /v1/receipts`, from any member;
 //! 2. the same block from f + 1 members;
-//! 3. the offline proof of each transaction, which members give until the transaction expires.
+//! 3. the offline proof of each transaction, which members serve until the transaction expires.
 //!
-//! The last two work with members of earlier releases. There is no unverified mode, so a member
-//! gains nothing by pretending to run an earlier release. Fields that a proof does not cover (see
-//! `event_check`) are compared with other members, and accepted if none of them disagrees.
+//! The last two kinds of evidence are also available from members that run earlier releases. There
+//! is no unverified mode, so a member gains nothing by pretending to run an earlier release. Fields
+//! that a proof does not cover (see `event_check`) are compared with other members, and accepted if
+//! none of them disagrees.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,8 +32,9 @@ const EVIDENCE_LIMIT: Duration = Duration::from_secs(10);
 /// How long to wait for other members to confirm or contradict a field that no proof covers. If
 /// none of them responds in time, the field is accepted.
 const CONFIRM_LIMIT: Duration = Duration::from_secs(2);
-/// How long a confirmed signer name is cached, measured by block timestamps. A filtered stream
-/// hides the operations that change names, so this bounds how long an outdated name is accepted.
+/// How long a confirmed signer name is cached, measured by block timestamps. On a filtered stream,
+/// the client does not see the operations that change names. This limit bounds how long it then
+/// accepts an outdated name.
 const NAME_LIFETIME_US: u64 = 60_000_000;
 /// The maximum number of cached signer names. At this limit, the cache is cleared.
 const NAMES_MAX: usize = 4096;
@@ -73,9 +75,9 @@ struct Memory {
     names: BTreeMap<PublicKey, Name>,
     /// The ledger is known to have at least this many events.
     events_count: u64,
-    /// Verified headers, starting at the block of the next event. An offline proof may be certified
-    /// at a later block than its event, and these headers connect the two. They span at most the
-    /// number of blocks for which a transaction is valid.
+    /// Verified headers, starting at the block of the next event. A transaction's proof may carry
+    /// the certificate of a later block, and these headers link the transaction's block to that
+    /// one. The map covers at most a transaction's lifetime in blocks.
     headers: BTreeMap<u64, Header>,
 }
 
@@ -116,8 +118,8 @@ impl EventVerifier {
         }
         let mut verified = VecDeque::new();
         for checked in self.events(member, &events).await? {
-            // The member's filter may have skipped events before this one. This event is verified,
-            // so those sequence numbers are known to exist.
+            // The member's filter may have skipped events before this one. The skipped events must
+            // exist, because this later event has been verified.
             while let Some(passed @ Chosen::Passed { .. }) = claims.pop_front() {
                 verified.push_back(passed);
             }
@@ -126,8 +128,8 @@ impl EventVerifier {
         Ok(verified)
     }
 
-    /// Verifies the events in `claims`, which are in ascending order. The result may cover only the
-    /// first events, but covers at least one.
+    /// Verifies the events in `claims`, which are in ascending order. Returns a non-empty prefix of
+    /// them, which may be shorter than `claims`.
     async fn events(
         &self,
         member: usize,
@@ -186,8 +188,8 @@ impl EventVerifier {
         Ok(self.hedge.first(EVIDENCE_LIMIT, prove).await?.1)
     }
 
-    /// Verifies the events in the first block of `claims` by fetching that block from f + 1
-    /// members. Returns `None` if too few members are listed or respond.
+    /// Verifies the leading events in `claims` that belong to one block, by fetching that block
+    /// from f + 1 members. Returns `None` if the client knows too few members or too few respond.
     async fn agreement(
         &self,
         claims: &[&DetailedEvent],
@@ -248,7 +250,8 @@ impl EventVerifier {
         })
     }
 
-    /// Returns the header at `height` by following the links down from the nearest verified one.
+    /// Returns the header at `height`. It is verified by following the parent hashes back from the
+    /// nearest verified header.
     async fn header(&self, member: usize, height: u64) -> Result<Header, AskError> {
         let above = lock(&self.memory).nearest_header(height);
         let mut header = above.ok_or_else(|| malformed("no certified header covers the event"))?;
@@ -268,7 +271,8 @@ impl EventVerifier {
         Ok(header)
     }
 
-    /// Compares the unproved fields of `events`, which are all in one block, with other members.
+    /// Asks other members to confirm the fields of `events` that no proof covers. All the events
+    /// must be in one block.
     async fn confirm_unproved(
         &self,
         member: usize,
@@ -337,8 +341,8 @@ impl EventVerifier {
         let Err(refusal) = self.batch_proof(&[last]).await else {
             return Ok(());
         };
-        // A member of an earlier release may be unable to prove that the event exists: it has no
-        // batch proofs, and its application may have no state proofs. Such a member is believed
+        // A member that runs an earlier release may be unable to prove that the event exists,
+        // because it serves no batch proofs and possibly no state proofs. We believe such a member
         // unless another member lacks the event.
         let is_undisputed = is_unknown_path(&refusal) && tally.lag == 0;
         if is_undisputed || self.certified_events_count(member).await > Some(last) {
@@ -348,7 +352,8 @@ impl EventVerifier {
         Err(Rejected::Unsupported(reason))
     }
 
-    /// Returns the number of events before the newest state that `member` can prove.
+    /// Asks `member` to prove its newest certified state, and returns the number of events that had
+    /// executed by then.
     async fn certified_events_count(&self, member: usize) -> Option<u64> {
         let value = self.doors.0[member].value(b"any", true, CONFIRM_LIMIT);
         let proof = value.await.ok()?.proof?;
@@ -375,7 +380,8 @@ impl EventVerifier {
         }
         let vote = |other: usize| async move {
             let theirs = self.doors.0[other].whole_block(height, CONFIRM_LIMIT);
-            // Each member lists the signers whose votes it received first, so those may differ.
+            // Do not compare the certificate's signers. Each member keeps the votes that it
+            // received first, so correct members can list different signers.
             Vote::on(theirs.await, |it| {
                 (it.digest, it.kind) == (block.digest, block.kind)
                     && it.transactions == block.transactions
@@ -407,8 +413,8 @@ impl EventVerifier {
         Rejected::Unsupported(format!("the members disagree about block {height}"))
     }
 
-    /// Returns the fault threshold f. It is at least 1, because a faulty member could hide that the
-    /// committee has grown and make f appear to be 0.
+    /// Returns the fault threshold f, but at least 1. If f appears to be 0, a faulty member may be
+    /// hiding from us that the committee has grown.
     pub(super) fn faults(&self) -> usize {
         let listed = Sizes::of(self.doors.0.len().max(1)).f;
         self.rules.faults().max(listed).max(1)
@@ -427,7 +433,7 @@ impl Memory {
     }
 }
 
-/// A block that no proof and no other member contradicts.
+/// A block that has been checked against proofs and other members, without finding a contradiction.
 pub(crate) struct CheckedBlock {
     pub(crate) block: DetailedBlock,
     /// Whether proofs or other members confirm its header and all its transactions.

@@ -11,7 +11,8 @@ use tokio::time::Instant;
 use super::AskError;
 use crate::api::{Chosen, Event, Problem};
 
-/// The maximum size of one message, which fits the largest operation in hex and the other fields.
+/// The maximum size of one stream message. It leaves room for the largest operation in hex and for
+/// the event's other fields.
 const EVENT_BYTES_MAX: usize = 8 << 20;
 
 /// An open event stream from one member. Its events are not verified.

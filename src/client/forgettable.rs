@@ -5,8 +5,9 @@
 //! value and checks it against the digest.
 //!
 //! Invariants:
-//! - A write succeeds only after f + 1 members, or all listed members if there are fewer, have
-//!   stored the value, unless the ledger no longer needs it.
+//! - A write succeeds only after f + 1 members have stored the value. If the client knows fewer
+//!   members, all of them must store it. The exception is a value that the ledger no longer needs,
+//!   for example because it was erased meanwhile.
 //! - A read never returns bytes that do not match the digest.
 
 use std::time::Duration;
@@ -31,12 +32,13 @@ use crate::committee::Height;
 
 /// The maximum number of values that one client uploads at once. Further uploads wait.
 pub(super) const DELIVERIES_MAX: usize = 8;
-/// The number of failed connections after which a lookup of spaces gives up. After a member
-/// restarts, the first attempts can fail because they reuse connections to the old process.
+/// The client looks up which key prefixes have erasable values, and gives up after this many failed
+/// connections. It retries because, after a member restarts, the first attempts may reuse dead
+/// connections to the old process.
 const LOOKUP_BREAKS_MAX: usize = 8;
-/// The pause before a lookup of spaces is retried.
+/// The pause before the client retries looking up which key prefixes have erasable values.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
-/// The first and the longest pause before retrying an upload. The pause doubles in between.
+/// The initial and the maximum pause before retrying an upload. The pause doubles after each retry.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 /// How long the remaining uploads may continue once enough members have the value. Members that
 /// miss it fetch it from the others later.
@@ -101,7 +103,8 @@ impl Members {
         });
         let has_none = |said: &Problem| ["invalid", "unknown_path"].contains(&&*said.code);
         let mut next = match self.query_since(known, query, rules).await {
-            // Without a genesis file nothing can be verified, so we trust the members here too.
+            // The members say that the ledger does not support this query. Without a genesis file
+            // we cannot verify anything, so we believe them.
             Err(AskError::Problem(said)) if rules.genesis().is_none() && has_none(&said) => None,
             first => Some(first?),
         };
@@ -140,8 +143,8 @@ impl Client {
     /// Writes `value` under `key` in a forgettable space, so that it can be erased later. It first
     /// commits a salted digest of the value, and then uploads the value itself.
     ///
-    /// If the result code is 0, f + 1 members have stored the value durably, or all listed members
-    /// if there are fewer.
+    /// If the result code is 0, f + 1 members have stored the value durably. If the client knows
+    /// fewer members, all of them have stored it.
     ///
     /// If the process stops between the two steps, the ledger has a digest without a value. Call
     /// this method again to repair that. In a write-once space the second write is rejected, but
@@ -220,7 +223,8 @@ impl Client {
     ) -> Result<Vec<Space>, ClientError> {
         self.shared.refresh_height().await?;
         let (members, known) = (self.members()?, self.shared.present());
-        // This lookup precedes a write, so it has to survive a member's restart as the write does.
+        // A write depends on this lookup. Writes survive a member's restart, so the lookup must be
+        // retried too.
         let deadline = Instant::now() + self.shared.options.limit;
         let mut breaks = 0;
         loop {
@@ -304,8 +308,8 @@ impl Client {
         Ok(submitted)
     }
 
-    /// Uploads `salted`, which was written at `height`, until enough members have it or the ledger
-    /// no longer needs it.
+    /// Uploads the value in `salted`, whose digest was committed at `height`. Stops when enough
+    /// members have the value or the ledger no longer needs it.
     async fn deliver(&self, salted: &Salted, height: Height) -> Result<(), ClientError> {
         let (shared, limit) = (&self.shared, self.shared.options.limit);
         let _place = shared.deliveries.acquire().await;
@@ -356,9 +360,9 @@ impl Client {
         })
     }
 
-    /// Returns whether the value still has to be uploaded. It does if its salted digest is in the
-    /// key's history and the owner has not erased it. If we could read only part of the history, we
-    /// assume that it does.
+    /// Returns whether the value still has to be uploaded. That is the case if its salted digest is
+    /// in the key's history and the owner has not erased the value. Also returns true if we could
+    /// read only part of the history.
     async fn is_wanted(&self, salted: &Salted, height: Height) -> Result<bool, ClientError> {
         let (versions, is_whole) = self.versions(&salted.key, height).await?;
         let mut versions = versions.iter();
@@ -366,8 +370,8 @@ impl Client {
         Ok(found.map_or(!is_whole, |version| !version.is_forgotten))
     }
 
-    /// Returns the newest versions of `key`. The flag is true if they are the key's whole history
-    /// and were read at the height `known` or later.
+    /// Returns the newest versions of `key`, and whether that list is complete. It is complete if
+    /// it holds the key's whole history and was read at the height `known` or later.
     pub(super) async fn versions(
         &self,
         key: &Bytes,

@@ -3,10 +3,11 @@
 //! A proof shows that a value was once in the ledger, but not that it is current: a member that is
 //! cut off or dishonest can prove an old state. A read therefore takes the newest of f + 1 answers,
 //! at least one of which comes from a correct member. If fewer members answer, the read still
-//! succeeds, but the result is marked as possibly stale. The exception is a client that lists too
-//! few members to compare, and whose member reports that it is in contact with a quorum.
+//! succeeds, but the result is marked as possibly stale. There is one exception, for a client that
+//! has too few members' addresses to compare answers. Its result is not marked if the answering
+//! member reports that it can reach a quorum.
 //!
-//! [`Freshest`] is the rule without I/O, and [`read`] applies it to members.
+//! [`Freshest`] implements this rule without I/O, and [`read`] sends the requests.
 
 use std::time::{Duration, SystemTime};
 
@@ -20,8 +21,9 @@ use crate::blocks::proof::Proof;
 use crate::blocks::{Header, Step};
 use crate::committee::{Height, Sizes};
 
-/// How long after the first answer a read waits for answers that are [`Need::Required`]. It is long
-/// enough that a fast liar cannot outrun correct members under load.
+/// How long a read keeps waiting after the first answer, if it still needs an answer from a correct
+/// member ([`Need::Required`]). The wait is long enough for correct members to answer under load,
+/// so a faulty member cannot win just by answering first.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// An answer whose proof has been verified.
@@ -66,7 +68,8 @@ pub(crate) struct Freshest<T> {
 }
 
 impl<T: Proved> Freshest<T> {
-    /// Starts a read from `listed` members by a client that has already seen the height `known`.
+    /// Starts a read. `listed` is the number of members whose addresses the client has, and `known`
+    /// is the greatest height that the client has seen.
     pub(crate) fn new(listed: usize, view_faults: usize, known: Height) -> Self {
         Self {
             listed,
@@ -93,7 +96,8 @@ impl<T: Proved> Freshest<T> {
         true
     }
 
-    /// Returns how much the read needs another answer.
+    /// Returns whether the read must wait for another answer, would benefit from one, or is
+    /// complete.
     pub(crate) fn need(&self) -> Need {
         if self.answers < self.required() {
             Need::Required
@@ -138,7 +142,8 @@ impl<T: Proved> Freshest<T> {
     }
 }
 
-/// The members of a read, and what the client already knows.
+/// The parameters of one read: which members to ask, the timeout, and what the client already
+/// knows.
 #[derive(Clone, Copy)]
 pub(super) struct Read<'a> {
     pub(super) hedge: &'a Hedge,

@@ -25,10 +25,10 @@ const FIRST_WAIT: Duration = Duration::from_millis(100);
 const WAIT_LEAST: Duration = Duration::from_millis(50);
 /// The maximum delay before a second member is asked.
 const WAIT_MOST: Duration = Duration::from_secs(1);
-/// The minimum time that a request waits for members that have not responded, counted from its
-/// start.
+/// A request waits at least this long, counted from its start, before it gives up on members that
+/// have not responded.
 const OTHERS_LEAST: Duration = Duration::from_millis(350);
-/// A member counts as slow once it takes this many times as long as other responses.
+/// A member counts as slow if its response time exceeds that of other members by this factor.
 const TIMES: u32 = 4;
 
 /// What earlier requests have shown about the members.
@@ -197,8 +197,8 @@ impl Hedge {
     }
 }
 
-/// Returns how long to wait for the other members, as a deadline, once one member has responded.
-/// That response took `took`, and the request began at `start`.
+/// Returns the deadline for the remaining members once one member has responded. `took` is that
+/// member's response time, and `start` is when the request began.
 pub(super) fn others_until(start: Instant, took: Duration) -> Instant {
     (start + OTHERS_LEAST).max(Instant::now() + took * TIMES)
 }
@@ -207,7 +207,8 @@ pub(super) fn others_until(start: Instant, took: Duration) -> Instant {
 struct Round {
     /// The members that have not been asked yet.
     waiting: VecDeque<usize>,
-    /// How long to wait after asking the next member before asking one more.
+    /// The hedging delay: after asking a member, the client waits this long before it also asks
+    /// another.
     wait: Duration,
     /// When the next member is asked.
     next_at: Instant,
@@ -271,8 +272,8 @@ pub(super) fn is_no(error: &AskError) -> bool {
     }
 }
 
-/// Ranks errors by how much they tell the caller. A rejection says more than a failure, which says
-/// more than silence.
+/// Ranks errors by how informative they are. A rejection ranks above a temporary failure, and both
+/// rank above a timeout or a broken connection.
 fn weight(error: &AskError) -> u8 {
     match error {
         // "Pruned" or "forgotten" says more than "not found".

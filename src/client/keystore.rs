@@ -25,8 +25,8 @@ use crate::crypto::{Digest, Domain, Hasher, PublicKey, SecretKey};
 
 /// The maximum length of a submission's id, in bytes.
 pub const ID_BYTES_MAX: usize = 128;
-/// The maximum number of ids that are saved for one chain. At the limit, expired ids are deleted.
-/// If none has expired, new ids are rejected.
+/// The maximum number of idempotency ids that are saved for one chain. At the limit, the ids of
+/// expired transactions are deleted. If no transaction has expired, new ids are rejected.
 pub const IDS_MAX: usize = 65_536;
 
 const KEY_HEAD: &str = "consortium client key 1";
@@ -213,8 +213,8 @@ impl Keystore {
     }
 }
 
-/// Returns the transaction sequence for `id`, which is derived from a hash of the client and the
-/// id.
+/// Derives a transaction's sequence number from a hash of the client's key and the idempotency
+/// `id`.
 pub fn sequence_of(client: &PublicKey, id: &str) -> u64 {
     let digest = id_digest(client, id);
     let (first, _) = digest.as_bytes().split_at(8);
@@ -227,7 +227,8 @@ fn id_digest(client: &PublicKey, id: &str) -> Digest {
     hasher.update(id.as_bytes()).finish()
 }
 
-/// Returns a random sequence, so that processes that share a key need no coordination.
+/// Returns a random sequence number. Several processes can then sign with one key without
+/// coordinating their numbers.
 pub(crate) fn random_sequence() -> io::Result<u64> {
     let mut bytes = [0; 8];
     let drawn = SysRng.try_fill_bytes(&mut bytes);
@@ -236,7 +237,8 @@ pub(crate) fn random_sequence() -> io::Result<u64> {
 }
 
 impl Kept {
-    /// Creates the entry for `transaction`, which is signed in `group`.
+    /// Creates the keystore entry for `transaction`. `group` is the signed batch of transactions
+    /// that contains it.
     pub fn new(id: &str, transaction: &Transaction, group: SignedGroup) -> Self {
         Self {
             id: id.into(),

@@ -31,8 +31,8 @@ struct Survey {
 }
 
 impl Shared {
-    /// Asks all members concurrently, until f + 1 of them have responded and the preferred member
-    /// is known to be alive, or the time runs out.
+    /// Asks all members concurrently for their height. Returns once f + 1 have responded and the
+    /// member that the client tries first is known to be alive, or when the time runs out.
     pub(super) async fn ask_height(&self) -> Result<(), ClientError> {
         let (transport, start) = (&self.transport, Instant::now());
         let count = transport.members_count();

@@ -47,7 +47,7 @@ struct Sights {
 
 #[derive(Clone, Debug, Default)]
 struct Sight {
-    /// When the member was last probed. `is_open` is set while that probe has no response.
+    /// When the member was last probed.
     asked: Option<Instant>,
     is_open: bool,
     /// The interval until the next probe.
@@ -102,13 +102,15 @@ impl Liveness {
         }
     }
 
-    /// Probes each of `members` whose probe interval has passed, and `other` for comparison.
+    /// Probes each of `members` that is due for a probe. Also probes the member `other`, to tell a
+    /// hung member from a slow ledger.
     pub(crate) fn look(&self, members: &[usize], other: Option<usize>) {
         let now = Instant::now();
         let mut sights = self.sights();
         let is_due = |member: &usize| sights.members[*member].is_due(now);
         let due: Vec<usize> = members.iter().copied().filter(is_due).collect();
-        // The member that we probed for comparison may hang too, and then we need another.
+        // We probe a second member for comparison. If that one hangs too, we need to probe yet
+        // another.
         let is_unmatched = members.iter().any(|member| sights.is_unmatched(*member));
         let other = other.filter(|other| match due.is_empty() {
             true => is_unmatched && is_due(other),
@@ -155,8 +157,9 @@ impl Liveness {
         self.those(|sight| sight.is_open && sight.asked.is_some_and(|at| at.elapsed() >= patience))
     }
 
-    /// Returns the members that were not suspected recently. A suspicion is only one member's
-    /// claim, so it affects the order in which members are tried but never excludes one.
+    /// Returns the members that no failure detector has recently suspected of being down. A
+    /// suspicion is only one member's claim, so a suspected member is tried later but is never
+    /// excluded.
     pub(crate) fn unsuspected(&self) -> Vec<usize> {
         self.those(|sight| sight.suspected.is_none_or(|at| at.elapsed() >= HEARSAY))
     }
@@ -218,7 +221,8 @@ impl std::fmt::Debug for Liveness {
 
 /// Returns whether a member with this status can get a transaction ordered.
 pub(crate) fn is_fit(status: &Status) -> bool {
-    // Zero means that the member does not report the number, so assume the best.
+    // A count of zero means that the member does not report how many peers it can reach. Assume
+    // that it can reach enough.
     let reachable = u64::from(status.views.reachable);
     reachable == 0 || reachable >= status.order.quorum
 }

@@ -1,8 +1,9 @@
 //! Chooses the member to which a submission goes next.
 //!
-//! The member that responded last is preferred. A member that failed *rests* for the delay that it
-//! requested, or else with exponential backoff. Up to 50% of random jitter is added, so that
-//! clients that were rejected together do not retry together.
+//! The member that responded last is preferred. After a member fails, the client avoids it for a
+//! while (the member *rests*). The delay is the one that the member requested, or otherwise an
+//! exponential backoff. Up to 50% of random jitter is added, so that clients that were rejected
+//! together do not retry together.
 
 use std::time::Duration;
 
@@ -62,7 +63,8 @@ impl MemberOrder {
             .find(|member| self.members[*member].rests_until.is_none_or(|t| t <= now))
     }
 
-    /// Returns the earliest time at which the backoff of a member that is not in `busy` ends.
+    /// Returns the earliest time at which any member's backoff ends, ignoring the members in
+    /// `busy`.
     pub(crate) fn next_rested(&self, busy: &[usize]) -> Option<Instant> {
         let members = self.members.iter().enumerate();
         let rests = members.filter(|(member, _)| !busy.contains(member));
@@ -74,7 +76,8 @@ impl MemberOrder {
         self.preferred
     }
 
-    /// Moves the preference to the next member in `awake`, unless the preferred member is in it.
+    /// If the preferred member is not in `awake`, makes the next member in `awake` the preferred
+    /// one.
     pub(crate) fn prefer_among(&mut self, awake: &[usize]) {
         let count = self.members.len();
         let mut order = (0..count).map(|step| (self.preferred + step) % count);

@@ -1,7 +1,7 @@
 //! Reads from several members as if they were one reliable server.
 //!
 //! A member that hangs, lags or is partitioned does not block the caller as long as another one
-//! responds. `hedge` decides when another member is asked.
+//! responds. The `hedge` module decides when another member is asked.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Fetches the proofs of single transactions that a submission's response did not prove.
+//! Fetches a separate proof for each transaction whose result came back without one.
 //!
 //! A response normally has one proof for all submitted transactions, but the proof may leave some
 //! out, and members of earlier releases send none. Looking up a transaction submits nothing, so it
@@ -27,8 +27,8 @@ pub(crate) const RECALLED_MAX: usize = 8;
 const TRIES: u32 = 10;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// One member's response to a submission, and any proofs that were fetched separately. Those are
-/// indexed by the transaction's position in the submission.
+/// One member's response to a submission, and any proofs that were fetched separately. The proofs
+/// are indexed by the transaction's position in the submission.
 #[derive(Debug)]
 pub(crate) struct AnswersWithProofs {
     pub(crate) answers: ProvedAnswers,
@@ -73,8 +73,8 @@ impl Source<'_> {
         AnswersWithProofs { answers, singles }
     }
 
-    /// Looks up the transactions with `sequences`. Returns `None` unless the member can soon report
-    /// all of them as certified.
+    /// Looks up the transactions with the given sequence numbers on the member, retrying briefly.
+    /// Returns `None` unless the member reports all of them as certified.
     pub(crate) async fn recall(&self, sequences: &[u64]) -> Option<AnswersWithProofs> {
         let mut told = Vec::new();
         let mut tries = 0;

@@ -6,9 +6,9 @@
 //! - [`Rules`] says what responses are verified against, which is normally the genesis file.
 //! - [`Keystore`] stores keys, and the transactions that have an idempotency key.
 //!
-//! Operations that arrive while a request is in flight are batched into one *group* under a single
-//! signature. If a member fails, the client sends the same signed bytes to another one. The ledger
-//! recognises the duplicate, so a transaction executes at most once.
+//! Operations that arrive while a request is in flight are batched into one *transaction group*,
+//! which has a single signature. If a member fails, the client sends the same signed bytes to
+//! another one. The ledger recognises the duplicate, so a transaction executes at most once.
 //!
 //! See `docs/use/write-a-client.md` for a complete example.
 
@@ -168,7 +168,8 @@ impl Client {
         // lag behind the one that reported the height, and would find the expiry too far ahead.
         let ahead_max = u64::from(parameters.expiry_blocks_max);
         options.expiry_blocks = options.expiry_blocks.min(ahead_max - ahead_max / 10).max(1);
-        // Derive the first member from the key, to spread clients over the members.
+        // Choose the first member to contact from the client's public key, so that different
+        // clients start with different members.
         let [a, b, c, d, e, f, g, h, ..] = *secret.public().as_bytes();
         let seed = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
         let known = Known::new(Arc::clone(&transport), seed);

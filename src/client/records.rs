@@ -30,8 +30,8 @@ pub struct Page {
     pub height: Height,
     /// The time of the block at that height, in microseconds since the Unix epoch.
     pub time_us: u64,
-    /// The sequence of the first event after that state. To keep a listing up to date, follow the
-    /// events from the first page's `sequence`.
+    /// The sequence number of the first event after the state that was read. To keep a listing up
+    /// to date, follow the events from the first page's `sequence`.
     pub sequence: u64,
     /// The proof, which anyone who has the genesis file can verify offline.
     pub proof: Proof,
@@ -85,9 +85,9 @@ impl Page {
         is_asked.then_some(page).ok_or_else(other)
     }
 
-    /// Returns a request for the next page, and a fallback request. The first reads the same state
-    /// as this page. The fallback is used if no member still has that state. It reads a newer
-    /// state, and looks up in each key's history the value that the key had at this page's height.
+    /// Returns two requests for the next page. The first reads the same state as this page. The
+    /// second is a fallback for when no member still has that state. It reads a newer state, and
+    /// uses each key's history to find the key's value at this page's height.
     fn after(&self) -> Option<[Ask; 2]> {
         let query = self.query.after(&self.answer)?;
         let mut later = query.clone();
@@ -214,8 +214,8 @@ impl Client {
 
     /// Returns the page after `page` from the same state, or `None` after the last page.
     ///
-    /// If no member retains that state any longer, the page is read from the keys' history. An
-    /// entry whose version at that height is no longer retained is marked as such.
+    /// If no member retains that state any longer, the page is read from the keys' history. If a
+    /// key's history no longer contains the required version, its entry says so.
     ///
     /// # Errors
     ///

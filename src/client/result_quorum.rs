@@ -3,8 +3,10 @@
 //!
 //! A single member may lie, so the client accepts:
 //! - a result if a Merkle path links it to a valid certificate, or if f + 1 members report it;
-//! - a rejection if f + 1 members reject the transaction, or all listed members if there are fewer;
-//! - a single member's report that the transaction is ordered, but without any result.
+//! - a rejection if f + 1 members reject the transaction, or if the client knows fewer members and
+//!   all of them reject it;
+//! - a single member's report that the transaction is ordered, in which case the caller gets no
+//!   result.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +38,8 @@ pub(crate) enum Heard {
 pub(crate) struct ResultQuorum<'a> {
     rules: &'a Rules,
     parcel: &'a Parcel,
-    /// The digest of the signed transactions, which their receipts on the ledger refer to.
+    /// The digest of the signed transactions. Each transaction's receipt on the ledger contains
+    /// this digest.
     group: Digest,
     members_count: usize,
     open: Vec<Open>,
@@ -49,11 +52,12 @@ struct Open {
     told: Option<Told>,
 }
 
-/// One member's claim about a result that no Merkle path proves.
+/// A result that one member reported without a Merkle proof.
 struct Word {
     door: usize,
     voice: Voice,
-    /// The certificate that came with the claim, which covers its height.
+    /// The certificate that the member sent with the result. It covers the block in which the
+    /// transaction executed.
     certificate: Option<Certificate>,
     submitted: Submitted,
 }
@@ -91,9 +95,9 @@ impl<'a> ResultQuorum<'a> {
         }
     }
 
-    /// Returns the stage that members should wait for before they respond. Proving a result with
-    /// signed replies takes f + 1 members. If the client knows fewer, it waits for a block
-    /// certificate instead.
+    /// Returns the stage that a transaction must reach before members respond. A result can be
+    /// confirmed by signed replies from f + 1 members. If the client knows fewer members than that,
+    /// it asks for a block certificate instead.
     pub(crate) fn wait(&self) -> Wait {
         let are_few = self.members_count < self.faults_and_one();
         match self.parcel.wait {
@@ -140,7 +144,8 @@ impl<'a> ResultQuorum<'a> {
         is_known.then(|| self.open.iter().map(|open| open.sequence).collect())
     }
 
-    /// Returns the outcomes in group order. Undecided transactions get the error `otherwise`.
+    /// Returns the outcome of each transaction, in the order in which they were signed. Undecided
+    /// transactions get the error `otherwise`.
     pub(crate) fn into_told(self, otherwise: &ClientError) -> Vec<Told> {
         let told = self.open.into_iter().map(|open| open.told);
         told.map(|told| told.unwrap_or_else(|| Err(otherwise.clone())))
@@ -158,7 +163,7 @@ impl<'a> ResultQuorum<'a> {
             Err(error) => return Heard::Lies(error),
         };
         let mut heard = Heard::Helps;
-        // One certificate covers many transactions, so it is verified only for the first.
+        // One certificate covers many transactions, so verify it only once.
         let mut holds: Option<&Certificate> = None;
         for (index, settled) in answers.transactions.iter().enumerate() {
             let result = match settled {
@@ -361,9 +366,9 @@ impl<'a> ResultQuorum<'a> {
     }
 }
 
-/// Returns the result if at least `need` members claim it. All claims in `words` must have the same
-/// position and result digest. If certificates are verified (`is_checked`), one certificate is
-/// enough to report the result as durable.
+/// Returns the result if at least `need` members report it. All reports in `words` must have the
+/// same position in the chain and the same result digest. If the client verifies certificates
+/// (`is_checked`), a single certificate is enough to mark the result as durable.
 fn agreed(words: &[&Word], need: usize, is_checked: bool) -> Option<Submitted> {
     if words.len() < need {
         return None;

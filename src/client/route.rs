@@ -1,9 +1,9 @@
 //! Sends one signed group of transactions to members until every transaction has an outcome.
 //!
-//! The group goes to as few members as possible. Another member is added if one fails, hangs or
-//! exceeds the timeout, as in Dean and Barroso, "The Tail at Scale" (2013). If a member has claimed
-//! results without proving them, the next member is first asked to look the transactions up, which
-//! is cheaper than submitting them again.
+//! The transactions go to as few members as possible. Another member is added if one fails, hangs
+//! or exceeds the timeout, as in Dean and Barroso, "The Tail at Scale" (2013). If a member has
+//! claimed results without proving them, the next member is first asked to look the transactions
+//! up, which is cheaper than submitting them again.
 //!
 //! Invariants:
 //! - Every member gets the same bytes, so no transaction executes twice.
@@ -179,8 +179,8 @@ async fn ask(
 struct Routing<'a> {
     known: &'a Known,
     result_quorum: ResultQuorum<'a>,
-    /// The limit on the number of members in use, which is the combined length of `busy` and
-    /// `helped`.
+    /// The maximum number of members to use at once. It counts members with a request in flight
+    /// (`busy`) and members whose response was accepted in this round (`helped`).
     allowed: usize,
     /// The members with a request in flight.
     busy: Vec<usize>,

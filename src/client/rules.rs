@@ -1,9 +1,9 @@
 //! Verifies certificates, signed replies and proofs against the client's root of trust.
 //!
-//! With a genesis file, the client verifies each change of committee (each view) from the previous
-//! one. It accepts certificates only from those committees, and signed replies only from members of
-//! the newest one. Without a genesis file, it can only compare the responses of f + 1 members. The
-//! formats are in `docs/reference/formats.md`.
+//! With a genesis file, the client verifies each new committee (view) using the signatures of the
+//! previous committee. It accepts certificates only from verified committees, and signed replies
+//! only from members of the newest committee. Without a genesis file, it can only compare the
+//! responses of f + 1 members. The formats are in `docs/reference/formats.md`.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -75,7 +75,7 @@ impl Rules {
         &self.chain
     }
 
-    /// Returns f, the number of faulty members that the newest proved view tolerates.
+    /// Returns f, the number of faulty members that the newest verified committee tolerates.
     pub fn faults(&self) -> usize {
         match &self.trust {
             Trust::Proved(views) => locked(views).newest().view.sizes().f,
@@ -185,8 +185,9 @@ impl Rules {
         certified_root(proof, genesis, &self.checked)
     }
 
-    /// Checks that `proof` is for a transaction that this client sent in `parcel`, and that it
-    /// matches the member's response `told`. Returns `told` with the proved result.
+    /// Checks that `proof` is for one of the transactions that this client sent (`parcel`), and
+    /// that it matches the member's response (`told`). Returns that response with the proved result
+    /// filled in.
     pub(crate) fn shows(
         &self,
         proof: &TransactionProof,
@@ -306,7 +307,8 @@ pub(crate) struct Voice {
     pub(crate) is_signed: bool,
     /// The claimed height, index and result digest.
     pub(crate) says: (Height, u32, Digest),
-    /// Whether the result in the response matches that digest, which a truncated result does not.
+    /// Whether the result in the response matches the claimed result digest. It is false if the
+    /// member truncated the result.
     pub(crate) is_whole: bool,
 }
 
@@ -381,9 +383,9 @@ fn shown(proof: &Proof, genesis: &Genesis, checked: &Checked) -> Result<Shown, C
                 .verify(&root, &proof.key, &proof.map)
                 .map_err(unproved)?;
             if plugin.name == records::PLUGIN.name && proof.key.is_empty() {
-                // A query result must be for the height in the header. The application cannot check
-                // that, so `Page::of` does. The certificate was verified above and need not be
-                // verified again.
+                // A query's result must have been computed at the height of the certified header.
+                // The application's proof check cannot verify that, so call `Page::of`, which does.
+                // Unchecked rules are enough here, because the certificate was verified above.
                 let rules = Rules::unchecked(header.chain, 1);
                 Page::of(Proof::State(proof.clone()), &rules)?;
             }

@@ -24,7 +24,7 @@ pub(super) struct Salted {
     pub(super) salt: [u8; 32],
     pub(super) value: Bytes,
     pub(super) stand_in: Bytes,
-    /// Whether the key is in a write-once space.
+    /// Whether the key may be written only once.
     pub(super) is_once: bool,
 }
 
@@ -37,8 +37,9 @@ struct Salting<'a> {
 }
 
 impl Client {
-    /// Submits `operation`, with an id if `named` has one. Values in the forgettable `spaces` are
-    /// replaced with salted digests, and uploaded after the operation is durable.
+    /// Submits `operation`, with an idempotency id if `named` has one. `spaces` lists the key
+    /// prefixes whose values must stay erasable. Such values are replaced with salted digests, and
+    /// are uploaded separately once the operation is durable.
     pub(crate) async fn submit_salting(
         &self,
         (spaces, named): (&[Space], Option<(&Keystore, &str)>),
@@ -197,7 +198,8 @@ impl<'a> Salting<'a> {
     }
 }
 
-/// Returns whether `operation` contains a plain value for one of the forgettable `spaces`.
+/// Returns whether `operation` contains a plain value that must be replaced with a salted digest.
+/// This applies to keys under the prefixes in `spaces`, whose values must stay erasable.
 pub(crate) fn needs_salt(spaces: &[Space], operation: &[u8]) -> bool {
     let is_in_one = |key: &Bytes| space_of(spaces, key).is_some();
     !spaces.is_empty() && plain_keys(operation).iter().any(is_in_one)

@@ -1,8 +1,9 @@
 //! The client's background task, which batches submissions into groups that share one signature.
 //!
-//! A submission is sent at once if fewer than the maximum number of groups are in flight. Otherwise
-//! it waits, and is later sent together with the others that have arrived, in order. A group stays
-//! within the size limits, and all its submissions wait for the same stage.
+//! The number of requests in flight is limited. Below that limit, a submission is sent at once.
+//! Otherwise it is queued, and the queued submissions are later sent in order as one transaction
+//! group. A transaction group stays within the size limits, and contains only submissions that wait
+//! for the same stage, such as "durable".
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -114,7 +115,7 @@ impl Session {
     }
 }
 
-/// Signs `jobs` as one group, sends it, and passes each job its result.
+/// Signs the transactions in `jobs` with one signature, sends them, and passes each job its result.
 async fn settle(shared: Arc<Shared>, jobs: Vec<Job>) {
     let start = Instant::now();
     let told = match sign(&shared, &jobs).await {

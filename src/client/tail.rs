@@ -1,11 +1,11 @@
 //! Follows the events of a ledger while members come and go.
 //!
 //! A [`Tail`] reads the stream of one member. If that stream fails, or stays silent while another
-//! member has more events, it resumes at another member. With [`Tail::verified`], what a member
-//! streams is only a claim until `event_verifier` has checked it, which happens in batches.
+//! member has more events, it resumes at another member. With [`Tail::verified`], the
+//! `event_verifier` module checks the events in batches before they are delivered.
 //!
 //! Invariants:
-//! - Sequences are delivered without a gap or a repeat, whichever members provide them.
+//! - Sequence numbers have no gaps or repeats, even when the stream switches between members.
 //! - Every stream comes from a member that reports the same chain.
 //! - Progress is stored in the `Tail` and not in a future, so a caller may cancel any call.
 
@@ -38,11 +38,13 @@ const LOOK: Duration = Duration::from_millis(400);
 const LIFE: Duration = Duration::from_secs(25);
 /// The pause after every member has failed once.
 const ROUND: Duration = Duration::from_millis(250);
-/// A batch of events is verified as soon as no further event arrives within this time.
+/// While events are being collected into a batch, a pause of this length ends the batch, which is
+/// then verified.
 const LINGER: Duration = Duration::from_millis(1);
-/// A batch also ends after this time, which bounds the delay that batching adds.
+/// The maximum time for which events are collected into one batch. It bounds the delay that
+/// batching adds.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
-/// A batch also ends after this many bytes of the stream.
+/// The maximum number of stream bytes that are collected into one batch of events.
 const BATCH_BYTES_MAX: u64 = 4 << 20;
 
 /// The [`Problem::code`] with which a client reports that a member serves another ledger.
@@ -82,7 +84,7 @@ pub struct Tail {
     liars: Vec<Option<AskError>>,
     /// The member that was last asked whether it has more events.
     looked: usize,
-    /// The time since which no stream has made progress.
+    /// When the reader began waiting without making progress on any stream.
     stuck: Option<Instant>,
     /// The number of streams that have failed since the last progress.
     failures: usize,
@@ -313,12 +315,13 @@ impl Tail {
         if let Some(current) = self.current.take() {
             self.hedge.pass_over(current.member);
             self.failures += 1;
-            // Restart the timeout if this stream worked for a while, or replaced one that worked.
+            // Restart the timeout if the failed stream had worked for a while. Also restart it if
+            // we had switched to this stream from a working one.
             let has_worked = current.is_replacement || current.opened.elapsed() > ROUND * 4;
             since = has_worked.then(Instant::now);
         }
-        // Do not time out while a member is starting, because it will be back even if that takes
-        // long.
+        // Do not time out while a member is starting up. Startup can take a long time, but the
+        // member will serve events afterwards.
         let stuck = since.or(self.stuck.filter(|_| !is_starting(&error)));
         let stuck = stuck.unwrap_or_else(Instant::now);
         self.stuck = Some(stuck);
@@ -363,7 +366,8 @@ struct Opener<'a> {
 }
 
 impl Opener<'_> {
-    /// Returns the chain and the stream of `member`, unless it serves another chain.
+    /// Opens the event stream of `member`, and returns it with the member's chain ID. Fails if the
+    /// member serves a different chain.
     async fn open(self, member: usize) -> Result<(Digest, EventStream), AskError> {
         let chain = self.source.chain(member, self.limit).await?;
         if self.chain.is_some_and(|expected| expected != chain) {
@@ -412,7 +416,7 @@ impl Current {
     }
 
     /// Finishes collecting the current batch and verifies it. Returns the verified events, which
-    /// may be only the first ones, or `None` if there is no batch.
+    /// may be only a prefix of the batch. Returns `None` if there is no batch.
     async fn verify(
         &mut self,
         verifier: &Arc<EventVerifier>,
@@ -489,8 +493,8 @@ impl Watched<'_> {
         }
         let mut silence = SILENCE_FIRST;
         loop {
-            // Also ask the member that we stream from, because it may be healthy while only the
-            // stream's connection is broken.
+            // Ask every member for newer events, including the one that we stream from. That member
+            // may be healthy even though our stream's connection is broken.
             let look = async {
                 sleep(silence).await;
                 *looked = (*looked + 1) % liars.len();

@@ -31,7 +31,8 @@ use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::PublicKey;
 use crate::membership::Liveness;
 
-/// The maximum size of a response, which fits a page of the largest block as JSON.
+/// The maximum size of a response. It is large enough for one JSON page of the largest possible
+/// block.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// The maximum length of a path with its query. nginx and Apache accept request lines of 8 KiB.
 const PATH_BYTES_MAX: usize = 7_000;
@@ -64,8 +65,8 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns the number of members that can be reached.
     fn members_count(&self) -> usize;
 
-    /// Sends the signed transactions in `group` to one member, which responds when they have
-    /// reached the stage `wait` or `limit` has passed.
+    /// Sends the signed transactions in `group` to one member. The member responds when the
+    /// transactions have reached the stage given by `wait`, or when `limit` has passed.
     fn submit(
         &self,
         member: usize,
@@ -89,7 +90,8 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Looks up a transaction by its client and sequence, with its offline proof.
     ///
-    /// Without this method, a result that has no proof needs matching responses from f + 1 members.
+    /// If a transport does not implement this method, the client accepts a result without a proof
+    /// only when f + 1 members report it.
     fn transaction(
         &self,
         _member: usize,
@@ -114,7 +116,8 @@ pub trait Transport: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
-    /// Requests proofs of several keys in one state. The response may cover only the first keys.
+    /// Requests proofs of several keys in one state. The response may cover only a prefix of
+    /// `keys`.
     ///
     /// Without this method, each key is read separately.
     fn proofs<'a>(
@@ -230,8 +233,9 @@ impl Api {
             Ok(served) => Ok(Standing::Serving(Box::new(served))),
             Err(error) => match read(status, &body) {
                 Ok(starting) => Ok(Standing::Starting(Box::new(starting))),
-                // The response is neither a running nor a starting member's status. Report the
-                // error from parsing it as a running member's, which is the usual case.
+                // The response could be parsed neither as the status of a running member nor as the
+                // status of a starting member. Report the first parse error, because members are
+                // usually running.
                 Err(_) => Err(error),
             },
         }
@@ -265,7 +269,7 @@ impl Api {
         self.get(&path, limit).await
     }
 
-    /// Returns the keys that have names (`GET /v1/signers`).
+    /// Returns the public keys of the named members and clients (`GET /v1/signers`).
     pub async fn signers(&self, limit: Duration) -> Result<crate::api::Signers, AskError> {
         self.get("/v1/signers", limit).await
     }
@@ -364,8 +368,9 @@ impl Api {
         self.get(&path, limit).await
     }
 
-    /// Requests `GET /v1/receipts` for as many of the ascending `sequences` as fit in one request.
-    /// The proof is not verified.
+    /// Requests a proof for the events with the given ascending sequence numbers
+    /// (`GET /v1/receipts`). The request includes only as many of them as fit. The proof is not
+    /// verified.
     pub(super) async fn event_proof(
         &self,
         sequences: &[u64],

@@ -1,8 +1,8 @@
 //! Extends the client's verified history of committees (the view chain) when a member refers to a
 //! newer committee.
 //!
-//! Each page of the chain is verified before the next one is requested, so a member that lies can
-//! waste only one page.
+//! Each page of the chain is verified before the next one is requested, so the client downloads at
+//! most one invalid page from a member that lies.
 
 use super::rules::Rules;
 use super::transport::{AskError, Transport};
@@ -39,8 +39,8 @@ pub async fn walk_views(
     }
 }
 
-/// Extends the views in `rules` with those that `member` can prove, and keeps any progress after an
-/// error. Never returns [`AskError::Problem`].
+/// Adds the newer committees (views) that `member` can prove to `rules`. If an error occurs, the
+/// committees verified so far are kept. Never returns [`AskError::Problem`].
 pub(super) async fn follow(
     rules: &Rules,
     transport: &dyn Transport,

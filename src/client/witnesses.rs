@@ -1,8 +1,8 @@
 //! Asks other members to confirm what no proof covers.
 //!
-//! A block's JSON form contains every field of its events, and members of every release serve it.
-//! Comparing it among f + 1 members confirms the names of signers, and whole events if no member
-//! can prove them.
+//! Members of every release serve blocks as JSON, which includes every field of the block's events.
+//! The client compares the same block from f + 1 members to confirm the names of signers. It
+//! confirms whole events in the same way if no member can supply a proof.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -16,9 +16,9 @@ use crate::api::{DetailedBlock, DetailedEvent, Event};
 
 /// The pause before a member that lags is asked again.
 const RETRY: Duration = Duration::from_millis(20);
-/// The maximum size of a block's pages after the first, in bytes of JSON. A limit is needed because
-/// a faulty member could send pages forever. It is twice what a block can contain with the default
-/// parameters.
+/// The maximum total size of a block's JSON pages, in bytes, not counting the first page. A limit
+/// is needed because a faulty member could send pages forever. The limit is twice the size of the
+/// largest block with the default parameters.
 const LATER_PAGES_BYTES_MAX: usize = 512 << 20;
 
 /// Whether one member confirms the data that another member sent.
@@ -52,8 +52,8 @@ pub(super) struct Tally {
     pub(super) lag: usize,
 }
 
-/// Collects the `vote` of `members` until `needed` of them agree, all have voted, or `patience` is
-/// over.
+/// Calls `vote` for each of `members`. Returns when `needed` members have agreed, all have voted,
+/// or the timeout `patience` has passed.
 pub(super) async fn poll<F: Future<Output = Vote>>(
     members: Vec<usize>,
     needed: usize,

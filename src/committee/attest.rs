@@ -1,5 +1,6 @@
-//! Signed statements that are not consensus votes: checkpoint votes, and anchors (reports of the
-//! signer's latest block to a joining member).
+//! Defines two kinds of signed statement that are not consensus votes. A checkpoint vote describes
+//! a snapshot that the signer has taken. An anchor tells a joining member which block is the
+//! signer's latest.
 //!
 //! Neither constrains how the signer votes later. They can therefore be signed repeatedly, and need
 //! no log record before they are sent.

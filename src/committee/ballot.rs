@@ -1,8 +1,8 @@
 //! Votes and the bytes that they sign.
 //!
-//! All four kinds of vote sign the same fields (view, regency, height and digest) under different
-//! domain tags. `fsm` describes how they are used, and `docs/reference/formats.md` gives the byte
-//! layout.
+//! All four kinds of vote sign the same fields (view, leader term, height and digest) under
+//! different domain tags. The `fsm` module describes how they are used, and
+//! `docs/reference/formats.md` gives the byte layout.
 
 use serde::{Deserialize, Serialize};
 
@@ -67,13 +67,13 @@ pub struct Ballot {
     pub regency: Regency,
     /// The height to which the vote applies.
     pub height: Height,
-    /// The digest of the proposal, or of the header for PERSIST.
+    /// The digest of the proposal. In a PERSIST vote, it is the digest of the block header instead.
     pub digest: Digest,
 }
 
 impl Ballot {
-    /// Returns whether the ballot is well formed: its height is above 0, and a PERSIST has leader
-    /// term 0.
+    /// Returns whether the vote's content is well formed. The height must be above 0, and a PERSIST
+    /// vote must have leader term 0.
     pub fn is_canonical(&self) -> bool {
         let is_regency_right = self.kind != Kind::Persist || self.regency == Regency(0);
         is_regency_right && self.height > Height(0)
@@ -89,7 +89,7 @@ impl Ballot {
     }
 }
 
-/// A ballot signed by one committee member.
+/// A vote: its content (a [`Ballot`]) and one committee member's signature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
     /// The content of the vote.

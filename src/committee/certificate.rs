@@ -1,7 +1,7 @@
-//! Quorum certificates: the signatures of a quorum of one view over one ballot.
+//! Quorum certificates: proof that a quorum of the committee signed the same vote.
 //!
 //! A WRITE certificate is a lock, an ACCEPT certificate is a decision, and a PERSIST certificate is
-//! a block certificate. The signers are stored as a bitmap, so no seat can be counted twice.
+//! a block certificate. The signers are stored as a bitmap, so no member can be counted twice.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -134,7 +134,7 @@ pub enum CertificateError {
     BadSignature,
 }
 
-/// The signatures of a quorum over one ballot.
+/// A quorum certificate: the signatures of a quorum of committee members on the same vote.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certificate {
     /// The ballot that all signers signed.
@@ -239,8 +239,8 @@ impl Certificate {
         Ok(Verified::vouch(self))
     }
 
-    /// Returns a digest of the ballot, signers and signatures. A proposal uses it to commit to the
-    /// certificate that it carries.
+    /// Returns a digest of the certificate's vote, signers and signatures. A proposal that carries
+    /// a certificate includes this digest, so that the certificate cannot be swapped.
     pub fn digest(&self) -> Digest {
         let count = |n: usize| u32::try_from(n).expect("a length must fit in a u32");
         let bitmap = self.signers.as_bytes();

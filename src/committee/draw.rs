@@ -1,8 +1,8 @@
 //! Samples a committee from the members, by weight and without replacement.
 //!
-//! Each seat has its own *ring*, which is a pseudorandom ordering of the members derived from the
-//! seed. The seat goes to the first member on its ring that does not have a seat yet. `risk`
-//! determines how many seats are needed.
+//! A *seat* is a place on the committee. For each seat, the seed determines a separate pseudorandom
+//! ordering of the members, called a *ring*. The seat goes to the first member on its ring that
+//! does not have a seat yet. The `risk` module determines how many seats are needed.
 //!
 //! Invariants:
 //! - No member gets two seats.
@@ -18,8 +18,8 @@ pub const MEMBERS_MAX: usize = 4096;
 /// The maximum weight of one member.
 pub const WEIGHT_MAX: u32 = 256;
 
-/// The maximum total weight of all members. Sampling hashes one position for each unit of weight,
-/// so this bounds its cost.
+/// The maximum total weight of all members. It bounds the cost of sampling, which computes one hash
+/// per unit of weight for each place on the committee.
 pub const POSITIONS_MAX: usize = 8 * MEMBERS_MAX;
 
 /// A member that is eligible for the committee.
@@ -115,17 +115,18 @@ impl Candidates {
     /// Samples a committee of `seats` members using `seed`. If there are fewer candidates, all of
     /// them are selected.
     ///
-    /// A candidate with weight w has w positions on ring r, which are the first w digests of the
-    /// extended hash H(seed, r, id). Seat r goes to the unseated candidate with the lowest position
-    /// on ring r.
+    /// Each seat r (a place on the committee) has its own pseudorandom ordering of the candidates,
+    /// called ring r. A candidate with weight w has w positions on that ring. They are the first w
+    /// digests of the extendable-output hash H(seed, r, id). Among the candidates without a seat,
+    /// the one with the lowest position on ring r gets seat r.
     ///
     /// The sample is unbiased if the hash is modelled as a random function and the seed was unknown
     /// when the IDs and weights were fixed. The earlier seats were determined by other rings, which
-    /// are independent of ring r. Each of the W positions of the unseated candidates is therefore
-    /// equally likely to be the lowest, and a candidate with weight w gets the seat with
-    /// probability w/W. With equal weights, all ordered committees are equally likely. This relies
-    /// on positions changing with each seed. On a fixed ring, a member that follows a large gap
-    /// would be favoured.
+    /// are independent of ring r. Let W be the total weight of the candidates without a seat. Each
+    /// of their W positions is equally likely to be the lowest, so a candidate with weight w gets
+    /// the seat with probability w/W. With equal weights, all ordered committees are equally
+    /// likely. This relies on positions changing with each seed. On a fixed ring, a member that
+    /// follows a large gap would be favoured.
     ///
     /// The cost is one digest for each position and ring, at most [`SEATS_MAX`] ×
     /// [`POSITIONS_MAX`], which takes about half a second.
@@ -161,7 +162,8 @@ fn earliest(seed: &Digest, ring: u32, free: &[Candidate]) -> usize {
     let first = free
         .iter()
         .enumerate()
-        // Equal positions would be a hash collision, but the ID breaks even that tie.
+        // Two positions are equal only if the hash collides. In that case, the member ID breaks the
+        // tie.
         .min_by_key(|(_, candidate)| (place(candidate), candidate.member));
     first
         .expect("an unselected candidate must remain for each committee position")

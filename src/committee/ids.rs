@@ -1,4 +1,5 @@
-//! Newtypes for member IDs, seats, views, regencies and heights, so that they cannot be confused.
+//! Newtypes for member IDs, committee indexes (seats), epochs (views), leader terms (regencies) and
+//! block heights, so that they cannot be confused.
 
 use std::fmt;
 use std::str::FromStr;

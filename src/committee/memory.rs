@@ -1,11 +1,11 @@
 //! Decides whether one of our own votes proves that our log was rolled back.
 //!
-//! A vote is sent only after it is durable, so an intact log accounts for every vote that another
-//! member holds from us. A vote that the log cannot account for proves data loss, for example a
-//! restore from an old backup. `fsm::rollback_check` collects such votes at startup.
+//! We log each vote durably before we send it. If another member shows us one of our votes and our
+//! log lacks it, we must have lost data, for example by restoring an old backup.
+//! `fsm::rollback_check` collects such votes at startup.
 //!
 //! There must be no false alarms. A vote therefore also counts as known if a block certificate
-//! covers its height, or if we have cast the same kind of vote in a later regency.
+//! covers its height, or if we have cast the same kind of vote in a later leader term (regency).
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -4,8 +4,8 @@
 //! loaded.
 //!
 //! Invariants:
-//! - The installed regency never decreases.
-//! - The floor, below which promises are discarded, never decreases.
+//! - The current leader term (regency) never decreases.
+//! - The floor never decreases. It is the height below which votes and locks have been discarded.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,8 @@ pub struct Promise {
     pub proposed: Option<Lock>,
     /// The latest WRITE.
     pub written: Option<Lock>,
-    /// The lock: the latest WRITE certificate for which the member signed ACCEPT.
+    /// The member's lock. This is the WRITE certificate on which the member based its latest ACCEPT
+    /// vote.
     pub lock: Option<Certificate>,
 }
 
@@ -87,8 +88,8 @@ impl Promises {
         }
     }
 
-    /// Discards the recorded votes and locks below `height`, which a block certificate must cover.
-    /// The voter never signs at those heights again.
+    /// Discards the recorded votes and locks below `height`. The caller must have a block
+    /// certificate that covers those heights. The voter never signs at those heights again.
     pub fn forget_below(&mut self, height: Height) {
         self.floor = self.floor.max(height);
         let height = self.floor;

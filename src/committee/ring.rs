@@ -13,7 +13,7 @@ pub fn position(seed: &Digest, ring: u32, member: &MemberId) -> Digest {
 }
 
 /// Returns an endless sequence of positions for `member` on `ring`, starting with [`position`]. A
-/// member with weight w occupies the first w.
+/// member with sampling weight w occupies the first w positions of this sequence.
 pub fn positions(
     seed: &Digest,
     ring: u32,

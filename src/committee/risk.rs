@@ -1,9 +1,9 @@
 //! Computes how large a sampled committee must be.
 //!
-//! A random sample can contain more than f faulty seats even if less than a third of the members
-//! are faulty. Given the assumed fraction of faulty members and an acceptable failure probability,
-//! this module finds the smallest size 3f + 1 that meets it. `docs/internals/committee.md` has
-//! examples.
+//! A randomly sampled committee can contain more than f faulty members, even if less than a third
+//! of all members are faulty. This module finds the smallest size 3f + 1 for which that is
+//! acceptably unlikely, given the assumed fraction of faulty members. `docs/internals/committee.md`
+//! has examples.
 //!
 //! All arithmetic is on integers, so every member gets the same size. Failure probabilities are
 //! rounded up, so the risk is never understated.
@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Candidates, SEATS_MAX, Sizes};
 
-/// By default, all members form the committee if there are fewer than this, because a safe sample
-/// would be almost as large as the whole membership.
+/// By default, a ledger with fewer members than this puts all of them on the committee. A safe
+/// sample would be almost as large as the whole membership.
 pub const EVERYONE_BELOW: u32 = 100;
 
 /// The denominator for parts per million.
@@ -26,8 +26,8 @@ const PPM: u64 = 1_000_000;
 pub struct Risk {
     /// The fraction of the total weight that belongs to Byzantine members, in parts per million.
     pub byzantine_ppm: u32,
-    /// The additional fraction that belongs to crashed members, in parts per million. A crashed
-    /// seat counts towards f like a Byzantine one.
+    /// The fraction of the total weight that belongs to crashed members, in parts per million. It
+    /// is added to the Byzantine fraction, because both kinds of fault count towards f.
     pub crashed_ppm: u32,
     /// The acceptable failure probability, as 1 in N. A sampled committee fails if more than f of
     /// its members are faulty.
@@ -99,7 +99,8 @@ impl Risk {
         }
     }
 
-    /// Returns the first of `samples` that has 3f + 1 seats and meets the bound.
+    /// Returns the first committee size in `samples` that has the form 3f + 1 and an acceptable
+    /// failure probability.
     pub fn least(&self, mut samples: impl Iterator<Item = Sample>) -> Option<Sample> {
         let bearable = Chance::one_in(self.one_in);
         samples.find(|sample| sample.seats % 3 == 1 && sample.failure <= bearable)
@@ -120,7 +121,8 @@ pub struct Sample {
 pub struct Chance(u128);
 
 impl Chance {
-    /// Probability 1. The remaining 28 bits leave room to multiply by a total weight.
+    /// The fixed-point value of probability 1. A `u128` has 28 more bits, so a probability can be
+    /// multiplied by a total weight without overflow.
     const ONE: u128 = 1 << 100;
 
     /// Returns the probability 1 / `draws`.
@@ -155,8 +157,9 @@ pub struct Odds {
     lightest: Vec<u64>,
     /// Element k is the sum of the k largest weights.
     heaviest: Vec<u64>,
-    /// Element k is the probability that k of the seats drawn so far are faulty, in units of 2⁻¹⁰⁰.
-    /// Each update rounds up by less than 2 units, so n seats add less than n² units in total.
+    /// Element k is the probability that k of the members drawn so far are faulty, in units of
+    /// 2⁻¹⁰⁰. Each update rounds up by less than 2 units, so the total rounding error after n draws
+    /// is less than n² units.
     chances: Vec<u128>,
 }
 
@@ -197,8 +200,8 @@ impl Odds {
         }
     }
 
-    /// Returns an upper bound on the total weight of the faulty members that are left after `k` of
-    /// them were drawn. Returns 0 if none can be left.
+    /// Returns an upper bound on the remaining faulty weight after `k` faulty members have been
+    /// drawn. Returns 0 if no faulty member can be left.
     fn faulty_left(&self, k: usize) -> u128 {
         match self.lightest[k + 1] <= self.faulty {
             true => (self.faulty - self.lightest[k]).into(),
@@ -206,8 +209,8 @@ impl Odds {
         }
     }
 
-    /// Returns a lower bound on the total weight of the correct members that are left after `k` of
-    /// them were drawn.
+    /// Returns a lower bound on the remaining correct weight after `k` correct members have been
+    /// drawn.
     fn correct_left(&self, k: usize) -> u128 {
         self.correct.saturating_sub(self.heaviest[k]).into()
     }

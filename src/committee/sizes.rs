@@ -1,19 +1,19 @@
 //! Quorum arithmetic for any committee size.
 //!
-//! With f = ⌊(n − 1) / 3⌋ and q = ⌈(n + f + 1) / 2⌉, any two quorums share more than f seats and
-//! therefore a correct one, which gives safety. The n − f correct seats form a quorum by
-//! themselves, which gives liveness. If n = 3f + 1, then q = 2f + 1.
+//! With f = ⌊(n − 1) / 3⌋ and q = ⌈(n + f + 1) / 2⌉, any two quorums have more than f members in
+//! common. At least one of those is correct, which gives safety. The n − f correct members form a
+//! quorum by themselves, which gives liveness. If n = 3f + 1, then q = 2f + 1.
 
 use crate::mutants::{self, Mutant};
 
 /// The fault tolerance and quorum size of a committee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
-    /// The number of seats.
+    /// The number of committee members.
     pub n: usize,
-    /// The number of Byzantine seats that are tolerated.
+    /// The number of Byzantine committee members that are tolerated.
     pub f: usize,
-    /// The number of seats in a quorum.
+    /// The number of committee members in a quorum.
     pub q: usize,
 }
 

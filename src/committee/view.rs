@@ -1,4 +1,5 @@
-//! A view: a committee, its consensus keys and its leader rotation.
+//! A view (epoch) consists of a committee, its consensus keys and its leader rotation. Each place
+//! on the committee is called a seat.
 //!
 //! Invariants:
 //! - No two seats have the same member or the same key.
@@ -120,8 +121,9 @@ pub enum ViewError {
     },
 }
 
-/// The reconfiguration block that started a view. The view's committee votes only on later heights,
-/// and each of its voters has this block's certificate. For view 0, the height and digest are zero.
+/// The reconfiguration block that started a view (epoch). The view's committee votes only on later
+/// heights. Every member that votes in the view already has this block's certificate. For view 0,
+/// the height and digest are zero.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Opening {
     /// The height of the block.

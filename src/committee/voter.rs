@@ -6,13 +6,13 @@
 //! those records durable before it sends the vote, so the rules also hold across crashes.
 //!
 //! Invariants:
-//! - At most one digest is signed for each of PROPOSE, WRITE and ACCEPT in a (view, regency,
-//!   height), and at most one for PERSIST in a (view, height).
+//! - At most one digest is signed for each of PROPOSE, WRITE and ACCEPT per view, regency (leader
+//!   term) and height. At most one digest is signed for PERSIST per view and height.
 //! - ACCEPT is signed only for the digest of a WRITE certificate, which becomes the lock.
 //! - A lock is replaced only by a lock from a higher regency.
-//! - The installed regency never decreases, and no PROPOSE, WRITE, ACCEPT or STOP-DATA is signed
-//!   for a lower one.
-//! - No vote is signed at a height whose promises have been discarded.
+//! - The current regency never decreases. No PROPOSE, WRITE, ACCEPT or STOP-DATA (the report to a
+//!   new leader) is signed for an earlier regency.
+//! - No vote is signed at a height whose recorded votes and locks have been discarded.
 //! - No vote or STOP-DATA is signed after the log has been found to be rolled back.
 
 use bytes::Bytes;
@@ -40,7 +40,8 @@ pub struct Lock {
 /// makes the receiver verify a certificate.
 pub const CLAIMS_MAX: usize = 512;
 
-/// A member's report, in a leader change, of its decision or lock at one height.
+/// What a member tells a new leader about one height: the proposal that it has decided or is locked
+/// on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     /// The height to which the claim applies.
@@ -143,8 +144,9 @@ pub enum VoterRecord {
     Locked(Certificate),
     /// A PERSIST was signed for a header digest.
     Persisted(Height, Digest),
-    /// A STOP-DATA was signed. Its certificates are stored too, because they may have been
-    /// superseded by the time it must be retransmitted.
+    /// The member signed a report to a new leader (STOP-DATA). The record includes the report's
+    /// certificates, because the member may have replaced them with newer ones before it has to
+    /// resend the report.
     Stopped(StopData, Vec<Certificate>),
     /// The recorded votes and locks below this height were discarded, so nothing more is signed
     /// there.
@@ -292,7 +294,8 @@ impl Voter {
         self.kept.lapse
     }
 
-    /// Returns the latest signed STOP-DATA and its certificates.
+    /// Returns the latest report that was signed for a new leader (STOP-DATA), and its
+    /// certificates.
     pub fn stop_data(&self) -> Option<&(StopData, Vec<Certificate>)> {
         self.kept.stopped.as_ref()
     }
@@ -302,8 +305,8 @@ impl Voter {
         self.kept.resume(record);
     }
 
-    /// Discards the recorded votes and locks below `height`, which a block certificate must cover.
-    /// The voter never signs at those heights again.
+    /// Discards the recorded votes and locks below `height`. The caller must have a block
+    /// certificate that covers those heights. The voter never signs at those heights again.
     pub fn forget_below(&mut self, height: Height) {
         self.kept.forget_below(height);
     }
@@ -430,9 +433,9 @@ impl Voter {
         records
     }
 
-    /// Signs STOP-DATA for `regency` and enters that leader term. `proofs` contains the
-    /// certificates for our latest certified block and for each claimed lock or decision. A second
-    /// call for the same term returns the original message.
+    /// Signs our report to the new leader (STOP-DATA) and enters the leader term `regency`.
+    /// `proofs` contains the certificates for our latest certified block and for each claimed lock
+    /// or decision. A second call for the same term returns the original message.
     pub fn stop(
         &mut self,
         regency: Regency,
@@ -491,8 +494,8 @@ impl Voter {
     }
 
     /// Signs a report of our latest block for a bootstrapping member. The height and digest must be
-    /// those of the latest durable block certificate. This is allowed after a rollback, because it
-    /// makes no promise.
+    /// those of the latest durable block certificate. Signing is allowed even after the log was
+    /// rolled back, because the report does not constrain later votes.
     pub fn vouch_anchor(&self, nonce: Nonce, (height, digest): (Height, Digest)) -> AnchorVote {
         let mut vote = AnchorVote {
             view: self.view,

@@ -1,9 +1,10 @@
 //! The `certified` engine, which treats the committee's certificate as final.
 //!
-//! It emits each new certificate immediately and sends no messages. A certificate covers all lower
-//! heights, so gaps do not matter. If it sees two different digests at one place, it journals the
-//! conflict and emits nothing more. It needs no other records, because the host stores each emitted
-//! certificate and passes the last one in the setup.
+//! The engine reports each new certificate as final immediately, and sends no messages. A
+//! certificate covers all lower heights, so gaps do not matter. If the engine sees two different
+//! digests at one height, it journals the conflict and finalizes nothing more. It needs no other
+//! journal records, because the replica stores each final certificate and passes the last one to
+//! the engine at startup.
 
 use std::collections::BTreeMap;
 
@@ -43,11 +44,11 @@ pub(super) static PLUGIN: EnginePlugin = EnginePlugin {
 pub struct Conflict {
     /// The block height of both items.
     pub place: u64,
-    /// The digest that was emitted first, which remains in effect. If an engine saw both items
-    /// before emitting either, this is the one that it saw first.
+    /// The digest of the block that was finalized first, which remains final. If the engine saw
+    /// both blocks before finalizing either, this is the block that it saw first.
     pub emitted: Digest,
-    /// The first item's payload. It is empty if the item was emitted before the last restart, in
-    /// which case the replica has stored it.
+    /// The payload of the first of the two conflicting items. It is empty if that item was
+    /// finalized before the last restart, because then only the replica has the payload.
     pub emitted_payload: Bytes,
     /// The digest of the second item.
     pub other: Digest,
@@ -70,7 +71,8 @@ impl Conflict {
 struct Certified {
     emitted: Mark,
     recent: BTreeMap<u64, (Digest, Bytes)>,
-    /// The encoded conflict, if there is one. Nothing more is emitted then.
+    /// The encoded evidence of a fork, if one was found. After a fork, the engine finalizes no more
+    /// blocks.
     conflict: Option<Bytes>,
     ignored: u64,
 }

@@ -111,8 +111,9 @@ impl<'a> EngineChoice<'a> {
 }
 
 impl Finality {
-    /// Returns the error bound that responses and proofs state for a ledger with `members` members,
-    /// or `None` if finality is deterministic.
+    /// Returns the maximum probability that a final block is wrong in a ledger with `members`
+    /// members. Responses and proofs include this bound. Returns `None` if finality is
+    /// deterministic.
     pub fn chance(self, members: usize) -> Option<Chance> {
         match self {
             Self::Certificate => None,

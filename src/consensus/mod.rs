@@ -9,14 +9,15 @@
 //! again whatever was agreed above [`EngineSetup::emitted`].
 //!
 //! Every engine must guarantee the following:
-//! - Emissions have ascending places, and each place is covered exactly once.
+//! - Items are emitted in ascending order of place. An emitted item also finalizes any places
+//!   skipped before it, so each place is finalized exactly once.
 //! - An emission is never revoked.
 //! - Every emitted item was submitted by some host.
 //!
-//! An engine that [agrees](Engine::agrees) runs for one view. The block that ends the view is its
-//! last emission, and the next engine starts above that block with the new member list.
-//! [`EngineSetup::chain`] identifies the view. The engine signs with identity keys, because only
-//! committee members have current consensus keys. Its host guarantees the following:
+//! An engine that [agrees](Engine::agrees) runs for one view (epoch). The last item that it emits
+//! is the block that ends the view, and the next engine starts above that block with the new member
+//! list. [`EngineSetup::chain`] identifies the view. The engine signs with identity keys, because
+//! only committee members have current consensus keys. Its host guarantees the following:
 //! - All items that a correct host submits lie on one chain, even across restarts. Places may have
 //!   gaps, which can differ between hosts. The newest item eventually reaches every correct host,
 //!   and is submitted again after a restart.
@@ -47,7 +48,8 @@ use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey, SecretKey, Verifier};
 use crate::machine::{Span, Time, To};
 
-/// A value to agree on: an opaque payload and the digest of what it represents.
+/// A value to agree on. It consists of an opaque payload, such as a block's certificate, and a
+/// digest that identifies the value, such as the block's digest.
 ///
 /// An engine treats two payloads with the same digest as the same item, because one block can have
 /// several valid certificates.
@@ -131,7 +133,8 @@ pub struct Agreed {
 /// Misbehaviour that an engine detected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EngineFault {
-    /// The participant at fault, or `None` if several must be at fault.
+    /// The participant at fault. It is `None` if the evidence shows that several participants are
+    /// faulty, as with a fork.
     pub who: Option<MemberId>,
     /// The kind of misbehaviour.
     pub what: EngineFaultKind,
@@ -151,8 +154,8 @@ pub enum EngineFaultKind {
     BadMessage,
 }
 
-/// The guarantee that comes with an engine's decision. It affects only responses, proofs and
-/// bootstrap.
+/// The finality guarantee of an engine's decisions. It affects only the responses and proofs that
+/// clients get, and how a new member bootstraps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Finality {
     /// Deterministic finality: the certificate proves the decision to anyone.
@@ -258,8 +261,8 @@ pub trait Engine: Send {
     /// Gives the engine a function that validates items from other participants. This is called
     /// before the engine starts.
     ///
-    /// Items that the replica submits are already valid, so an engine that emits only those can
-    /// keep the default implementation.
+    /// The local replica validates its own items before it submits them. An engine that never
+    /// outputs an item received from a peer can therefore keep the default implementation.
     fn judge_by(&mut self, judge: ItemJudge) {
         drop(judge);
     }
@@ -267,14 +270,15 @@ pub trait Engine: Send {
     /// Returns whether the engine reaches agreement with its peers before it emits. If so, the
     /// replica follows the contract in the module documentation.
     ///
-    /// Otherwise the replica creates the engine once per process start, with the founders as
-    /// participants and no key, and submits the certificates of locally executed blocks.
+    /// Otherwise the replica creates the engine only once, when the process starts. The engine gets
+    /// the founders as its participants, and no signing key. The replica then submits the
+    /// certificate of each block that it has executed.
     fn agrees(&self) -> bool {
         false
     }
 
-    /// Receives, before the engine starts, the parameters that follow its name in the genesis
-    /// document. For example, `snowball:k=20,beta=12` gives two pairs.
+    /// Passes the engine its parameters before it starts. They follow the engine's name in the
+    /// genesis document. For example, `snowball:k=20,beta=12` gives two pairs.
     ///
     /// # Errors
     ///
@@ -316,9 +320,11 @@ pub type ItemJudge = Arc<dyn Fn(&Item) -> bool + Send + Sync>;
 /// The roles for which an engine can be chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EngineRoles {
-    /// It can be the group engine, which confirms the committee's blocks for all members.
+    /// Whether the engine can be used to confirm the committee's blocks for all members (as the
+    /// group engine).
     pub gates_group: bool,
-    /// It can be the committee engine, which orders proposals.
+    /// Whether the engine can be used to order proposals within the committee (as the committee
+    /// engine).
     pub orders_committee: bool,
 }
 

@@ -22,9 +22,9 @@ use crate::cli::ports;
 
 /// Three etcd members tolerate one failure, as four members of the ledger do.
 pub(crate) const MEMBERS: usize = 3;
-/// How long the cluster gets to accept its first write.
+/// How long to wait for the etcd cluster to accept its first write.
 const READY_LIMIT: Duration = Duration::from_secs(30);
-/// The interval between attempts at that write.
+/// The interval between attempts at the first write to a new etcd cluster.
 const READY_PAUSE: Duration = Duration::from_millis(50);
 /// A command prefix that kills the child when its parent dies.
 const TIED: [&str; 4] = ["setpriv", "--pdeathsig", "KILL", "--"];
@@ -98,7 +98,8 @@ impl Etcd {
                 .stdout(Stdio::null())
                 .stderr(log)
                 .kill_on_drop(true);
-            // Variables that are meant for another etcd would reconfigure this one.
+            // Remove inherited etcd environment variables, because they would override this
+            // cluster's settings.
             for (name, _) in std::env::vars_os() {
                 let text = name.to_string_lossy();
                 if text.starts_with("ETCD_") && text != "ETCD_UNSUPPORTED_ARCH" {
@@ -146,7 +147,7 @@ impl Etcd {
         Ok(())
     }
 
-    /// Returns an error with the last log line of a member that has exited, if there is one.
+    /// If an etcd member has exited, returns an error that contains its last log line.
     fn ended(&mut self) -> Option<Failure> {
         let mut members = self.running.iter_mut().enumerate();
         let (number, status) = members.find_map(|(number, child)| {

@@ -43,7 +43,7 @@ pub(crate) enum EtcdError {
     },
 }
 
-/// A connection to one etcd member, which clones share.
+/// A connection to one etcd member. Clones of this value share the connection.
 #[derive(Clone)]
 pub(crate) struct Connection {
     sender: SendRequest<Bytes>,

@@ -17,7 +17,8 @@ use crate::crypto::{PublicKey, SecretKey};
 
 /// The maximum number of client keys.
 const KEYS_MAX: u32 = 8;
-/// The maximum number of requests in flight, which stays a little below one member's limit.
+/// The maximum number of requests in flight. It is a little below the number that one member
+/// accepts.
 const CONNECTIONS_MAX: usize = 192;
 
 /// The clients that submit to one ledger.

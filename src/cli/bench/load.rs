@@ -17,8 +17,8 @@ use crate::cli::args::{BenchArgs, Common};
 use crate::cli::failure::Failure;
 use crate::cli::output::Meter;
 
-/// The maximum number of writes in flight in an open loop. Later ones wait, and that counts as
-/// latency.
+/// The maximum number of writes in flight when writes are sent at a fixed rate (an open loop).
+/// Further writes wait, and the waiting time counts towards their latency.
 pub(crate) const UNDER_WAY_MAX: usize = 16_384;
 /// The default number of writes in flight in a closed loop.
 const CLIENTS: u32 = 64;

@@ -1,9 +1,9 @@
 //! The `bench` command, which measures a ledger under load from the outside.
 //!
-//! It starts its own ledger unless `--api` or `--dir` selects one, warms it up, and then measures
-//! it with an open or a closed loop (Schroeder et al., "Open Versus Closed", 2006). Afterwards it
-//! reads the transactions back to check that every acknowledged one executed exactly once. The
-//! processes that it started are stopped however the command ends.
+//! The command starts its own ledger, unless `--api` or `--dir` selects one. It warms the ledger up
+//! and then measures it with an open or a closed loop (Schroeder et al., "Open Versus Closed",
+//! 2006). Afterwards the command reads the transactions back to check that every acknowledged one
+//! executed exactly once. It always stops the processes that it started, even if it fails.
 
 mod etcd;
 mod etcd_client;

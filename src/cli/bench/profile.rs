@@ -128,7 +128,8 @@ async fn into(file: &Path, mut tool: Command, next: &str) -> Result<(), Failure>
     run(tool, next, next).await
 }
 
-/// Runs `tool`. The advice is `get` if it is not installed, and `next` if it fails.
+/// Runs `tool`. An error carries the advice in `get` if the tool is not installed, and the advice
+/// in `next` if the tool fails.
 async fn run(mut tool: Command, get: &str, next: &str) -> Result<(), Failure> {
     let name = tool.as_std().get_program().to_string_lossy().into_owned();
     tool.stdin(Stdio::null())

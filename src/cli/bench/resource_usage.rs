@@ -34,12 +34,12 @@ pub(crate) struct Reading {
     pub(crate) hashed_bytes: Option<f64>,
     /// Proposals, votes and acknowledgements, counted once per recipient.
     pub(crate) vote_frames: Option<f64>,
-    /// Bytes sent on the connections for votes. `bulk_bytes` counts the other connections.
+    /// Bytes sent on the peer connections that carry votes.
     pub(crate) vote_bytes: Option<f64>,
     pub(crate) bulk_bytes: Option<f64>,
     /// Responses with a 4xx status.
     pub(crate) refusals: Option<f64>,
-    /// The highest height that any member reports. Likewise, `regency` is the highest leader term.
+    /// The highest block height that any member reports.
     pub(crate) height: Option<f64>,
     pub(crate) regency: Option<f64>,
     pub(crate) threads: Threads,
@@ -175,8 +175,8 @@ fn disk_bytes(dir: &Path, part: fn(&Path) -> bool) -> u64 {
     sizes.sum()
 }
 
-/// Sums the counters in Prometheus text whose name contains `word` and whose labels contain
-/// `label`.
+/// Sums the matching counters in `text`, which is in the Prometheus format. A counter matches if
+/// its name contains `word` and its labels contain `label`.
 fn counted(text: &str, word: &str, label: &str) -> Option<f64> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let found = lines.filter_map(|line| {

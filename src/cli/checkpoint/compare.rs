@@ -1,9 +1,9 @@
 //! `checkpoint verify` for running members, which compares their snapshots segment by segment.
 //!
-//! Each manifest is recomputed from the segments that the member lists, so its summary is not
-//! trusted. A member whose snapshot differs from the agreed one (see `judge`) causes exit code 4.
-//! The command succeeds only if every member was compared with another at some height, and exits
-//! with 1 otherwise.
+//! The command does not trust a member's summary of a snapshot. It recomputes the snapshot's
+//! manifest from the segments that the member lists. A member whose snapshot differs from the
+//! agreed one (see `judge`) causes exit code 4. The command succeeds only if every member was
+//! compared with another at some height, and exits with 1 otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
@@ -43,7 +43,7 @@ struct Compared {
 #[derive(Serialize)]
 struct Uncompared {
     member: String,
-    /// The height of the snapshot, or `None` if this concerns the whole member.
+    /// The height of the snapshot, or `None` if the member could not be compared at all.
     height: Option<Height>,
     why: String,
     #[serde(skip)]
@@ -184,7 +184,8 @@ fn liars_max(heard: &[Voice]) -> usize {
     usize::try_from(middle).unwrap_or(usize::MAX)
 }
 
-/// Returns the snapshots by height, for the heights that more than one member has.
+/// Groups the members' snapshots by height. Heights at which only one member has a snapshot are
+/// left out.
 fn shared(heard: &[Voice]) -> BTreeMap<Height, Vec<(&Voice, &CheckpointEntry)>> {
     let mut by_height: BTreeMap<Height, Vec<(&Voice, &CheckpointEntry)>> = BTreeMap::new();
     for voice in heard {

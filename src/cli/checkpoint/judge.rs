@@ -39,7 +39,7 @@ pub(super) struct Equal {
 pub(super) struct Difference {
     pub(super) member: String,
     pub(super) height: Height,
-    /// The first segment that differs, or `None` if only the state digest or the header does.
+    /// The first segment that differs, or `None` if only the state digest or the header differs.
     pub(super) segment: Option<u32>,
     pub(super) what: String,
 }

@@ -89,7 +89,8 @@ pub(super) fn run(common: &Common, args: &EnginesArgs) -> Result<ExitCode, Failu
     Ok(ExitCode::SUCCESS)
 }
 
-/// Returns every combination of engine, size and loss, so that invalid ones fail before any runs.
+/// Returns every combination of engine, ledger size and loss rate. The list is built first, so that
+/// an invalid combination is reported before any trial runs.
 fn trials(args: &EnginesArgs) -> Result<Vec<(&str, EngineChoice<'_>, Trial)>, Failure> {
     let texts = match args.group_engine.is_empty() {
         true => Role::Group.engines()?,

@@ -1,4 +1,5 @@
-//! Opens and approves ballots on application operations, such as relaxing the rules of a space.
+//! Opens and approves ballots on application operations, such as relaxing the rules of a space (a
+//! key prefix with its own access rules).
 //!
 //! The operation executes with the deciding vote, so that vote returns the application's result
 //! instead of the state of the ballot. The application can still reject an operation that the

@@ -156,7 +156,7 @@ impl Member {
         })
     }
 
-    /// Submits `act`, which concerns this member's client `name`.
+    /// Submits `act`, an operation on the client called `name` that belongs to this member.
     async fn submit(self, targets: &Targets, act: &Act, name: &str) -> Result<Changed, Failure> {
         let name = format!("{}/{name}", self.name);
         let submitted = submit_bytes(targets, self.identity, act.to_bytes()).await?;

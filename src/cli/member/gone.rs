@@ -2,7 +2,7 @@
 //! unreachable.
 //!
 //! The evidence consists of the signed accusations that the members' failure detectors have
-//! collected. Nothing is submitted unless most members with a failure detector consider it dead.
+//! collected. Nothing is submitted unless most of those detectors consider the accused member dead.
 //! Accusations that the ledger would reject are filtered out first, so that one faulty member
 //! cannot spoil the evidence.
 
@@ -22,7 +22,7 @@ use crate::crypto::{Digest, Verifier};
 use crate::membership::register::{ACCUSERS_MIN, Absence, Act, Motion, Operation};
 use crate::membership::{Accusation, Liveness, Status};
 
-/// The alternative that every error here offers.
+/// The advice that ends every error in this module. It suggests a vote without evidence.
 const WITHOUT: &str = "or omit --gone to exclude it by vote alone";
 
 pub(super) async fn remove(
@@ -96,9 +96,9 @@ fn evidence(
     list: &Membership,
     chain: &Digest,
 ) -> Result<Absence, Failure> {
-    // A member refutes accusations by raising its incarnation number (as in SWIM), so ignore those
-    // against earlier incarnations. Take the median of the reported numbers as the current one,
-    // because a lying minority cannot shift it.
+    // Ignore accusations against earlier incarnations of the member, because it has refuted them by
+    // raising its incarnation number (as in SWIM). Use the median of the reported numbers as the
+    // current incarnation, because a lying minority cannot shift it.
     let mut incarnations: Vec<_> = sights.iter().map(|sight| sight.incarnation).collect();
     incarnations.sort_unstable();
     let present = incarnations.get(incarnations.len() / 2).copied().flatten();

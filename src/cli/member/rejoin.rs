@@ -78,9 +78,9 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
         "note: from now on, start this member with `consortium start --dir {}`",
         word(&folder)
     );
-    // An observer or a former member cannot rejoin the committee. With `--start`, it just starts.
-    // Without it, the request is sent anyway, so that the user sees the ledger's reason for
-    // rejecting it.
+    // An observer or a former member cannot rejoin the committee. With `--start`, we simply start
+    // the member. Without `--start`, we send the rejoin request anyway, so that the user sees why
+    // the ledger rejects it.
     let code = match needless(&targets, &folder, &key.key).await? {
         Some((why, is_done)) if is_done || args.start => {
             say(format!("note: no request was needed, because {why}"));
@@ -128,8 +128,8 @@ async fn restore_settings(targets: &Targets, folder: &Path) -> Result<(), Failur
     Ok(())
 }
 
-/// Returns the reason why no rejoin request is needed for `key`, or `None` if one is needed. The
-/// flag is true if the reason is that an earlier request succeeded.
+/// Returns the reason why no rejoin request is needed for `key`, or `None` if a request is needed.
+/// The returned boolean is true if an earlier request has already succeeded.
 async fn needless(
     targets: &Targets,
     folder: &Path,

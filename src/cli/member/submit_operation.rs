@@ -21,7 +21,7 @@ use crate::membership::register::{Done, Operation, Refusal};
 #[derive(Serialize)]
 pub(crate) struct Told {
     operation: &'static str,
-    /// `done`, `open` if it needs more votes, or `fell` if the ballot was rejected.
+    /// One of `done`, `open` (the ballot needs more votes) and `fell` (the ballot was rejected).
     pub(super) result: &'static str,
     pub(crate) height: Height,
     ballot: Option<Digest>,
@@ -29,8 +29,8 @@ pub(crate) struct Told {
     votes_needed: Option<u32>,
 }
 
-/// Submits the operation as each member in `folders` in turn, until it is decided or all have
-/// voted.
+/// Submits the operation on behalf of each member in `folders` in turn. Stops when the ballot is
+/// decided or all of them have voted.
 pub(crate) async fn submit(
     targets: &Targets,
     folders: &[PathBuf],

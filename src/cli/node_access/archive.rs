@@ -11,8 +11,8 @@ use crate::cli::verify::Report;
 use crate::node::{self, ArchiveError, Archiver, Legacy, VerifyArchive, VerifyError};
 use crate::storage::{Access, Objects, ObjectsError};
 
-/// Opens the archive at `address` for the member in `dir`. An outer error is final, while
-/// `--follow` may retry after an inner `ArchiveError`.
+/// Opens the archive at `address` for the member in `dir`. The result is nested: a `Failure` ends
+/// the command, while an `ArchiveError` may be retried with `--follow`.
 pub(crate) fn open(dir: &Path, address: &str) -> Result<Result<Archiver, ArchiveError>, Failure> {
     super::check_folder(dir)?;
     if !super::has_settings(dir) {

@@ -46,7 +46,8 @@ impl Data {
         Ok(key.is_some_and(|key| !key.is_bound && Some(key.store) == store))
     }
 
-    /// Durably renames the data to an unused name and returns that, or `None` if there is no data.
+    /// Durably renames the data directory to an unused name. Returns the new path, or `None` if
+    /// there is no data.
     pub(crate) fn set_aside(&self) -> Result<Option<PathBuf>, Failure> {
         self.shift().map_err(|error| {
             Failure::refused(

@@ -1,8 +1,8 @@
 //! The `keyring` commands, which manage the shared keys that encrypt datagrams.
 //!
 //! They edit the keyring file in the member's directory, so no secret is sent over HTTP. Unless
-//! `--force` is given, a change is rejected if the running member knows of a peer that it would
-//! lock out. See `docs/operate/overlay.md`.
+//! `--force` is given, a change is rejected if it would lock out a peer that the running member
+//! knows. See `docs/operate/overlay.md`.
 
 use std::io::Read;
 use std::path::PathBuf;
@@ -75,7 +75,8 @@ struct Listed {
     keys: Vec<Row>,
 }
 
-/// One installed key. The counts are present only if the member is running and has loaded it.
+/// One key in the keyring. The member counts are present only if the local member is running and
+/// has loaded this key.
 #[derive(Serialize)]
 struct Row {
     id: String,
@@ -152,8 +153,8 @@ fn given(text: &str) -> Result<Key, Failure> {
     text.trim().parse().map_err(refusal)
 }
 
-/// Returns each member's keyring after `change`. Nothing is written yet, so that a rejection leaves
-/// all of them unchanged.
+/// Returns what each member's keyring would be after `change`. Nothing is written yet, so all
+/// keyrings stay unchanged if the change is rejected for one of them.
 fn changed(
     common: &Common,
     change: &dyn Fn(&Keyring) -> Result<Keyring, KeyringError>,
@@ -165,9 +166,10 @@ fn changed(
     folders(common)?.into_iter().map(of).collect()
 }
 
-/// Checks that no other member would be unable to exchange encrypted datagrams after a keyring
-/// change. `is_locked_out` tests one member. This waits briefly for the members to report their
-/// keys. If some still fail the test, the error is `what` followed by their names.
+/// Checks that every other member can still exchange encrypted datagrams after a keyring change.
+/// `is_locked_out` returns true for a member that could not. The function waits briefly for the
+/// members to report their keys. If some would still be locked out, it fails with the message
+/// `what` followed by their names.
 async fn spare(
     common: &Common,
     args: &ChangeArgs,

@@ -1,5 +1,5 @@
-//! The extra table of `member list`, which shows liveness and routes as one member's overlay sees
-//! them.
+//! The extra table that `member list` prints. It shows which members are alive and how they are
+//! reached, according to one member's gossip layer (overlay).
 
 use std::time::Duration;
 

@@ -1,9 +1,10 @@
 //! Shared code for the commands that read state with a proof: waiting for a recent state, and
 //! reporting errors and stale results.
 //!
-//! A member can prove a state only once its block is certified, which is shortly after it executes.
-//! `get` should still see a write that `submit` has just reported. A read therefore first asks how
-//! far the members have executed, and waits briefly for a proof of that state.
+//! A member can prove a state only after the block that produced it is certified, which happens
+//! shortly after the block executes. `get` should still see a write that `submit` has just
+//! reported. A read therefore first asks how far the members have executed, and waits briefly for a
+//! proof of that state.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ const RETRY: Duration = Duration::from_millis(10);
 pub(crate) struct Progress {
     /// At least one correct member has executed this many transactions.
     executed: u64,
-    /// Whether most members responded, and all of those are still at the genesis block.
+    /// True if a majority of the members responded and none of them has a block after genesis.
     pub(super) is_at_genesis: bool,
 }
 

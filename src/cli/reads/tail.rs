@@ -84,8 +84,8 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
     }
     let output = Output::new(common);
     let Reach { chain, kept } = match (reach(&targets).await, args.from, args.format) {
-        // No member responded. With `--from` and `--follow`, the command can still wait for one to
-        // come up, unless `--format` needs the chain id for its output.
+        // No member responded. With `--from` and `--follow`, the command can still wait for a
+        // member to start. The exception is `--format`, whose output needs the chain id.
         (Err(_), Some(from), None) if args.follow => Reach {
             chain: Digest::ZERO,
             kept: 0..from.saturating_add(1),
@@ -212,9 +212,8 @@ fn open(targets: &Targets, filter: &EventFilter, from: u64) -> Result<Tail, Fail
 
 /// Passes the `events` before sequence number `end` to `take`.
 ///
-/// If `end` is `u64::MAX`, this continues indefinitely, even while members restart. It fails if all
-/// members stay unreachable for the whole timeout, or if an expected event does not arrive within
-/// it.
+/// If `end` is `u64::MAX`, the function runs indefinitely, even while members restart. It fails if
+/// the timeout passes while all members are unreachable, or while an expected event is missing.
 async fn read(
     targets: &Targets,
     mut events: Tail,

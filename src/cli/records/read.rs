@@ -1,7 +1,8 @@
 //! The commands `list`, `history`, `diff` and `get --at`.
 //!
-//! They fetch pages from one consistent state and print them as one document. Every page is read
-//! out of a proof, which is verified if a genesis file is available.
+//! They fetch pages from one consistent state and print them as one document. Members respond with
+//! proofs, and the client extracts each page from its proof. The proof is verified if a genesis
+//! file is available.
 
 use std::process::ExitCode;
 
@@ -37,7 +38,8 @@ impl Reader {
         Ok(Self { targets, rules })
     }
 
-    /// Returns the first page, from the newest state that f + 1 members prove.
+    /// Requests the first page with a proof from f + 1 members, and returns the one with the newest
+    /// state.
     pub(super) async fn first(&self, query: Query) -> Result<Page, Failure> {
         let wrong = |why| {
             Failure::usage(
@@ -161,8 +163,8 @@ pub(super) async fn print(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Prints the versions of `key`, starting at the version `from` or at the one that was current at
-/// `at`.
+/// Prints the versions of `key`. The list starts at the version `from`, or at the version that was
+/// current at the point in history given by `at`.
 pub(super) async fn history(
     common: &Common,
     key: Bytes,
@@ -195,7 +197,7 @@ pub(super) async fn history(
     }
 }
 
-/// Prints the value that a key had at `at`.
+/// Prints the value that a key had at an earlier point in history, given by `at`.
 pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
     let reader = Reader::find(common, args.certified || args.proof.is_some()).await?;
     let key = key_of(&args.key, args.hex)?;

@@ -9,7 +9,8 @@ use crate::blocks::time;
 /// Longer values are truncated in tables. `get` and JSON output show them in full.
 const VALUE_MAX: usize = 60;
 
-/// Describes a query that was answered from the state at `time_us`.
+/// Describes `query` in words. If it asks about a time after `time_us` (the time of the state that
+/// was read), the text says that the answer is known only up to that time.
 pub(crate) fn question(query: &Query, time_us: u64) -> String {
     match query.looks_beyond(time_us) {
         true => format!(
@@ -139,11 +140,12 @@ fn keep(keep: Keep) -> String {
     }
 }
 
-/// Formats a duration in the units that it was probably typed in, so that `--keep-for` accepts it.
+/// Formats a duration in the units that the user probably typed. The result is a valid value for
+/// `--keep-for`.
 fn duration(seconds: u32) -> String {
     const DAY: u32 = 86_400;
-    // `humantime` reads a year as 365.25 days and a month as 30.44 days. They are shown only if
-    // they fit exactly, so that 90 days do not become "2 months 29 days …".
+    // `humantime` reads a year as 365.25 days and a month as 30.44 days. Use these units only if
+    // they fit the duration exactly, so that 90 days do not become "2 months 29 days …".
     const CALENDAR: [(u32, &str); 2] = [(31_557_600, "year"), (2_630_016, "month")];
     const FIXED: [(u32, &str); 4] = [(DAY, "day"), (3_600, "hour"), (60, "minute"), (1, "second")];
     let exact = CALENDAR.into_iter();

@@ -1,4 +1,5 @@
-//! The `space` commands, which create, show, change and remove spaces.
+//! The `space` commands, which create, show, change and remove spaces. A space is a key prefix with
+//! its own owner and access rules.
 //!
 //! The ledger enforces who may do what (see `application::records`). A change that needs the
 //! members' approval is submitted as a ballot instead. See `docs/use/records.md`.
@@ -207,7 +208,8 @@ pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, F
     }
 }
 
-/// Submits an operation on the space at `prefix`, or opens a ballot on it if `is_voted`.
+/// Submits an operation on the space (registered key prefix) at `prefix`. If `is_voted`, asks the
+/// members to vote on the operation instead.
 async fn decide(
     common: &Common,
     (prefix, operation): (Bytes, Operation),
@@ -242,7 +244,8 @@ fn bytes_of(operation: &Operation) -> Result<Bytes, Failure> {
     operation.to_bytes().map(Bytes::from).map_err(wrong)
 }
 
-/// Submits an operation on the space at `prefix`, and prints the resulting space.
+/// Submits an operation on the space (registered key prefix) at `prefix`, and prints the space's
+/// resulting settings.
 async fn submit(
     common: &Common,
     (prefix, operation): (Bytes, Bytes),

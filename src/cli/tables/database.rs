@@ -1,5 +1,6 @@
-//! The `share` and `apply` commands, which turn their options into a plan for `postgres` and run
-//! it.
+//! The `share` and `apply` commands, which publish PostgreSQL tables on the ledger and copy shared
+//! tables into PostgreSQL. This file handles their options, and the `postgres` module does the
+//! work.
 //!
 //! Messages never contain the connection string, because it can include a password. See
 //! `docs/use/postgres.md`.
@@ -80,8 +81,8 @@ pub(crate) struct ApplyArgs {
     check: bool,
 }
 
-/// Runs `act` on a single-threaded runtime. Its steps are sequential, so more threads would only
-/// add hand-offs.
+/// Runs `act` on a single-threaded runtime. The work is sequential, so more threads would only add
+/// context switches.
 pub(super) fn on_one_thread<T>(
     act: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {

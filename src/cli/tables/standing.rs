@@ -14,7 +14,7 @@ pub(super) const FOLDER: &str = "databases";
 /// If a status file has not been updated for this long, its process counts as not running.
 const SILENT_SECONDS: u64 = 10;
 
-/// The state of one process that works on one database.
+/// The status of one `share` or `apply` process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Standing {
     /// `share` or `apply`.

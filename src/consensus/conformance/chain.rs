@@ -1,6 +1,7 @@
 //! The chain that a scenario's committee certifies: a common trunk with two branches above it.
 //!
-//! Items are derived from their place and branch, so any host can generate or validate them.
+//! Each block is computed from its height and branch, so any simulated node can generate or
+//! validate it.
 
 use super::scenario::{Feed, Fork, Scenario};
 use crate::consensus::Item;

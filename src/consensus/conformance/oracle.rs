@@ -1,4 +1,4 @@
-//! Checks the safety properties of every emission and fault that a correct member's engine outputs.
+//! Checks safety whenever a correct member's engine finalizes a block or reports a fault.
 //!
 //! The oracle survives crashes and sees all members, so it also detects contradictions across
 //! restarts and between members. The simulation in `world` checks liveness.
@@ -11,8 +11,8 @@ use crate::committee::MemberId;
 use crate::consensus::{Agreed, Conflict, EngineFault, EngineFaultKind, Item, Mark};
 use crate::crypto::Digest;
 
-/// The memory that an engine may use per participant. The backlog scenario has four participants,
-/// and submits twice their combined allowance.
+/// The memory that an engine may use per participant. To test this limit, the backlog scenario
+/// submits twice as much data as an engine with four participants may hold.
 const HELD_BYTES_MAX: usize = 256 << 10;
 
 /// The history against which outputs are checked.
@@ -92,7 +92,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Returns the height at which `evidence` proves that both branches were certified.
+    /// Checks that `evidence` proves a fork, with two certified blocks at one height, and returns
+    /// that height.
     fn proved(&self, evidence: &[u8]) -> Option<u64> {
         let Conflict {
             place,

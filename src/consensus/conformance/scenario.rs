@@ -1,10 +1,11 @@
 //! The scenarios of the conformance suite.
 //!
-//! Except for twins (Byzantine members that run twice with one key), the simulated nodes always
-//! keep the guarantees in the documentation of `consensus`.
+//! The simulated nodes give their engines the guarantees that the `consensus` module documents. The
+//! only exceptions are twins, which are Byzantine members that run twice with one key.
 
 /// The conditions of one simulation run. The members are divided into two sides. A partition
-/// separates the sides, a fork gives each side its own branch, and a Byzantine twin runs on both.
+/// separates the sides, and a fork gives each side its own branch. A Byzantine member can run as
+/// two copies (twins), one on each side.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Scenario {
     pub(super) name: &'static str,
@@ -27,11 +28,11 @@ pub(super) struct Scenario {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Feed {
     InOrder,
-    /// Each item twice, at random times.
+    /// Each item is submitted twice, at random times.
     Shuffled,
     /// Each simulated node misses a different random subset.
     Gaps,
-    /// Large items, all at once.
+    /// Large items are submitted, all at once.
     Flood,
 }
 
@@ -51,9 +52,9 @@ pub(super) enum Links {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Crashes {
     None,
-    /// Individual simulated nodes crash between two outputs.
+    /// Individual simulated nodes crash partway through performing their engine's outputs.
     Any,
-    /// In addition, all simulated nodes lose power at once.
+    /// Individual simulated nodes crash, and all of them also lose power at once.
     All,
 }
 
@@ -62,12 +63,14 @@ pub(super) enum Crashes {
 pub(super) enum Faulty {
     None,
     Silent,
-    /// Each faulty member runs twice with the same key, once on each side and branch. Without a
-    /// fork, the second branch is forged and the validator rejects it.
+    /// Each faulty member runs as two copies with the same key. The copies are on different sides
+    /// of the network and submit different branches of the chain. If the scenario has no fork, the
+    /// second branch is forged and fails validation.
     Twins,
 }
 
-/// How the committee certifies a different branch for each side. An engine may stop at a fork.
+/// The kind of fork, in which the committee certifies a different branch for each side of the
+/// network. An engine is allowed to stop at a fork.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fork {
     SamePlaces,

@@ -1,4 +1,5 @@
-//! A deterministic simulation of the hosts that drive engines and the links between them.
+//! A deterministic simulation of a network of hosts. Each host is a node that runs one consensus
+//! engine.
 //!
 //! Hosts provide exactly the guarantees in the documentation of `consensus`, so an engine that
 //! relies on more will fail. Time is simulated, but signatures are real.
@@ -30,8 +31,8 @@ const PACE: Span = Span::from_ms(25);
 const SETTLED: Time = Time(Span::from_ms(4_000).0);
 /// How long a lagging member waits before it adopts a block that others report as final.
 const LAG: Span = Span::from_ms(2_000);
-/// How long an engine that runs an agreement protocol has to finish. Fork scenarios run for the
-/// shorter time in the next constant.
+/// The time within which an engine must finish a scenario, if the engine runs an agreement
+/// protocol. Scenarios with a fork use `FORK_DEADLINE` instead.
 const DEADLINE: Span = Span::from_ms(600_000);
 const FORK_DEADLINE: Span = Span::from_ms(15_000);
 /// Limits the length of a run. With n members, an engine is considered not to terminate after
@@ -50,7 +51,7 @@ pub(super) struct World<'a> {
     /// member that runs twice) has two.
     pub(super) hosts: Vec<Host>,
     agenda: Agenda,
-    /// The number of correct simulated nodes that emitted each item.
+    /// For each item, the number of correct simulated nodes that have finalized it.
     emitters: BTreeMap<Digest, usize>,
     pub(super) oracle: Oracle,
     pub(super) cost: Cost,
@@ -87,7 +88,7 @@ impl<'a> World<'a> {
     }
 
     /// Runs until there are no more events. Unless there is a fork, every correct simulated node
-    /// must have emitted `place` by then.
+    /// must have finalized the height `place` by then.
     pub(super) fn run_to(&mut self, place: u64) -> Result<(), String> {
         let is_forked = self.scenario.fork.is_some();
         let deadline = self.now() + if is_forked { FORK_DEADLINE } else { DEADLINE };
@@ -125,8 +126,9 @@ impl<'a> World<'a> {
     /// Chooses the faulty members and assigns simulated nodes to sides.
     fn cast(&mut self, finality: Finality) {
         let (count, scenario) = (self.subject.members, self.scenario);
-        // A probabilistic engine tolerates fewer Byzantine members. They can do harm only when the
-        // chain forks, so reduce their number only in fork scenarios.
+        // A probabilistic engine tolerates fewer Byzantine members than a deterministic one.
+        // Byzantine members can cause a wrong decision only when the chain forks, so reduce their
+        // number only in fork scenarios.
         let bears_few = finality != Finality::Certificate && scenario.fork.is_some();
         let correct = match scenario.faulty {
             Faulty::None => count,
@@ -251,8 +253,8 @@ impl<'a> World<'a> {
             .map(|place| (place, host.began + Span(place * pace)))
             .collect();
         for (at, (place, when)) in due.iter().enumerate() {
-            // Of the items that were scheduled before a restart, only the newest is guaranteed to
-            // be submitted.
+            // A node may miss items that were due before it restarted. Only the newest of those
+            // items is guaranteed to be submitted.
             let is_missed = due.get(at + 1).is_some_and(|(_, next)| {
                 (self.agrees && *next <= now)
                     || (scenario.feed == Feed::Gaps && self.rng.random_ratio(1, 4))

@@ -1,13 +1,15 @@
-//! Decides which items the group engine may propose, so that each emission extends the previous
-//! one.
+//! Decides which blocks the engine may propose for finalization, so that each final block descends
+//! from the previous one.
 //!
-//! The host's validator accepts both branches of a fork, and an item does not reveal what it
-//! extends. So each participant signs, or *backs*, the items that its host submits. A correct host
-//! submits one chain, and therefore all items backed by a quorum lie on one chain.
+//! Validating a block is not enough, because both branches of a fork are valid and the engine
+//! cannot see a block's ancestors. Each participant therefore signs, or *backs*, the blocks that it
+//! has on its own chain. A correct participant has only one chain, so all blocks that a quorum
+//! backs lie on one chain.
 //!
-//! If two items at one place split the hosts, f + 1 backers are enough provided that they also
-//! submitted the last emission, because one of them is correct. Such an item is the last of its
-//! view. Everything stored in this module has been verified.
+//! After a fork, it is possible that neither of two blocks at one height gets a quorum. Then f + 1
+//! backers are enough, if they also state that their block descends from the last final block. At
+//! least one of them is correct, so the statement is true. Such a block is the last one that is
+//! finalized in its view (epoch). Everything stored in this module has been verified.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,14 +23,15 @@ use crate::committee::Sizes;
 use crate::consensus::{Conflict, EngineFaultKind, EngineOutput, Item, PAYLOAD_BYTES_MAX};
 use crate::crypto::{Digest, SignBytes, Signature};
 
-/// The number of signed items stored for each participant. The one at the lowest height is evicted
-/// first.
+/// The maximum number of signed blocks that are stored for each participant. At the limit, the
+/// block with the lowest height is evicted.
 const BACKED_MAX: usize = 16;
-/// The maximum size of a candidate: two payloads and a signature from every participant.
+/// The maximum size of a proposal for the next final block. It holds a block's payload, the payload
+/// of a conflicting block, and a signature from every participant.
 pub(super) const CANDIDATE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + 80 * super::PARTICIPANTS_MAX;
 
-/// A participant's signed statement that its replica submitted an item (a certified block) to the
-/// engine.
+/// A participant's signed statement that a certified block is on its own chain, together with that
+/// block.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Backing {
     #[serde(with = "ItemForm")]
@@ -124,8 +127,8 @@ impl Candidate {
 /// The items that each participant has signed, above the last finalized height.
 pub(super) struct Backings {
     by: BTreeMap<Index, BTreeMap<u64, Backing>>,
-    /// For each finalized block that we know to be on our replica's chain, that block's height plus
-    /// one.
+    /// The finalized blocks that are known to be on this member's own chain. Each is stored as its
+    /// height plus one.
     pub(super) bases: BTreeSet<u64>,
 }
 
@@ -135,8 +138,9 @@ impl Backings {
         Self { by, bases }
     }
 
-    /// Signs and broadcasts that our replica submitted `item`. This needs no journal record,
-    /// because the replica never leaves its chain.
+    /// Signs and broadcasts a statement that the block `item` is on this member's chain. No journal
+    /// record is needed, because a member never switches chains, so it cannot contradict the
+    /// statement after a restart.
     pub(super) fn back(
         &mut self,
         group: &Group,

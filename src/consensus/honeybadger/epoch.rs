@@ -30,8 +30,8 @@ use super::topic::{self, Kind, Topic};
 use super::wire::{self, FRAME_BYTES, Slot};
 use crate::consensus::{EngineFaultKind, PAYLOAD_BYTES_MAX};
 
-/// How far beyond our highest round we accept messages. Later ones are dropped and will be
-/// retransmitted.
+/// We accept messages for at most this many rounds of binary agreement beyond our highest round.
+/// Messages for later rounds are dropped, and their sender will retransmit them.
 const ROUNDS_AHEAD_MAX: u64 = 6;
 /// An upper bound on the bytes that the hbbft crate's framing and encryption add to a contribution.
 const WRAPPING_BYTES: usize = 256;
@@ -148,8 +148,8 @@ impl Epoch {
         if topic.kind != Kind::Coin || self.spoken.contains_key(&Topic { kind, ..topic }) {
             self.feed(from, message);
         }
-        // Echo a `BVal` that f + 1 participants have sent. The hbbft crate does this only for its
-        // current round, but participants in earlier rounds still need the echo.
+        // Echo a `BVal` that f + 1 participants have sent. The hbbft crate echoes only in its
+        // current round, but slower participants also need our echo for earlier rounds.
         if matches!(topic.kind, Kind::BVal(_)) {
             if self.heard_on(topic).count() > group.f() {
                 self.say(None, topic, message.clone());
@@ -182,9 +182,9 @@ impl Epoch {
         all.map(|((_, from), message)| (*from, message.clone()))
     }
 
-    /// Feeds our own `Conf` to the hbbft crate again, which has no effect except to trigger a
-    /// recount. A `BVal` can make an earlier `Conf` valid, but the crate counts only when a `Conf`
-    /// arrives.
+    /// Makes the hbbft crate count its `Conf` messages again, by passing it a duplicate of our own
+    /// `Conf`. This is needed because a new `BVal` can make an earlier `Conf` valid, but the crate
+    /// counts only when a `Conf` arrives.
     fn recount(&mut self, conf: Topic) {
         if let Some(ours) = self.spoken.get(&conf).cloned() {
             self.feed(self.me, &ours);
@@ -229,7 +229,8 @@ impl Epoch {
                 self.culprits.push(fault.node_id.0);
             } else if is(FaultKind::InvalidCiphertext) || is(FaultKind::DeserializeCiphertext) {
                 // A ciphertext in the agreed subset is invalid, so the hbbft crate would hang at
-                // every participant. An empty batch makes us retry without encryption.
+                // every participant. Report an empty batch instead, which causes the agreement to
+                // be retried without encryption.
                 self.batch = Some(Parts::new());
                 self.culprits.push(fault.node_id.0);
             }
@@ -245,8 +246,8 @@ impl Epoch {
         }
         let mut confs = Vec::new();
         for sent in step.messages {
-            // Our own message header identifies the agreement, so the hbbft crate's era, epoch and
-            // epoch announcements are not sent.
+            // Do not send the hbbft crate's era and epoch numbers, or its announcements of new
+            // epochs. Our own message header already identifies the agreement.
             let sender_queue::Message::Algo(dynamic::Message::HoneyBadger(_, inner)) = sent.message
             else {
                 continue;

@@ -1,7 +1,7 @@
 //! The engine's journal, which it replays after a restart.
 //!
-//! Each record holds entries of one slot. An entry is written once per slot, so no two records are
-//! identical. Secrets are stored only in encrypted form.
+//! Each record holds entries for one slot (one run of the agreement protocol). No entry is written
+//! twice in a slot, so no two records are identical. Secrets are stored only in encrypted form.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,14 +19,15 @@ use crate::crypto::Digest;
 pub(super) enum Entry {
     /// Our own contribution.
     Proposed(Bytes),
-    /// A message that the epoch accepted.
+    /// A message from a peer that was accepted as input to the current agreement.
     Heard(Index, Bytes),
     /// One participant's contribution to the agreed outcome.
     Part(Index, Bytes),
     /// The digests of the agreed contributions. This entry is written after the contributions
     /// themselves.
     Decided(Names),
-    /// Records that the finalized block at this height minus one is on our replica's chain.
+    /// Records that a finalized block is on this member's own chain. The value is the block's
+    /// height plus one.
     Base(u64),
     /// Enough other participants have stored the outcome, so we may move on to the next agreement.
     Closed,
@@ -34,7 +35,8 @@ pub(super) enum Entry {
     Dealt(Index, Sealed),
     /// The threshold public key and our share.
     Share(Sealed),
-    /// The evidence of a fork. The engine runs neither this agreement nor any later one.
+    /// The evidence of a fork. After a fork, the engine does not run this record's agreement or any
+    /// later one.
     Dead(Bytes),
 }
 
@@ -48,8 +50,8 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Creates a batch for the entries of the agreement `slot`. They are needed until the replica
-    /// has stored the block at height `until`.
+    /// Creates a buffer for the journal entries of the agreement `slot`. The entries must be kept
+    /// until the replica has stored the block at height `until`.
     pub(super) fn new(chain: Digest, slot: Slot, until: u64) -> Self {
         Self {
             chain,

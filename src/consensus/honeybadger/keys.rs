@@ -3,11 +3,12 @@
 //! It uses bivariate polynomials, as in Cachin et al., "Asynchronous Verifiable Secret Sharing and
 //! Proactive Cryptosystems" (2002). Every participant is a dealer. It sends a *row* of its
 //! polynomial to each participant that asks, and gets back a signed *receipt* once that row is
-//! durable. Its commitment together with 2f + 1 receipts is its *dealing*.
+//! durable. A *dealing* consists of the dealer's commitment to its polynomial and 2f + 1 receipts.
 //!
 //! The key is the sum of f + 1 agreed dealings, so at least one comes from a correct dealer. Any
-//! two rows intersect in a *point*, so a participant that lacks its row can interpolate it from the
-//! f + 1 correct participants that signed receipts.
+//! two rows of a polynomial intersect in a *point*. If a participant never received its row, it
+//! asks the others for these points and interpolates the row. It gets enough points, because at
+//! least f + 1 correct participants signed receipts for their rows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,8 +35,9 @@ use crate::crypto::{SignBytes, Signature};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum KeyMessage {
-    /// Asks the receiver, as a dealer, to send us our row of its bivariate polynomial, encrypted to
-    /// this key. Also asks it to sign a receipt for the row that we sent it.
+    /// Asks the receiver for our secret share (our row of the receiver's bivariate polynomial),
+    /// encrypted to the enclosed key. Also asks the receiver to sign a receipt for the share that
+    /// we sent it.
     WantRow(Bytes),
     Row(Sealed),
     Receipt(Signature),
@@ -73,7 +75,8 @@ struct Lacking {
     points: BTreeMap<u64, Fr>,
 }
 
-/// The running sum of the agreed dealings.
+/// The threshold key while it is being computed, as the sum of the agreed dealers' contributions so
+/// far.
 struct Sum {
     key: Commitment,
     share: Fr,
@@ -85,8 +88,8 @@ struct Sum {
 #[derive(Default)]
 pub(super) struct Keys {
     own: Option<(BivarPoly, Dealing)>,
-    /// The encrypted polynomial row that each dealer sent us and that we signed a receipt for.
-    /// `rows` caches the decrypted rows.
+    /// Our secret share (polynomial row) from each dealer, still encrypted. We have signed a
+    /// receipt for each of them.
     dealt: BTreeMap<Index, Sealed>,
     rows: BTreeMap<Index, Poly>,
     peers: BTreeMap<Index, Peer>,
@@ -176,7 +179,8 @@ impl Keys {
         (dealing.receipts.len() > 2 * group.f()).then(|| wire::bytes_of(dealing))
     }
 
-    /// Selects f + 1 valid dealings from `batch`, so that at least one is from a correct dealer.
+    /// Selects f + 1 valid dealings (contributions to the key generation) from `batch`, so that at
+    /// least one is from a correct dealer.
     pub(super) fn select(group: &Group, batch: Parts) -> Parts {
         let counts = |(dealer, bytes): &(Index, Bytes)| {
             wire::decode(bytes).is_some_and(|dealing: Dealing| {
@@ -189,7 +193,9 @@ impl Keys {
         Vec::from_iter(batch.into_iter().filter(counts).take(group.f() + 1))
     }
 
-    /// Derives the keys from the agreed `dealings`, or requests the points that are missing.
+    /// Derives the threshold keys from `dealings`, the agreed contributions to the key generation.
+    /// If we lack our share from some dealer, asks the other participants for the points from which
+    /// to interpolate it.
     pub(super) fn agree(&mut self, group: &Group, dealings: &Parts, out: &mut Vec<EngineOutput>) {
         if let Some(saved) = self.saved.take()
             && let Some(key) = wire::decode(&saved.commitment)
@@ -278,10 +284,13 @@ impl Keys {
         Some(KeyMessage::Receipt(group.secret.sign(&receipt)))
     }
 
-    /// Returns the encrypted points from which `peer` can interpolate the polynomial rows that it
-    /// never received. The response can be cached, because it never changes for a correct peer.
-    /// Such a peer asks only after the set of dealers is agreed, and by then we hold every row that
-    /// we acknowledged to those dealers.
+    /// Helps `peer` to recover secret shares (polynomial rows) that dealers never sent it. Returns
+    /// one encrypted point for each row that we hold, and `peer` interpolates its own rows from
+    /// such points.
+    ///
+    /// The response is computed once per peer and then cached. This is safe because a correct peer
+    /// asks only after the dealers have been agreed. Each agreed dealer had collected its receipts
+    /// before then, so we already hold every row that the peer needs from us.
     fn points_for(&mut self, group: &Group, peer: Index, key: &[u8]) -> Option<Bytes> {
         if self.peers.entry(peer).or_default().points.is_none() {
             let key = wire::decode(key)?;

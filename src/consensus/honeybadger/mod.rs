@@ -77,8 +77,8 @@ pub fn subsets_of(setup: EngineSetup, bytes_max: usize) -> Result<Box<dyn Engine
 }
 
 /// Returns the height that the sender of `message` claims to be working on. Returns `None` for a
-/// key generation message. Also returns `None` if the sender has proposed nothing and is only
-/// checking whether it has fallen behind.
+/// key generation message. Also returns `None` if the sender has proposed nothing and only asks
+/// whether it has fallen behind.
 pub fn open_place(message: &[u8]) -> Option<u64> {
     let (head, body) = wire::split(message)?;
     let is_idle = wire::bytes_of(&Body::Ask(Want::Backings)) == body;
@@ -106,7 +106,8 @@ fn needs(what: &'static str) -> MakeError {
 
 /// Adapts the protocol to the [`Engine`] trait.
 struct HoneyBadger {
-    /// `None` if this engine only observes. Its replica then learns the results from other members.
+    /// The protocol state, or `None` if this member only observes. An observer learns the results
+    /// from other members.
     sequence: Option<Sequence>,
     ignored: u64,
 }

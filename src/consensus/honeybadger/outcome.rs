@@ -2,8 +2,8 @@
 //! Bracha's broadcast.
 //!
 //! A participant leaves a slot only after f + 1 correct participants have durably stored its
-//! outcome. Any other participant can then fetch the outcome from them, even if its own epoch never
-//! finishes.
+//! outcome. Any other participant can then fetch the outcome from them, even if its own run of the
+//! agreement protocol never finishes.
 
 use std::collections::BTreeMap;
 
@@ -14,8 +14,8 @@ use crate::crypto::{Digest, Domain};
 
 /// Contributions and their proposers.
 pub(super) type Parts = Vec<(Index, Bytes)>;
-/// The digests of contributions, which are sent because the contributions may not fit in one
-/// message.
+/// The digests of the agreed contributions. Messages carry these digests, because the contributions
+/// themselves may not fit in one message.
 pub(super) type Names = Vec<(Index, Digest)>;
 
 /// The contributions that one agreement selected. The list is empty if the agreement must be
@@ -92,8 +92,9 @@ impl Tally {
     }
 
     /// Returns whether 2f + 1 participants, including us, have finished this agreement. A `Past`
-    /// message (the sender has moved on) counts too. That is safe, because the first correct
-    /// participant to move on cannot have received `Past` from another correct participant.
+    /// message (the sender has moved on) counts too. That is safe, because a correct participant
+    /// sends `Past` only after it has moved on. The first correct participant to move on must
+    /// therefore have counted only `Done` messages from the correct ones.
     pub(super) fn lets_leave(&self, f: usize) -> bool {
         self.said.len() >= 2 * f
     }

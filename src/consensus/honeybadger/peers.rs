@@ -28,8 +28,9 @@ struct Peer {
 }
 
 impl Peers {
-    /// Buffers `message` for a later agreement. The buffer holds about one epoch's shards, and
-    /// evicts the oldest messages first.
+    /// Buffers a `message` that belongs to a later agreement. Each peer's buffer has room for about
+    /// as much data as the peer sends in one agreement. When the buffer is full, the oldest
+    /// messages are evicted.
     pub(super) fn defer(&mut self, group: &Group, from: Index, slot: Slot, message: &[u8]) {
         let peer = self.0.entry(from).or_default();
         // Copy the bytes, because a slice would keep its whole receive buffer alive.
@@ -43,7 +44,8 @@ impl Peers {
         }
     }
 
-    /// Removes and returns the messages for `slot`, and discards those for earlier slots.
+    /// Removes and returns the buffered messages for the agreement `slot`, and discards the
+    /// messages for earlier agreements.
     pub(super) fn due(&mut self, slot: Slot) -> Vec<(Index, Bytes)> {
         let mut due = Vec::new();
         for (from, peer) in &mut self.0 {

@@ -1,6 +1,7 @@
-//! Converts submitted items into contributions, and agreed outcomes into emissions.
+//! Converts the items that the replica submits into proposals (contributions) for the agreement
+//! protocol. Also converts the agreed set of contributions into the engine's output.
 //!
-//! An emission depends only on the outcome, so it is the same at every participant.
+//! The output depends only on the agreed set, so it is the same at every participant.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,8 +19,8 @@ const PLACES_AHEAD_MAX: u64 = 16;
 
 /// How an agreed batch of contributions is turned into the engine's output.
 pub(super) enum Rule {
-    /// When finalizing the committee's blocks for all members: output the best candidate block in
-    /// the batch.
+    /// The engine finalizes the committee's blocks for all members. It outputs the best candidate
+    /// block in the batch.
     Gate(Option<ItemJudge>),
     /// The engine orders blocks for a leaderless committee. It outputs all agreed contributions
     /// together, at the next height.
@@ -67,10 +68,11 @@ pub(super) struct Items {
     /// Our contributions that wait to be proposed, by height. Used only when the engine orders
     /// blocks for a leaderless committee.
     waiting: BTreeMap<u64, Bytes>,
-    /// When finalizing blocks for all members, the blocks that participants have signed.
+    /// The blocks that each participant has signed as being on its chain. Used only when the engine
+    /// finalizes the committee's blocks for all members.
     pub(super) backings: Backings,
-    /// When finalizing blocks for all members, the latest final blocks. They are kept to detect a
-    /// conflicting block that arrives late.
+    /// The latest final blocks, which are kept to detect a conflicting block that arrives late.
+    /// Used only when the engine finalizes the committee's blocks for all members.
     recent: VecDeque<Item>,
 }
 
@@ -88,8 +90,9 @@ impl Items {
         }
     }
 
-    /// Records a submitted item and returns whether it was useful. Returns the evidence as an error
-    /// if a different item was emitted at its height.
+    /// Records an item that the replica submitted, and returns false if the item was ignored. If a
+    /// different item is already final at that height, returns the evidence of the fork as an
+    /// error.
     pub(super) fn submit(
         &mut self,
         group: &Group,
@@ -122,7 +125,8 @@ impl Items {
         }
     }
 
-    /// Advances past `outcome` and returns the item to emit.
+    /// Applies the agreed `outcome`, advances to the next height, and returns the item that is now
+    /// final.
     pub(super) fn emit(&mut self, group: &Group, outcome: &Outcome) -> Option<Item> {
         let item = match group.rule {
             Rule::Gate(_) => {

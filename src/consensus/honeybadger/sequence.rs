@@ -1,8 +1,9 @@
-//! Drives one participant through the slots (successive agreements): propose, decide, wait for the
-//! others, and emit.
+//! Runs one participant's sequence of agreements, which the code calls slots. In each agreement,
+//! the participant proposes, learns the outcome, waits for the others to store it, and then outputs
+//! the result.
 //!
 //! Invariants:
-//! - An epoch's inputs are journalled before the messages that they caused are sent.
+//! - Every input to an agreement is journalled before any message that it causes is sent.
 //! - An outcome is journalled before `Done` is sent.
 //! - No timer runs while there is nothing to decide.
 
@@ -30,8 +31,9 @@ const ASK: u64 = 0;
 /// nothing happens, and is reset on progress.
 const ASK_AFTER_MIN: Span = Span::from_ms(200);
 const ASK_AFTER_MAX: Span = Span::from_ms(1600);
-/// The number of past outcomes retained for participants that lag, in addition to the outcome of
-/// key generation. A participant that lags further catches up through its replica.
+/// The number of past agreements whose outcomes are kept for participants that lag. The outcome of
+/// key generation is kept too and does not count. A participant that lags further must catch up by
+/// fetching blocks, outside this engine.
 const OUTCOMES_MAX: usize = 4;
 
 type Out = Vec<EngineOutput>;
@@ -46,7 +48,8 @@ pub(super) struct Sequence {
     outcomes: BTreeMap<Slot, Outcome>,
     /// The journalled progress of agreements that have not been replayed yet.
     saved: BTreeMap<Slot, SavedSlot>,
-    /// After a fork, the first agreement that must not run, and the evidence.
+    /// Set once a fork is found. Contains the first agreement that must not run, and the evidence
+    /// of the fork.
     dead: Option<(Slot, Bytes)>,
     is_started: bool,
 }
@@ -56,7 +59,7 @@ struct Open {
     slot: Slot,
     journal: Journal,
     epoch: Option<Epoch>,
-    /// How many of the epoch's messages have been sent.
+    /// The number of this agreement's outgoing messages that have already been sent.
     sent_count: usize,
     tally: Tally,
     /// Whether we fetched the outcome from others, which suggests that they are further ahead.
@@ -232,7 +235,8 @@ impl Sequence {
         } else if (1..self.items.next).contains(&slot.place) {
             out.push(send(Body::Past));
         } else if slot > self.open.slot && self.open.ask_after.is_none() && !self.is_dead() {
-            // We missed a whole agreement, and the peer may need us in a later one.
+            // The peer is ahead of us by a whole agreement. Ask it for what we missed, because it
+            // may need our votes in a later agreement.
             self.ask(to, out);
         }
     }
@@ -277,7 +281,7 @@ impl Sequence {
         }
     }
 
-    /// Sends the epoch's new messages, after journalling the inputs that caused them.
+    /// Sends the current agreement's new messages, after journalling the inputs that caused them.
     fn speak(&mut self, out: &mut Out) {
         let (group, open) = (&self.group, &mut self.open);
         let Some(epoch) = &mut open.epoch else {
@@ -293,7 +297,8 @@ impl Sequence {
         out.extend(culprits.map(|who| group.fault(who, EngineFaultKind::BadMessage)));
     }
 
-    /// Takes the outcome from our own epoch or, failing that, from the other participants.
+    /// Determines the agreement's outcome. Uses the result of our own protocol run if it has
+    /// finished, and otherwise the outcome that other participants report.
     fn decide(&mut self, out: &mut Out) {
         let (group, open) = (&self.group, &mut self.open);
         let slot = open.slot;

@@ -1,5 +1,5 @@
-//! Filters out erasure-coded shards that would let one participant decode a value that others
-//! cannot.
+//! Filters out inconsistent erasure-coded shards. Without this filter, some participants could
+//! decode a proposal while others could not.
 //!
 //! The hbbft crate reconstructs only its missing shards before it checks the Merkle root. A faulty
 //! proposer could therefore alter one shard and compute the root over the altered set. Participants

@@ -1,6 +1,7 @@
 //! Classifies an untrusted hbbft message before the crate decodes it.
 //!
-//! A correct participant sends one message per *topic*, which lets `epoch` detect duplicates and
+//! A message's *topic* is its type, its round and the proposer that it concerns. A correct
+//! participant sends one message per topic, which lets the `epoch` module detect duplicates and
 //! equivocation. The types here mirror the serde format of `honey_badger::MessageContent` in hbbft
 //! 0.1.1, but parsing them neither copies shards nor decodes curve points.
 

@@ -20,7 +20,7 @@ pub(super) const MESSAGE_BYTES_MAX: usize = CONTRIBUTION_BYTES_MAX + 2 * BUNDLE_
 pub(super) const FRAME_BYTES: usize = 64;
 const HEAD_BYTES: usize = 17;
 
-/// Identifies one agreement. Slots run in the order of this type.
+/// Identifies one run of the agreement protocol. Agreements run in ascending order of this value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Slot {
     /// The height of the last agreed block, plus one.
@@ -31,7 +31,8 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    /// The initial agreement, which selects the dealings for the threshold keys.
+    /// The initial agreement, which selects the dealers whose contributions form the threshold
+    /// keys.
     pub(super) const KEYS: Self = Self::at(0);
 
     pub(super) const fn at(place: u64) -> Self {
@@ -42,14 +43,15 @@ impl Slot {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Head {
-    /// A prefix of the chain id, which filters out a correct member's messages from other views.
+    /// A prefix of the id that identifies the chain and view (epoch). The receiver uses it to
+    /// discard messages that were sent in another view.
     pub(super) chain: [u8; 8],
     pub(super) slot: Slot,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Body {
-    /// A signed statement that the sender's replica submitted this item for finalization.
+    /// A certified block, with the sender's signed statement that this block is on its own chain.
     Backs(Backing),
     /// A bundle of hbbft messages.
     Says(Vec<Bytes>),
@@ -72,8 +74,9 @@ pub(super) enum Want {
     /// Requests the blocks that the receiver has signed. The requester needs them because it has
     /// nothing to propose yet.
     Backings,
-    /// All hbbft messages that the receiver has produced for the requester in this epoch. The
-    /// number says how many the requester already has, and nothing is resent if it has them all.
+    /// Requests all hbbft messages that the receiver has produced for the requester in this
+    /// agreement. The number is how many of them the requester already has. If it has them all,
+    /// nothing is resent.
     Messages(usize),
     Parts,
 }

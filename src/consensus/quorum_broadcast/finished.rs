@@ -15,8 +15,8 @@ use crate::crypto::{Check, Digest, SignBytes, Signature, Verifier};
 /// The prefix that distinguishes this record from others in the journal.
 const OPENING: &[u8; 16] = b"consort/finished";
 
-/// A quorum of signed READYs for one item. `quorum-broadcast` journals one before it reports each
-/// item as final.
+/// A quorum of signed READY messages for one block. The `quorum-broadcast` engine writes this
+/// record to its journal before it reports the block as final.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FinishedRound {
     /// The item's height.
