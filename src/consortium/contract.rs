@@ -1,7 +1,8 @@
-//! The interface between the replica and its driver (`node` or `sim`).
+//! The interface between the replica and its *driver*, the code that does the replica's I/O. The
+//! driver is either a real node or the simulator.
 //!
-//! The driver sends [`Command`]s and receives [`Event`]s. Some events are requests, and the
-//! documentation of each names the command with which the driver must respond.
+//! The driver sends [`Command`]s and receives [`Event`]s. Some events require a response. The
+//! documentation of such an event says which command the driver must send back.
 
 use std::sync::Arc;
 
@@ -28,8 +29,9 @@ use crate::membership::register::Register;
 pub enum Command {
     /// Starts the replica from the state that was passed to its constructor.
     Start,
-    /// Submits a client's signed group of transactions. The signed form goes into a batch, and the
-    /// decoded form is used for the admission checks.
+    /// Submits transactions that a client has signed together. The command carries them twice: the
+    /// signed bytes go into a batch, and the decoded transactions are used for the admission
+    /// checks.
     Submit(Verified<(SignedGroup, Group)>),
     /// Responds to [`Event::Execute`] with the application's results.
     Executed(Execution),
@@ -41,22 +43,22 @@ pub enum Command {
     Accuse(Fault),
     /// Responds to [`Event::MakeKey`] with our new key, after its secret has been stored durably.
     Key(Box<NextKey>),
-    /// Tells the replica to enter the next view, in response to [`Event::View`]. The driver sends
-    /// it after erasing the previous view's secret key, if that is required. It carries our new
-    /// secret key if we are on the new committee. The flag is true if this process created that key
-    /// and has never signed with it.
+    /// Tells the replica to enter the next view, in response to [`Event::View`]. If the previous
+    /// view's secret key must be erased, the driver erases it first. The command carries our new
+    /// secret key if we are on the new committee. The flag is true if this process created the new
+    /// key and has never signed with it.
     Enter(ViewId, Option<Box<SecretKey>>, bool),
-    /// A frame was rejected because its sender is in this other view.
+    /// Reports that a frame was rejected because its sender is in a different view. Carries the
+    /// sender and the sender's view.
     Elsewhere(MemberId, ViewId),
     /// Responds to [`Event::Snapshot`] once the snapshot is durable. This command is also sent at
     /// startup for a stored snapshot that can still become a checkpoint.
     Taken(Taken),
-    /// Asks the replica to write all records that it still needs to the log again, because old log
-    /// files are about to be deleted. The replica responds with [`Event::Resaved`] and the same
-    /// number.
+    /// Asks the replica to rewrite the records that it still needs, because old log files are about
+    /// to be deleted. The number identifies the request, and is returned in [`Event::Resaved`].
     Resave(u64),
-    /// Asks the replica to write all records that a restart needs to the log again, so that a
-    /// restart can skip the log files below this number. The replica responds with
+    /// Asks the replica to rewrite the log records that it would need after a restart. A restart
+    /// can then skip the log files whose numbers are below the given one. The replica responds with
     /// [`Event::Settled`] and the same number.
     Settle(u64),
 }
@@ -68,8 +70,8 @@ pub struct Execution {
     pub height: Height,
     /// One outcome per operation, in order.
     pub outcomes: Vec<Outcome>,
-    /// The root of the application's authenticated map, if it has one and [`Execute::is_sealed`]
-    /// was set for this block.
+    /// The Merkle root of the application's state. It is present only if the application computes
+    /// one and [`Execute::is_sealed`] was set for this block.
     pub state: Option<Digest>,
 }
 
@@ -124,13 +126,14 @@ pub enum Timer {
     Held,
     /// Our uncommitted batches are retransmitted.
     Spread,
-    /// Our key for the next view is retransmitted. The leader may also propose an empty block,
-    /// because view change deadlines are counted in blocks and would never pass on an idle ledger.
+    /// Our key for the next view is retransmitted. The leader may also propose an empty block. View
+    /// change deadlines are counted in blocks, so without empty blocks they would never expire on
+    /// an idle ledger.
     Key,
     /// Our vote for our snapshot is retransmitted.
     Snapshot,
-    /// The finality gate retransmits the certificates that are not final yet, and asks the other
-    /// members about them again.
+    /// We retransmit the certificates of blocks that are not final yet, and ask the other members
+    /// again whether those blocks are final.
     Gate,
     /// A timer of the leaderless committee's engine fires.
     Committee(u64),
@@ -164,10 +167,11 @@ pub struct Applied {
     pub answers: Vec<Answer>,
     /// The receipts that were appended to the receipt log, in order.
     pub receipts: Vec<Receipt>,
-    /// The nodes of the receipt tree that this block's receipts completed, so that the store need
-    /// not hash them again.
+    /// The Merkle tree nodes that were completed by appending this block's receipts. They are
+    /// passed on so that the store need not compute them again.
     pub nodes: Arc<Vec<Digest>>,
-    /// The client and sequence number of each remembered transaction that expired with this block.
+    /// The transactions that this block removed from the duplicate detection table because they
+    /// expired. Each is identified by its client and sequence number.
     pub forgotten: Vec<(PublicKey, u64)>,
     /// The effect of a control block, such as a reconfiguration, or `None` for an ordinary block.
     pub effect: Option<Effect>,
@@ -175,7 +179,7 @@ pub struct Applied {
     pub views: Option<Box<Views>>,
     /// The snapshot schedule after this block.
     pub snapshots: Snapshots,
-    /// The membership register after this block, if the block changed it.
+    /// The on-chain membership state after this block, if the block changed it.
     pub register: Option<Arc<Register>>,
 }
 
@@ -204,7 +208,8 @@ pub enum Verdict {
     /// The table in which executed transactions are remembered to detect duplicates is full. The
     /// client should retry later.
     Busy,
-    /// The ledger accepts only listed clients, and this client is not listed.
+    /// The ledger accepts transactions only from clients on its allowlist, and this client is not
+    /// on it.
     NotListed,
 }
 
@@ -248,7 +253,8 @@ pub enum Denied {
         /// The highest allowed expiry height.
         most: Height,
     },
-    /// The ledger accepts only listed clients, and this client is not listed.
+    /// The ledger accepts transactions only from clients on its allowlist, and this client is not
+    /// on it.
     #[error("this client is not listed")]
     NotListed,
     /// The member is still starting, or has halted.
@@ -289,9 +295,9 @@ pub enum Event {
     Serve(MemberId, Wanted),
     /// Reports a change that operators should see.
     Changed(Change),
-    /// We have been selected for the next committee. Asks the driver to create a consensus key, or
-    /// to load it if it has already created one for this selection. The driver must respond with
-    /// [`Command::Key`] once the key is durable.
+    /// We have been selected for the next committee, and need a new consensus key. The driver must
+    /// create the key, or load it if the key already exists for this selection. The driver responds
+    /// with [`Command::Key`] once the key is durable.
     MakeKey(Call),
     /// The current view has ended, and its last block's certificate is durable. Carries the next
     /// view. The driver must erase our old secret key, unless the next view reuses it, and respond
@@ -300,12 +306,13 @@ pub enum Event {
     /// Asks the driver to take a snapshot before it executes the next block. The driver responds
     /// with [`Command::Taken`] if the snapshot becomes durable before the next snapshot is due.
     Snapshot(Box<Base>),
-    /// Responds to [`Command::Resave`] once the records are durable again. Lists the batches in the
-    /// pool, which the log must retain even if they were not saved again.
+    /// Responds to [`Command::Resave`] once the rewritten records are durable. Carries the digests
+    /// of all batches in the pool. Some of these batches may not have been rewritten, but the log
+    /// must retain them all.
     Resaved(u64, Vec<Digest>),
-    /// Responds to [`Command::Settle`] once our votes, the proposals and decisions for uncertified
-    /// heights, and the recorded faults have been written to the log again and are durable. Batches
-    /// are not saved again.
+    /// Responds to [`Command::Settle`] once the rewritten records are durable. The records are our
+    /// votes, the recorded faults, and the proposals and decisions for uncertified heights. Batches
+    /// are not rewritten.
     Settled(u64),
     /// Asks the driver to send a joining member our signature over a recent block (an *anchor*),
     /// together with that block's header. See [`crate::bootstrap::snapshot_source::anchor`].
@@ -319,8 +326,8 @@ pub enum Event {
     Shorter,
 }
 
-/// Our signed response to a joining member that asks for a recent certified block to bootstrap
-/// from.
+/// Our signed response to a joining member. It identifies a recent certified block from which that
+/// member can bootstrap.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// Our signature over the newest certified block and the joining member's nonce.
@@ -359,8 +366,9 @@ pub enum Change {
     Fault(Fault),
     /// The overlay considers a member reachable (`true`) or suspects it (`false`).
     Reached(MemberId, bool),
-    /// Our log was rolled back: the given member holds a vote or other commitment of ours that the
-    /// log does not contain. To avoid contradicting it, we sign nothing more in this view.
+    /// Our log was rolled back. The given member has shown us a vote or other statement that we
+    /// signed, but that is missing from our log. We sign nothing more in this view, so that we
+    /// cannot contradict what we signed earlier.
     Lapsed(MemberId, Promised),
     /// The replica has halted, because our header differs from the certified one.
     Halted {

@@ -1,12 +1,12 @@
 //! Counts other members' faults, and decides which evidence to save in the log.
 //!
-//! One piece of evidence is kept per member, kind and height, within the limits defined below. When
-//! a limit is reached, the earlier evidence stays and later faults are only counted, because one
-//! proof is as good as another. The first evidence for each member and kind has additional room, so
-//! that a flood of faults cannot hide a new offender.
+//! We keep one piece of evidence for each combination of member, kind of fault and height, within
+//! the limits defined below. At a limit, the earlier evidence stays and later faults are only
+//! counted, because one proof is as good as another. Extra space is reserved for a member's first
+//! fault of each kind, so that a flood of faults cannot hide a new offender.
 //!
-//! Votes are not checked for conflicts once their height is certified, because they can no longer
-//! change anything.
+//! Once a height is certified, we no longer look for conflicting votes at that height, because
+//! those votes cannot change anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 

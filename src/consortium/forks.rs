@@ -1,11 +1,13 @@
 //! Detects forks, meaning two certified blocks at one height, and identifies the committee members
 //! that signed both.
 //!
-//! A fork proves that more than f committee members are faulty. Every verified certificate of the
-//! view is therefore compared with the recent ones. The first fork is reported as
-//! [`Change::Forked`], and the member halts. If all members run a finality protocol on top of the
-//! committee (see `gate`), that protocol can still choose one of the blocks, so the member halts
-//! only when that height is final.
+//! To find forks, we compare every verified certificate of the view with the recent ones. A fork
+//! proves that more than f committee members are faulty. The first fork is reported as
+//! [`Change::Forked`], and this member halts.
+//!
+//! Some ledgers also run a finality protocol among all members (see the `gate` module). That
+//! protocol can still choose one of the two blocks, so this member then halts only after one of
+//! them is final.
 
 use std::collections::BTreeMap;
 
@@ -95,8 +97,9 @@ impl Consortium {
         self.witness_unchecked(now, codec::decode(payload, PAYLOAD_BYTES_MAX).ok()?, out)
     }
 
-    /// Returns a valid certificate for the same block as `shown`. If we already store a certificate
-    /// for that block, returns it. Otherwise verifies, records and returns `shown`.
+    /// Returns a valid certificate for the block that the unverified certificate `shown` names. If
+    /// we already have a certificate for that block, returns ours and skips verification. Otherwise
+    /// verifies, records and returns `shown`.
     pub(crate) fn witness_unchecked(
         &mut self,
         now: Time,

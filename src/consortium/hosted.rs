@@ -1,13 +1,13 @@
 //! Runs a consensus engine either inline or, if its computations are slow, on a separate thread.
 //!
-//! For a slow engine, inputs are queued. The driver then takes the engine together with its queue
-//! as a [`Job`], runs it on the other thread, and returns it with the outputs. The engine is moved
-//! and never shared, so neither thread waits for the other.
+//! The inputs for a slow engine are queued. The driver takes the engine and the queued inputs as a
+//! [`Job`], and runs the job on the other thread. It then hands back the engine and its outputs.
+//! The engine is moved between the threads and never shared, so neither thread waits for the other.
 //!
 //! Invariants:
 //! - Inputs are handled in order, and at most one job is running.
-//! - If the engine is replaced while its job runs, all outputs of that job are discarded, as in a
-//!   crash.
+//! - If the engine is replaced while its job runs, all outputs of that job are discarded, as if the
+//!   engine had crashed.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,8 @@ use crate::machine::Time;
 /// The maximum size of one participant's queued messages. Further ones are dropped, as the network
 /// might drop them.
 const WAITING_BYTES_MAX: usize = 4 << 20;
-/// The minimum number of bytes that a message counts towards the queue limit, so that the limit
-/// also bounds the number of messages.
+/// Each queued message is counted as at least this many bytes. The queue's size limit therefore
+/// also limits the number of messages.
 const MESSAGE_BYTES_MIN: usize = 1 << 10;
 
 /// Holds the current consensus engine and its queued inputs. The engine can be replaced, for

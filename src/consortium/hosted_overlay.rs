@@ -1,8 +1,9 @@
-//! Wraps the selected overlay and maintains its membership list, for both the replica and a member
-//! that is still bootstrapping.
+//! Wraps the selected gossip overlay and maintains its membership list. Both the replica and a
+//! member that is still bootstrapping use this wrapper.
 //!
-//! Members can run different overlays. Our overlay is told only about the members that run the same
-//! protocol, so that it neither sends to nor suspects the others.
+//! Members can run different overlay protocols. We give our overlay only the members that run the
+//! same protocol. It therefore sends nothing to the other members, and does not suspect them of
+//! having failed.
 
 use std::collections::BTreeSet;
 
@@ -21,10 +22,11 @@ pub(crate) struct HostedOverlay {
     /// The members and observers in the last list that the overlay was given, or `None` if it has
     /// not been given a list yet.
     told: Option<BTreeSet<MemberId>>,
-    /// The observers from the settings. The overlay learns of changes with the next list.
+    /// The observers from the settings. The overlay learns of a change to them when it is next
+    /// given a membership list.
     pub(super) observers: Vec<(MemberId, PublicKey)>,
-    /// The members that run a different overlay. Only peers that may connect can appear here, which
-    /// bounds the set.
+    /// The members that run a different overlay. The set is bounded, because it contains only peers
+    /// that are allowed to connect.
     foreign: BTreeSet<MemberId>,
 }
 
@@ -85,8 +87,8 @@ impl HostedOverlay {
         observers.retain(|(id, _)| self.shares(id) && told.insert(*id));
         let mut outputs = self.notice(now, Notice::Observers(observers));
         outputs.extend(self.handle(now, OverlayInput::Members(members)));
-        // Report the connections of newly listed peers again, because the overlay ignored them
-        // while those peers were unlisted.
+        // Tell the overlay again about connected peers that were just added to its membership list.
+        // It ignored their connections while they were not on the list.
         let before = self.told.take().unwrap_or_default();
         for member in connected.intersection(&told) {
             if !before.contains(member) {

@@ -1,8 +1,9 @@
-//! The durable journal of an engine that runs for one view.
+//! The durable journal of a consensus engine that runs for one view.
 //!
-//! Entries are kept until a block certificate covers their height, and are saved again before old
-//! log files are deleted. Entries are numbered, so that `log_replay` restores each entry once and
-//! in order, however often it was saved.
+//! An entry is kept until a block certificate covers its height. Before old log files are deleted,
+//! the kept entries are written to the log again, so the log can contain several copies of an
+//! entry. Entries are numbered, so that the `log_replay` module can skip the copies and restore the
+//! original order.
 //!
 //! The encoding is in `docs/reference/formats.md`.
 

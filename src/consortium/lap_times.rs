@@ -1,9 +1,10 @@
-//! Estimates queueing delay from the durations of a repeated operation, called *laps*.
+//! Estimates queueing delay from the durations of a repeated operation. Each duration is called a
+//! *lap*.
 //!
-//! The fastest recent lap is taken as the time without queues, and anything above it as queueing
-//! delay. That minimum slowly rises, so that a network that has become slower is not mistaken for a
-//! queue forever. Proposal pacing and the pool both collect more work at once when the queueing
-//! delay is high.
+//! We assume that the fastest recent lap involved no queueing. Any extra time in another lap counts
+//! as queueing delay. The recorded minimum is slowly raised, so that a permanently slower network
+//! is not mistaken for a queue forever. When the queueing delay is high, the leader builds larger
+//! blocks and the pool builds larger batches.
 
 use crate::machine::{Span, Time};
 
@@ -18,8 +19,8 @@ const STEPS_MAX: u64 = 2_000;
 #[derive(Clone, Debug, Default)]
 pub(super) struct LapTimes {
     last: Span,
-    /// The shortest recent lap, and the time up to which its periodic 1% increases have been
-    /// applied.
+    /// The shortest recent duration, and a timestamp. The duration is raised by 1% at regular
+    /// intervals, and the timestamp records up to when that has been done.
     fastest: Option<(Span, Time)>,
 }
 

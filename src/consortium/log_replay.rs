@@ -5,9 +5,9 @@
 //!
 //! Invariants:
 //! - A view becomes current only if the log contains the certificate of the block that opened it.
-//! - Only the current view's promises, proposals and decisions are restored.
-//! - Records that a later certificate covers are discarded during the replay, so it needs about as
-//!   much memory as a running replica.
+//! - Only the current view's votes, locks, proposals and decisions are restored.
+//! - Consensus records are discarded as soon as a block certificate covers their height. The replay
+//!   therefore needs about as much memory as a running replica.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -36,8 +36,8 @@ pub(crate) struct LogReplay {
     promises: BTreeMap<ViewId, Promises>,
     /// The newest certificate of each view.
     certificates: BTreeMap<ViewId, Certificate>,
-    /// The proposals in log order, which matters because ordering evicts the oldest if a height has
-    /// too many.
+    /// The proposals in log order. The order matters because consensus evicts the oldest proposal
+    /// if one height has too many.
     payloads: Vec<(Height, fsm::Payload)>,
     decisions: Vec<Certificate>,
     /// The records of an engine that is not tied to a view.
@@ -79,7 +79,7 @@ impl LogReplay {
             }
             Record::Certificate(certificate) => self.certify(certificate),
             Record::Engine(_, bytes) => self.journal(bytes),
-            Record::Fault(fault) if self.faults.contains(fault) => {} // It was saved again.
+            Record::Fault(fault) if self.faults.contains(fault) => {} // This is a second copy.
             Record::Fault(fault) => self.faults.push(fault.clone()),
             Record::Payload(..) | Record::Decision(_) => {} // A certificate covers the height.
             Record::Block(block) => self.commit(&block.body),
@@ -94,7 +94,7 @@ impl LogReplay {
                 let name = (entry.view, entry.owner, entry.number);
                 self.entries.insert(name, (entry.place, bytes.clone()));
             }
-            None if self.journal.contains(bytes) => {} // It was saved again.
+            None if self.journal.contains(bytes) => {} // This is a second copy of the record.
             None => self.journal.push(bytes.clone()),
         }
     }
@@ -115,8 +115,8 @@ impl LogReplay {
     fn certify(&mut self, certificate: &Certificate) {
         let ballot = &certificate.ballot;
         let newest = self.certificates.get(&ballot.view);
-        // An old certificate can follow newer ones, because the certificate that opened the view is
-        // written to the log again before old log files are deleted.
+        // The log can contain an old certificate after newer ones. This happens because we rewrite
+        // the view's opening certificate before old log files are deleted.
         let is_old = newest.is_some_and(|newest| ballot.height <= newest.ballot.height);
         if ballot.kind != Kind::Persist || is_old {
             return;
@@ -188,8 +188,8 @@ impl LogReplay {
         })
     }
 
-    /// Determines the current view, which is the newest view for which the log contains the
-    /// certificate of the reconfiguration block that started it.
+    /// Determines the current view. Each view after the first starts with a reconfiguration block.
+    /// The newest such block whose certificate is in the log defines the current view.
     fn place(&self, beside: &Beside<'_>) -> Result<Place, Height> {
         let parts = beside.ledger.parts();
         let (newest, link) = (parts.views.present, parts.reconfiguration);

@@ -51,9 +51,9 @@ impl<K: Eq + Hash, V> Lookup<K, V> {
     }
 }
 
-/// A hash index for items that are stored elsewhere. It stores only each item's position `P` and
-/// asks the caller for keys, so an entry with a four-byte position takes only five bytes, including
-/// the hash table's control byte.
+/// A hash index for items that are stored elsewhere. The index stores only each item's position
+/// `P`, and gets the item's key from a callback. With a four-byte position, an entry takes five
+/// bytes including the hash table's control byte.
 #[derive(Clone, Debug)]
 pub(crate) struct Finder<P>(Vec<HashTable<P>>);
 
@@ -102,8 +102,8 @@ fn table(hash: u64) -> usize {
     (hash >> 48) as usize % TABLES
 }
 
-/// A hasher with a constant key. A client that knows the key must still search for each collision
-/// by brute force, so flooding one bucket costs it far more than it costs us.
+/// A hasher with a constant key. Even a client that knows the key must find each collision by brute
+/// force. Flooding one bucket therefore costs the client far more than it costs us.
 #[derive(Clone, Copy, Debug)]
 struct Fixed;
 

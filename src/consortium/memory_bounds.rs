@@ -1,7 +1,8 @@
-//! Counts the replica's state that peers can grow, so that its bounds can be checked (guarantee B1
-//! in `docs/internals/protocol.md`).
+//! Measures the parts of the replica's state that can grow when peers send messages. The counts are
+//! checked against upper bounds (guarantee B1 in `docs/internals/protocol.md`).
 //!
-//! The pool does its own accounting. Each module defines what happens when its part is full.
+//! The transaction pool is not included, because it does its own accounting. The module that owns a
+//! part defines what happens when that part is full.
 
 use super::blocks::certify::AHEAD_MAX;
 use super::catchup::anchor_votes::ANCHORED_MAX;
@@ -24,12 +25,13 @@ pub(crate) struct MemoryUse {
     pub(crate) waiting: usize,
     /// Votes for snapshots.
     pub(crate) snapshots: usize,
-    /// The number of joining members for which we recently signed a block to bootstrap from.
+    /// The number of joining members that recently got our signature over a block from which to
+    /// bootstrap.
     pub(crate) anchors: usize,
 }
 
 impl MemoryUse {
-    /// Returns the upper bounds for these parameters, which hold whatever peers send.
+    /// Returns the upper bounds for these parameters. The bounds hold no matter what peers send.
     pub(crate) fn most(parameters: &Parameters) -> Self {
         let (window, ahead) = (parameters.window as usize, parameters.ahead_max as usize);
         // Consensus can decide up to `ahead` heights past the last certificate, and can have one

@@ -304,7 +304,8 @@ pub struct FrameChecker {
     pub view: View,
     /// The size limits from the genesis file.
     pub bounds: Bounds,
-    /// How far a proposal's height may be above the certificate that it carries.
+    /// A proposal carries a recent block certificate. This is how far the proposal's height may be
+    /// above that certificate's height.
     pub ahead_max: u32,
     /// The signature scheme.
     pub verifier: Verifier,
@@ -359,7 +360,7 @@ impl FrameChecker {
         judged.collect()
     }
 
-    /// Returns the rules against which evidence is checked in this view.
+    /// Returns the context that is needed to verify evidence of misbehaviour in this view.
     pub fn law(&self) -> Law<'_> {
         Law {
             view: &self.view,
@@ -369,8 +370,9 @@ impl FrameChecker {
         }
     }
 
-    /// Returns the leader's fault if a rejected frame contains an invalid proposal that it signed.
-    /// Other rejected frames prove nothing to third parties, and are left to the network layer.
+    /// Checks whether a rejected frame proves that the leader is faulty, and returns the fault if
+    /// so. It does if it contains an invalid proposal with the leader's signature. Other rejected
+    /// frames prove nothing to third parties, so the network layer deals with their senders.
     pub fn convict(&self, frame: &[u8], refused: &HearError) -> Option<Fault> {
         if !matches!(refused, HearError::Proposal(_) | HearError::BadSignature) {
             return None;
@@ -436,7 +438,8 @@ impl FrameChecker {
             Message::Extent(extent) => self.extent(extent),
             // This is the certificate that started our view. The previous committee signed it, so
             // it carries the old view number even if the sender is up to date. Do not return
-            // `HearError::OtherView`, because we would then send the same certificate back.
+            // `HearError::OtherView`. That would make us treat the sender as lagging, and send this
+            // same certificate back to it.
             Message::Certificate(Certificate { ballot, .. })
                 if ballot.view < self.view.id() && ballot.height == self.view.opening().height =>
             {
@@ -537,9 +540,9 @@ impl FrameChecker {
         Ok(certificate.checks(&self.view)?)
     }
 
-    /// Checks that `payload` is a valid proposal for `height` with a matching digest, as far as
-    /// that is possible without the ledger's state. Returns the signatures to verify, including
-    /// those of its inline batches and its certificate.
+    /// Checks that `payload` is a valid proposal for `height` and matches its digest. Checks that
+    /// need the ledger's state are left for later. Returns the signatures to verify, including
+    /// those in the proposal's inline batches and certificate.
     fn payload_checks(
         &self,
         height: Height,

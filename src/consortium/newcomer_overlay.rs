@@ -1,8 +1,9 @@
-//! Runs the overlay while a member is bootstrapping and has no replica yet.
+//! Runs the gossip overlay while a member is bootstrapping and has no replica yet.
 //!
-//! The member responds to probes and relays broadcasts like any other, but discards their content,
-//! because it cannot verify blocks yet. The overlay's suspicions and peer samples become hints that
-//! tell the bootstrap which members to ask.
+//! The member responds to probes and relays broadcasts like any other member. It does not use the
+//! content of the broadcasts, because it cannot verify blocks yet. The overlay reports which peers
+//! it suspects of having failed, and provides random samples of peers. The bootstrap uses both to
+//! choose which members to ask.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -51,8 +52,9 @@ pub(crate) struct NewcomerOverlay {
 }
 
 impl NewcomerOverlay {
-    /// Creates the same overlay as the replica will use. Returns `None` if that overlay only
-    /// broadcasts, because it could then give the bootstrap no hints about which peers to ask.
+    /// Creates the overlay that the replica will later use. Returns `None` if that overlay does
+    /// nothing except broadcast. Such an overlay could not help the bootstrap to choose which peers
+    /// to ask.
     pub(crate) fn new(options: &Options) -> Result<Option<Self>, PlugError> {
         let hosted = HostedOverlay::make(options)?;
         Ok((!hosted.offers().is_plain()).then(|| Self {
@@ -85,8 +87,9 @@ impl NewcomerOverlay {
             }
             Command::Shares(member, shares) => {
                 if self.hosted.set_shares(member, shares) && self.hosted.has_started() {
-                    // Clear any suspicion. The member was silent only because it runs another
-                    // overlay, and our overlay would never report it as trusted again.
+                    // Stop suspecting this member. It seemed silent only because it runs a
+                    // different overlay. Our overlay will never hear from it, so the suspicion
+                    // would otherwise last forever.
                     out.emit(Hint::Trust(member));
                     return self.list(now);
                 }
@@ -144,7 +147,8 @@ impl Machine for NewcomerOverlay {
                 OverlayOutput::Cancel(timer) => out.cancel(Timer::Overlay(timer)),
                 OverlayOutput::Suspect(member) => out.emit(Hint::Suspect(member)),
                 OverlayOutput::Trust(member) => out.emit(Hint::Trust(member)),
-                // Ignore faults too, because they may result from our list being out of date.
+                // Also ignore reports of misbehaviour. A correct peer may look faulty to us because
+                // our membership list is out of date.
                 OverlayOutput::Deliver { .. } | OverlayOutput::Fault(_) => {}
             }
         }

@@ -12,8 +12,8 @@ use crate::consensus::Finality;
 pub struct Overview {
     /// This member's role: `leader`, `follower` or `observer`.
     pub role: &'static str,
-    /// The current state of the state machine for normal operation, as opposed to leader changes
-    /// and view changes.
+    /// The current state of the state machine that handles normal operation. Leader changes and
+    /// view changes have their own state machines.
     pub state: &'static str,
     /// The current state of the state machine for leader changes.
     pub regency_state: &'static str,
@@ -41,8 +41,8 @@ pub struct Overview {
     pub pool: PoolOverview,
     /// The snapshot schedule.
     pub snapshots: Snapshots,
-    /// The guarantee given by this view's group engine, the protocol with which all members make a
-    /// block final.
+    /// The finality guarantee for blocks in this view. It depends on the protocol by which the
+    /// members make a block final (the group engine).
     pub finality: Finality,
     /// The number of members that take part in the finality protocol (the group engine).
     pub participants: usize,

@@ -91,8 +91,8 @@ impl Options {
 pub struct Restored {
     /// The ledger after the last block in the log.
     pub ledger: Ledger,
-    /// The current view, which is the newest view that was started by a reconfiguration block whose
-    /// certificate is durable.
+    /// The current view. Each view after the first starts with a reconfiguration block, and becomes
+    /// current once that block's certificate is durable.
     pub view: View,
     /// The certificate that opened the view, or `None` in view 0.
     pub opened: Option<Certificate>,
@@ -432,10 +432,10 @@ impl Consortium {
         }
     }
 
-    /// Handles a leader change. The batches of discarded proposals can be proposed again. A
-    /// follower tells the new leader which batches it holds, and retransmits the batches that it
-    /// created. If it was the previous leader, this includes small batches that it had never sent,
-    /// because it planned to embed them in its own proposals.
+    /// Handles a leader change. The batches of discarded proposals can be proposed again. If we are
+    /// a follower, we tell the new leader which batches we hold, and retransmit our own batches. If
+    /// we were the previous leader, some of our small batches are now sent for the first time,
+    /// because we had planned to embed them in our own proposals.
     fn on_regency(&mut self, regency: Regency, is_synchronised: bool, out: &mut Out) {
         let leader = self.view.member(self.view.leader(regency));
         let Some(leader) = leader else { return };
@@ -455,10 +455,11 @@ impl Consortium {
         self.tell_all_held(leader, out);
     }
 
-    /// Returns, by height, the batches that must not go into new proposals after a leader change,
-    /// because an existing proposal contains them. There are two kinds of such proposals: those
-    /// that may have been decided, which the new leader must repeat, and those that we made in this
-    /// leader term before a restart.
+    /// Returns, by height, the batches that are still part of a proposal after a leader change.
+    /// They must not go into new proposals. Two kinds of proposal survive a leader change:
+    ///
+    /// - Proposals that may have been decided. The new leader must repeat them.
+    /// - Proposals that we made in this leader term before a restart.
     ///
     /// The result also includes batches that we are still fetching for a proposal. The new leader
     /// may have to repeat that proposal too, so the pool must accept its batches from any member.
@@ -543,9 +544,9 @@ impl Consortium {
         if !self.decisions.is_empty() {
             self.apply(now, out); // A committee of one has just decided its own proposal.
         }
-        // Save the decisions last, so that execution need not wait for the sync. That is safe
-        // because a quorum has durably locked each decided proposal, and our record only helps
-        // members that missed the decision.
+        // Save the decisions last, so that execution need not wait for the disk sync. This is safe
+        // because a quorum already has a durable lock on each decided proposal. Our record is
+        // needed only to help members that missed the decision.
         for certificate in self.decisions.drain(..) {
             out.save(Record::Decision(certificate));
         }
@@ -567,9 +568,9 @@ impl Consortium {
         }
         let state = self.ordering.normal_state();
         if state != before {
-            // Detect that we have just started voting by checking the previous state, and not by
-            // matching one transition. If we are the only committee member, a single input takes us
-            // through all the startup states.
+            // Check whether we have just started voting. Any earlier non-voting state counts, and
+            // not only the last startup state. If we are the only committee member, a single input
+            // takes us through all the startup states.
             if !before.votes() {
                 self.seal_again(now, out);
             }

@@ -39,9 +39,9 @@ impl Digest {
 /// The kind of object that is hashed. Each domain has its own BLAKE3 context string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Domain {
-    /// An identity key, which yields a member ID.
+    /// An identity key. Its hash is the member ID.
     Member,
-    /// The canonical bytes of a genesis document, which yield the chain ID.
+    /// The canonical bytes of a genesis document. Their hash is the chain ID.
     Chain,
     /// A proposal.
     Proposal,
@@ -61,8 +61,8 @@ pub enum Domain {
     Outcome,
     /// A node, leaf or key of the authenticated map.
     Map,
-    /// A member's position in a pseudorandom ordering (a ring) for leader rotation or committee
-    /// sampling, or a seed for such positions.
+    /// A member's position in a pseudorandom ordering of the members. Leader rotation and committee
+    /// sampling use such orderings. The seeds of the orderings are also hashed in this domain.
     Ring,
     /// A complete application state.
     State,

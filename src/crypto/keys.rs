@@ -98,8 +98,8 @@ pub struct SecretKey(Arc<Secret>);
 #[derive(Zeroize, ZeroizeOnDrop)]
 struct Secret {
     seed: [u8; 32],
-    /// Cached because expanding the seed costs as much as a signature. `None` in the simulated
-    /// scheme.
+    /// The expanded signing key. It is cached because deriving it from the seed costs as much as
+    /// signing. It is `None` for the simulator's insecure keys.
     expanded: Option<ed25519_zebra::SigningKey>,
     #[zeroize(skip)]
     public: PublicKey,
@@ -131,7 +131,8 @@ impl SecretKey {
         }))
     }
 
-    /// Creates a key of the simulated scheme, whose signatures are hashes keyed with `world`.
+    /// Creates an insecure key for simulations. Its signatures are keyed hashes, and `world` is the
+    /// hash key.
     pub(crate) fn simulated(seed: [u8; 32], world: Digest) -> Self {
         Self(Arc::new(Secret {
             seed,

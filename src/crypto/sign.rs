@@ -50,8 +50,8 @@ pub enum Tag {
     Overlay,
     /// The genesis document, as it is hashed into the chain ID.
     Genesis,
-    /// The committee's random beacon for drawing the next committee. It signs the block that fixed
-    /// the membership list for the draw.
+    /// The random beacon from which the next committee is drawn. The beacon is the current
+    /// committee's signature over the block that fixed the list of candidates.
     Beacon,
 }
 
@@ -112,10 +112,11 @@ impl SignBytes {
         Self::open(tag.bytes(), chain)
     }
 
-    /// Starts a statement of the consensus engine `engine` for the ledger `chain`.
+    /// Starts a statement to be signed by the consensus engine named `engine`, on the ledger
+    /// `chain`.
     ///
-    /// It has its own tag, and the engine's name is its first field. It therefore cannot be
-    /// mistaken for a statement of the ledger or of another engine.
+    /// Engine statements have their own domain tag, and their first field is the engine's name.
+    /// They therefore cannot be mistaken for statements of the ledger or of another engine.
     pub fn of_engine(engine: &str, chain: &Digest) -> Self {
         Self::open(b"consort/engine\0\0", chain).bytes(engine.as_bytes())
     }

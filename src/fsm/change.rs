@@ -1,7 +1,12 @@
-//! The actions of a leader change: running the progress timer, sending STOP, installing a regency,
-//! and sending or processing STOP-DATA and SYNC.
+//! The actions of a leader change:
 //!
-//! `regency` describes the protocol and decides which event triggers which action.
+//! - Running the progress timer.
+//! - Asking for a new leader (the STOP message).
+//! - Entering the next leader term (a *regency*).
+//! - Reporting our locks and decisions to the new leader (STOP-DATA).
+//! - Sending or processing the message that starts the new term (SYNC).
+//!
+//! The `regency` module describes the protocol and decides which event triggers which action.
 
 use statig::prelude::*;
 
@@ -15,9 +20,9 @@ use crate::committee::{Regency, Voter};
 use crate::machine::Span;
 use crate::mutants::{self, Mutant};
 
-/// After we complain about censorship or a slow leader, new blocks do not retract the complaint for
-/// this many timeout periods. That gives the other committee members time to notice the same
-/// problem.
+/// How many timeout periods a complaint about censorship or a slow leader lasts. During this time
+/// we keep asking for a new leader even if blocks are being ordered. That gives the other committee
+/// members time to notice the same problem.
 const COMPLAINT_TIMEOUTS: u64 = 8;
 
 impl RegencyChange {
@@ -88,10 +93,10 @@ impl RegencyChange {
     /// we ask for a new leader after the second. Both phases are halved while we are disconnected
     /// from the leader.
     ///
-    /// The shorter timeout rarely removes a working leader, because a leader change needs f + 1
-    /// committee members. If n is 3f + 1 or 3f + 2, a leader that is disconnected from that many
-    /// has no quorum anyway. If n is 3f + 3, it may have exactly a quorum left, and may be replaced
-    /// early.
+    /// The shorter timeout rarely removes a working leader, because f + 1 committee members must
+    /// ask for a leader change. If n is 3f + 1 or 3f + 2, a leader that is disconnected from f + 1
+    /// members cannot reach a quorum anyway. If n is 3f + 3, such a leader may still reach exactly
+    /// a quorum, so it may be replaced although it works.
     fn half(&self, context: &Scene<'_>) -> Span {
         let is_lost = context.core.presence.has_lost(context.core.leader());
         let parts = if is_lost { 4 } else { 2 };
@@ -102,8 +107,8 @@ impl RegencyChange {
     /// extend it again, so a leader gains no time from a flapping connection.
     pub(super) fn hurry(&mut self, context: &mut Scene<'_>) {
         if self.watch == Watch::Off {
-            // The timeout shrinks over time while the ledger is idle. Apply the reduction that has
-            // accrued so far, before the reduction is paused.
+            // The timeout shrinks gradually while the ledger is idle, but not while the leader is
+            // disconnected. Apply the reduction for the idle time up to now.
             self.pace.earn(context.now);
         }
         self.pace.doubt(context.now);
@@ -188,8 +193,9 @@ impl RegencyChange {
         self.say_stop_data(context);
     }
 
-    /// Sends our stored report of locks and decisions (STOP-DATA) to the leader. A retransmission
-    /// must be identical, or it would be equivocation.
+    /// Sends our stored report of locks and decisions (STOP-DATA) to the leader. We resend the
+    /// stored report instead of building a new one, because signing two different reports for one
+    /// leader term would be equivocation.
     pub(super) fn say_stop_data(&mut self, context: &mut Scene<'_>) {
         let leader = context.core.leader();
         let own = context.core.seat().filter(|own| *own != leader);

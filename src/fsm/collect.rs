@@ -1,14 +1,19 @@
-//! Builds our STOP-DATA and, at the new leader, collects n − f of them into a SYNC.
+//! Builds and collects the reports of a leader change.
 //!
-//! Only the latest STOP-DATA from each seat is kept, and only if it comes with all of its
-//! certificates.
+//! Each committee member sends the new leader a STOP-DATA, which reports its locks and decisions.
+//! The leader combines n − f reports into a SYNC, the message that starts its term. It keeps only
+//! the latest report from each member, and only if the report comes with all of its certificates.
 //!
-//! The SYNC is not made durable. Seats store their STOP-DATA and resend it after a restart, so the
-//! leader can collect again, but it may then build a different SYNC for the same regency. That is
-//! safe, because every set of n − f STOP-DATA binds all payloads that may have been decided in
-//! earlier regencies. A seat that follows a different SYNC after a crash still signs at most one
-//! PROPOSE, WRITE and ACCEPT for each height in the regency. At worst, seats expect different
-//! payloads at an undecided height until the next leader change.
+//! The leader does not store the SYNC durably. Members store their reports and resend them after a
+//! restart, so the leader can collect them again. It may then build a different SYNC for the same
+//! term. That is safe for two reasons:
+//!
+//! - Any n − f reports force the leader to propose again every payload that may have been decided
+//!   in an earlier term.
+//! - Whichever SYNC a member follows, it signs at most one PROPOSE, WRITE and ACCEPT for each
+//!   height in the term.
+//!
+//! At worst, members expect different payloads at an undecided height until the next leader change.
 
 use std::collections::BTreeMap;
 
@@ -65,8 +70,9 @@ impl Collected {
 }
 
 impl Core {
-    /// Returns the claims and certificates for our STOP-DATA. For each height above our latest
-    /// block certificate, we claim the decision if we have one and otherwise the lock.
+    /// Returns the contents of our report to a new leader (STOP-DATA), with the certificates that
+    /// prove them. For each height above our latest block certificate, we report the decision if we
+    /// have one, and otherwise our lock.
     pub(super) fn claims(&self, regency: Regency) -> (Vec<Claim>, Vec<Certificate>) {
         let base = self.certified();
         let mut held: BTreeMap<Height, (bool, Certificate)> = BTreeMap::new();
@@ -78,9 +84,9 @@ impl Core {
             }
         }
         for (height, instance) in self.instances.range(base.next()..) {
-            // A STOP-DATA may only report decisions from earlier leader terms. Omitting a decision
-            // from this or a later term is safe, because the quorum that accepted it no longer
-            // votes in any earlier term.
+            // Our report (STOP-DATA) may only contain decisions from earlier leader terms. We can
+            // safely omit a decision from this or a later term. A quorum had to reach that term to
+            // decide, and its members no longer vote in any earlier term.
             let decision = instance.decision().filter(|c| c.ballot.regency < regency);
             if let Some(decision) = decision {
                 held.insert(*height, (true, decision.clone()));

@@ -1,10 +1,12 @@
-//! The state that the `normal` and `regency` machines share: the voter, the installed regency and
-//! the window of consensus instances.
+//! The state that is shared by the state machines for normal operation (`normal`) and leader
+//! changes (`regency`). It includes the vote signer, the current leader term and the consensus
+//! instances in progress.
 //!
 //! Invariants:
-//! - The installed regency never decreases.
-//! - The decided prefix only grows, except that the end of the view voids the decisions above it.
-//! - No height more than W above the decided prefix is open for voting.
+//! - The leader term (regency) never decreases.
+//! - The *decided prefix*, the heights that are decided without a gap, only grows. The one
+//!   exception is the end of a view, which voids any decisions after the view's last block.
+//! - We vote only on the first W heights after the decided prefix, where W is the window size.
 
 use std::collections::BTreeMap;
 
@@ -42,11 +44,11 @@ pub(super) struct Core {
     /// The height up to which all heights are decided.
     pub(super) decided: Height,
     pub(super) instances: BTreeMap<Height, Instance>,
-    /// For each committee member, the highest leader term in which we have seen it vote, if that
-    /// term is later than ours.
+    /// The committee members that we have seen voting in a later leader term than ours. Each is
+    /// mapped to the highest such term.
     pub(super) rumours: BTreeMap<Seat, Regency>,
-    /// The leader term and time of the last SYNC that we forwarded to each committee member, for
-    /// rate limiting.
+    /// Limits how often we forward the message that starts a leader term (SYNC). For each committee
+    /// member, this stores the term of the last SYNC that we sent it and the time of sending.
     pub(super) sync_given: BTreeMap<Seat, (Regency, Time)>,
     /// The height of the reconfiguration block that ends the view, once it has been applied.
     pub(super) last: Option<Height>,
@@ -67,8 +69,8 @@ pub(super) struct Core {
     pub(super) moves: u64,
     /// The deadline of the resend timer, if it is running.
     pub(super) resend_due: Option<Time>,
-    /// The state of our startup check for a rolled-back log. It also keeps other members' votes, so
-    /// that we can answer their checks.
+    /// The state of our startup check for a rolled-back log. This also stores the votes that other
+    /// members have sent us, because they ask for those votes when they run the same check.
     pub(super) recall: Recall,
 }
 
@@ -115,12 +117,13 @@ impl Core {
         core
     }
 
-    /// Returns the promises, payloads and decisions that recovery would need.
+    /// Returns the records that we would need after a restart: our votes and locks, the payloads
+    /// and the decisions.
     pub(super) fn holdings(&self) -> Vec<Record> {
         let promises = self.voter.iter().flat_map(Voter::records);
-        // If our log was rolled back, the record that says so must be kept, so that voting stays
-        // disabled after a restart. Add it here, because the voter that would normally supply it
-        // was dropped when the rollback was detected.
+        // If our log was rolled back, keep the record of the rollback, so that voting stays
+        // disabled after a restart. The vote signer normally supplies its own records, but we
+        // dropped the signer when we detected the rollback. So add this record here.
         let lapse = self.recall.lapse().map(VoterRecord::Lapsed);
         let mut records: Vec<Record> = promises.chain(lapse).map(Record::Voter).collect();
         for (height, instance) in &self.instances {
@@ -225,9 +228,9 @@ impl Core {
         height > self.decided && (height <= self.top() || mutants::is(Mutant::NoWindow))
     }
 
-    /// Returns whether more decisions are expected. They are if some height above the contiguous
-    /// range of decided heights is being voted on, is already decided, or must be proposed again
-    /// after a leader change.
+    /// Returns whether more decisions are expected. This looks at the heights from the first
+    /// undecided one upwards. It returns true if one of them is being voted on, is already decided,
+    /// or must be proposed again after a leader change.
     pub(super) fn has_open(&self) -> bool {
         let mut above = self
             .instances

@@ -1,8 +1,9 @@
 //! The state of one consensus instance: the payloads, votes and decision at one height.
 //!
 //! Invariants:
-//! - At most one WRITE and one ACCEPT are counted for each seat. A vote from a higher regency
-//!   replaces an older one, and a conflicting vote in the same regency is reported as evidence.
+//! - At most one WRITE vote and one ACCEPT vote are counted for each committee member. A vote from
+//!   a later leader term replaces an earlier vote. A conflicting vote in the same term is reported
+//!   as evidence of a fault.
 //! - A decision never changes.
 
 use std::collections::BTreeMap;
@@ -199,9 +200,9 @@ impl Instance {
         self.decision.as_ref()
     }
 
-    /// Returns whether this height is undecided and in progress. That requires a PROPOSE or votes
-    /// from `join` (f + 1) committee members, so that faulty followers cannot start the progress
-    /// timer alone.
+    /// Returns whether this height is undecided and in progress. A height is in progress once it
+    /// has a PROPOSE, or has votes from `join` (f + 1) committee members. Requiring f + 1 votes
+    /// prevents faulty followers from starting the progress timer on their own.
     pub(super) fn is_open(&self, join: usize) -> bool {
         let voters: SeatSet = self
             .writes

@@ -36,15 +36,16 @@ pub struct Stop {
     pub seat: Seat,
 }
 
-/// The message that starts a leader term (PBFT's new-view). It consists of signed STOP-DATA, so any
-/// committee member can forward it.
+/// The message that starts a leader term (PBFT's new-view). It consists of the members' signed
+/// reports (STOP-DATA), so it proves itself and any committee member can forward it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sync {
     /// The current view.
     pub view: ViewId,
     /// The leader term that this message starts.
     pub regency: Regency,
-    /// The STOP-DATA of n − f distinct committee members, in committee order.
+    /// The reports of locks and decisions (STOP-DATA) from n − f distinct committee members, in
+    /// committee order.
     pub set: Vec<StopData>,
     /// The certificates that prove the reports: the highest block certificate, one for every
     /// reported decision, and one for the highest lock at each height.
@@ -111,8 +112,8 @@ pub enum Message {
     Decision(Certificate, Payload),
     /// A request for the payload with this height and digest.
     Fetch(Height, Digest),
-    /// The response to a fetch, if the payload is neither decided nor proposed in the current
-    /// leader term.
+    /// The response to [`Message::Fetch`]. It is used for a payload that has not been decided, and
+    /// that the current leader has not proposed.
     Payload(Height, Payload),
     /// The sender's progress.
     Status(Status),
@@ -123,7 +124,8 @@ pub enum Message {
 /// A message whose structure and signatures have been verified.
 pub type Heard = Verified<Message>;
 
-/// The reason why a message is dropped. Except for `OtherView`, the sender is faulty.
+/// The reason why a message is dropped. Every reason except `OtherView` shows that the sender is
+/// faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// The message belongs to another view, which is normal during a view change.

@@ -1,41 +1,44 @@
 //! Byzantine consensus within one committee: a pipelined variant of Mod-SMaRt (Sousa and Bessani,
 //! 2012), which is closely related to PBFT.
 //!
-//! The n seats of a view agree on one opaque payload for each height. Up to f = ⌊(n − 1) / 3⌋ seats
-//! may be Byzantine, and any two quorums of q seats share a correct one. Safety does not depend on
-//! timing, and liveness assumes partial synchrony. The replica (`consortium`) builds, validates and
-//! executes the payloads.
+//! The n members of a committee agree on one opaque payload for each height. Up to f = ⌊(n − 1) /
+//! 3⌋ members may be Byzantine, and any two quorums of q members share a correct one. Safety does
+//! not depend on timing, and liveness assumes partial synchrony. The replica (the `consortium`
+//! module) builds, validates and executes the payloads.
+//!
+//! A *regency* is one leader's term, which PBFT calls a view. In this project, a *view* is an epoch
+//! with a fixed committee, and a *seat* is a member's place on that committee.
 //!
 //! # Normal case
 //!
-//! A *regency* is one leader's term, which PBFT calls a view. Our *view* is an epoch with a fixed
-//! committee.
-//!
 //! 1. The leader broadcasts PROPOSE with a payload.
-//! 2. A seat that finds the payload valid stores it durably and broadcasts WRITE.
-//! 3. A seat that has q matching WRITEs stores them as its *lock* and broadcasts ACCEPT.
-//! 4. q matching ACCEPTs from one regency decide the height.
+//! 2. A member that finds the payload valid stores it durably and broadcasts a WRITE vote.
+//! 3. A member that has q matching WRITE votes stores them as its *lock* and broadcasts an ACCEPT
+//!    vote.
+//! 4. The height is decided by q matching ACCEPT votes from one leader term.
 //!
-//! Unlike in the paper, a window of W heights above the decided prefix is open at once. The heights
-//! are independent instances that may be decided in any order, and the replica executes them in
-//! height order. It then collects PERSIST votes into a block certificate, which allows the
-//! consensus state up to that height to be discarded.
+//! Unlike in the paper, members vote on a window of W heights at once, starting at the first
+//! undecided height. The heights are independent instances that may be decided in any order, and
+//! the replica executes them in height order. After execution, members sign the block header (a
+//! PERSIST vote). A quorum of these votes is a block certificate, which allows the consensus state
+//! up to that height to be discarded.
 //!
 //! # Leader change
 //!
-//! A seat that sees no progress broadcasts STOP. After q STOPs it installs the next regency and
-//! sends its locks and decisions to the new leader in STOP-DATA. The leader broadcasts n − f of
-//! these as SYNC, from which every seat computes the payloads that must be proposed again.
+//! A member that sees no progress broadcasts STOP. After q STOPs, it enters the next leader term
+//! and sends the new leader a STOP-DATA, which reports its locks and decisions. The leader
+//! broadcasts n − f of these reports in a SYNC message. From the SYNC, every member computes which
+//! payloads must be proposed again.
 //!
-//! A decided payload is locked by q seats, so any n − f STOP-DATA include a report from a correct
-//! one of them. This is why a decision survives every leader change.
+//! A decided payload is locked by q members. Any n − f reports therefore include one from a correct
+//! member that locked it. This is why a decision survives every leader change.
 //!
 //! # Invariants
 //!
-//! - With at most f faulty seats, no two different payloads are decided at one height.
+//! - With at most f faulty members, no two different payloads are decided at one height.
 //! - A vote is durable before it is sent, and a WRITE is sent only after its payload is durable. A
 //!   decision therefore survives a simultaneous power loss at all members.
-//! - A seat votes only within the window, which bounds its memory and the size of a STOP-DATA.
+//! - A member votes only within the window, which bounds its memory and the size of a STOP-DATA.
 //!
 //! [`Ordering`] combines three state machines: `normal` (roles and voting), `regency` (leader
 //! change) and `view` (collecting the keys of the next committee). Each file starts with its
@@ -104,9 +107,10 @@ pub enum Command {
     /// The current backlog and progress. The replica sends this whenever either may have changed.
     Work(Work),
     /// Reports that this term's leader is censoring: it has ordered too many blocks that omit a
-    /// pending transaction. The member then asks for a new leader, as after a timeout. This happens
-    /// at most once per term, and not if the term has ended. For a while, new blocks do not cancel
-    /// the request, because a censoring leader still produces blocks.
+    /// pending transaction. The member then asks for a new leader, as it would after a timeout. It
+    /// does so at most once per term, and ignores a report about an earlier term. New blocks
+    /// normally cancel a request for a new leader. They do not cancel this one for a while, because
+    /// a censoring leader still produces blocks.
     Complain(Regency),
     /// The connection to a committee member went up (`true`) or down (`false`).
     Connected(Seat, bool),
@@ -128,8 +132,8 @@ pub enum Command {
 /// The replica's backlog and progress, which drive the progress timer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Work {
-    /// Whether there are pending transactions or a control block, such as a checkpoint, needs to be
-    /// proposed.
+    /// Whether the leader has something to propose: either pending transactions, or a control block
+    /// such as a checkpoint.
     pub is_due: bool,
     /// The age of the oldest pending work, or 0 if there is none.
     pub oldest: Span,
@@ -326,10 +330,9 @@ impl Ordering {
         proposes && self.core.is_leading()
     }
 
-    /// Returns the lowest height at which this member may propose. The flag is `true` if the last
-    /// leader change requires an earlier payload to be proposed again at a higher height. The
-    /// leader must then propose at the returned height even if it has no transactions, so that no
-    /// gap remains.
+    /// Returns the lowest height at which this member may propose. The flag is `true` if this
+    /// height is a gap that must be filled, even with an empty block. A gap arises when a leader
+    /// change requires an old payload to be proposed again at some higher height.
     pub fn next_height(&self) -> Option<(Height, bool)> {
         if self.is_leading() {
             self.core.next_height()
@@ -382,8 +385,8 @@ impl Ordering {
         self.core.voter.as_mut()
     }
 
-    /// Records another committee member's PERSIST vote. If that member restarts, it asks for such
-    /// votes to check whether its log was rolled back.
+    /// Records another committee member's PERSIST vote. After a restart, that member will ask us
+    /// for its own votes, to check whether its log has lost any.
     pub fn note(&mut self, vote: &Verified<Vote>) {
         self.core.recall.note(vote);
     }
@@ -584,7 +587,8 @@ impl Ordering {
         tests::edges::saw(before, &|| format!("{event:?}"), self.view_state().0);
     }
 
-    /// Handles the connection to `seat` going up (`stands`) or down.
+    /// Handles a change in the connection to the committee member `seat`. `stands` is true if the
+    /// connection is now up.
     fn link(&mut self, now: Time, seat: Seat, stands: bool, out: &mut Outbox<Self>) {
         self.core.presence.link(seat, stands);
         if !stands {
@@ -640,7 +644,8 @@ impl Ordering {
             Command::Decided(height) => {
                 let core = &mut self.core;
                 (core.decided, core.moves) = (core.decided.max(height), core.moves + 1);
-                // PERSIST votes for this height may get lost.
+                // Start the retransmission timer, because PERSIST votes for this height may get
+                // lost.
                 Scene { core, now, out }.arm_resend();
             }
             Command::Assembled(assembly) => {

@@ -1,13 +1,19 @@
 //! The `quorum-broadcast` engine: Bracha's reliable broadcast (1987) of the committee's blocks.
 //!
-//! The committee's certificate takes the place of Bracha's first round. Each participant sends ECHO
-//! for the items that its host submits, sends a signed READY after a quorum of ECHOs or f + 1
-//! READYs, and emits after a quorum of READYs. It journals that quorum as a [`FinishedRound`]. A
-//! correct host submits only one chain and any two quorums share a correct participant, so all
-//! emissions lie on one chain.
+//! The committee's certificate replaces Bracha's first round. Each participant then takes three
+//! steps:
 //!
-//! Votes are not journalled. A host stays on its chain across restarts, and only one item per place
-//! can have a quorum of ECHOs, so a participant that forgets its votes cannot contradict them.
+//! 1. It sends ECHO for each item (certified block) that its own replica submits.
+//! 2. It sends a signed READY after a quorum of ECHOs or f + 1 READYs.
+//! 3. After a quorum of READYs, it outputs the item and journals those READYs as a
+//!    [`FinishedRound`].
+//!
+//! A correct replica submits blocks of only one chain, and any two quorums share a correct
+//! participant. All output blocks therefore lie on one chain.
+//!
+//! Individual votes are not journalled, because a participant that forgets its votes still cannot
+//! contradict them. Its replica stays on the same chain after a restart, and only one item at each
+//! height can have a quorum of ECHOs.
 
 mod finished;
 
@@ -46,8 +52,8 @@ struct QuorumBroadcast {
     echoes: Tally,
     /// READYs whose signatures have been verified.
     readies: Tally<Signature>,
-    /// Finished rounds that were loaded from the journal after a restart, and whose items have not
-    /// yet been reported as final again.
+    /// The items whose READY quorums were loaded from the journal after a restart. An item stays
+    /// here until the engine has reported it as final again.
     recalled: BTreeSet<ItemId>,
 }
 
@@ -252,8 +258,8 @@ impl Engine for QuorumBroadcast {
 struct Vote {
     id: ItemId,
     round: Round,
-    /// Set on a retransmission. Only retransmissions get a reply, and replies never set it, so
-    /// there are no loops.
+    /// Whether this message is a retransmission. Only retransmissions get a reply. A reply never
+    /// sets this flag, so two members cannot reply to each other forever.
     is_repeat: bool,
 }
 

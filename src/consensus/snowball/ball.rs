@@ -1,8 +1,8 @@
-//! The decision rule for one participant at one place, and its parameters.
+//! The rule by which one participant decides the block at one height, and the rule's parameters.
 //!
 //! This is Snowflake+ from Buchwald et al., "Frosty" (2024). A participant changes its preference
-//! when more than half of a sample prefers another item. It decides after `beta` consecutive rounds
-//! in which at least `alpha` responses match its preference.
+//! when more than half of a sample prefers another block. It decides after `beta` consecutive
+//! rounds in which at least `alpha` responses match its preference.
 
 use std::ops::RangeInclusive;
 
@@ -32,9 +32,9 @@ impl<T: Copy + Eq> Ball<T> {
     /// Records a round, given the item with the most votes and its vote count.
     pub(super) fn record(&mut self, leader: Option<(T, usize)>, parameters: Parameters) {
         let (leader, votes) = leader.map_or((None, 0), |(it, votes)| (Some(it), votes));
-        // A participant that has no preference at this height may already support one branch of a
-        // fork at other heights. Require `alpha` votes, so that a bare majority cannot move it to
-        // the other branch.
+        // If we have no preference at this height yet, require `alpha` votes instead of a simple
+        // majority. We may already support one branch of a fork at other heights, and a simple
+        // majority must not move us to the other branch.
         let enough = match self.preference {
             Some(_) => parameters.k / 2 + 1,
             None => parameters.alpha,

@@ -1,9 +1,9 @@
-//! Computes an upper bound on the probability that two correct members decide differently at a
-//! place.
+//! Computes an upper bound on the probability that two correct members decide on different blocks
+//! at the same height.
 //!
-//! `docs/internals/engines.md` derives the formula. The code uses only addition, subtraction,
-//! multiplication and division, whose results IEEE 754 specifies exactly, so every platform
-//! computes the same bound.
+//! `docs/internals/engines.md` derives the formula. Every platform computes the same bound, because
+//! the code uses only addition, subtraction, multiplication and division. IEEE 754 specifies the
+//! results of these operations exactly.
 
 use std::ops::RangeInclusive;
 
@@ -66,8 +66,9 @@ fn binomial(trials: usize, chance: f64, least: usize) -> f64 {
     })
 }
 
-/// Returns P(X ≥ `least`), given the decreasing function `ratio(i)` = P(i + 1) / P(i). It sums
-/// outwards from the mode to avoid overflow.
+/// Returns P(X ≥ `least`) for a discrete distribution. `ratio(i)` gives P(i + 1) / P(i), and must
+/// decrease as i grows. To avoid overflow, the sum starts at the most likely value and moves
+/// outwards.
 fn tail(possible: RangeInclusive<usize>, least: usize, ratio: impl Fn(usize) -> f64) -> f64 {
     let (low, high) = possible.into_inner();
     let mode = (low..high).find(|i| ratio(*i) < 1.0).unwrap_or(high);

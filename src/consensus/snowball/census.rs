@@ -1,9 +1,10 @@
-//! Snowball for small groups, in which everyone votes and a single quorum decides.
+//! Snowball for a small number of members. All members vote, and a single quorum decides.
 //!
-//! If two items compete for a place, participants vote in numbered rounds, following Ben-Or,
-//! "Another advantage of free choice" (1983). A participant enters the next round only with a
-//! *safe* item: one that has a correct voter in every quorum of the previous round. A later round
-//! therefore cannot contradict a decision made in an earlier one.
+//! If two blocks compete for a height, participants vote in numbered rounds, following Ben-Or,
+//! "Another advantage of free choice" (1983). In the next round, a participant may vote only for a
+//! *safe* block. A block is safe if it got so many votes in the previous round that every quorum
+//! includes a correct member that voted for it. No other block can then have won that round, so a
+//! later round cannot contradict an earlier decision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,8 +25,8 @@ const VOTES_MAX: usize = RECENT_PLACES_MAX + TURNS_MAX as usize + 1;
 pub(super) struct Census {
     /// The votes of each round, by round number.
     rounds: BTreeMap<u32, Tally>,
-    /// The items that other participants have already finalized. Those participants no longer vote,
-    /// so each counts as a vote for its item in every round.
+    /// The items that other participants have already finalized. Such a participant no longer
+    /// votes, so we count it in every round as if it had voted for the item that it finalized.
     emissions: Tally,
     /// Our own votes at heights that have two competing blocks. All of these votes are journalled.
     turns: Vec<Turn>,
@@ -82,9 +83,9 @@ impl Census {
         self.tallies().map(Tally::held_bytes).sum()
     }
 
-    /// Journals our round 0 vote at a height that has two competing blocks. The vote could not be
-    /// recreated after a restart, because the replica then submits only its newest block, which may
-    /// be higher.
+    /// Journals our round 0 vote at a height that has two competing blocks. Without this record, a
+    /// restart would lose the vote. After a restart the replica submits only its newest block,
+    /// which may be above this height.
     fn save_first_vote(&mut self, voting: &Voting, out: &mut Out) {
         let contested = voting.contested().filter(|place| voting.is_open(*place));
         let Some(id) = contested.and_then(|place| voting.submitted_at(place)) else {
@@ -140,8 +141,8 @@ impl Census {
         }
     }
 
-    /// Tries to start the next round of voting between two competing blocks. It is called on a
-    /// timeout. By then, all participants have probably seen the same votes and agree on the lowest
+    /// Tries to start the next round of voting between two competing blocks. We do this only on a
+    /// timeout, so that all participants have time to see the same votes and to find the lowest
     /// height that has competing blocks.
     fn turn(&mut self, voting: &mut Voting, out: &mut Out) {
         let (round, sizes) = (self.round(), voting.sizes());
@@ -157,9 +158,10 @@ impl Census {
                 && voting.payload(*id).is_some()
                 && tally.count_with(&self.emissions, *id) > sizes.n - sizes.q + liars_max(sizes.n)
         });
-        // If the last round's votes make both blocks safe to vote for, alternate between them from
-        // round to round. With a fixed choice, faulty members could keep the vote split by making
-        // that block look safe to only some participants.
+        // If the last round's votes allow us to vote for either block, choose the first in even
+        // rounds and the second in odd rounds. If we always preferred the same block, faulty
+        // members could keep the vote split by sending their votes for that block to only some
+        // participants.
         let chosen = if round % 2 == 0 {
             safe.next()
         } else {
@@ -239,7 +241,7 @@ fn is_waiting(voting: &Voting) -> bool {
 pub(super) struct Votes {
     pub(super) turns: Vec<Turn>,
     pub(super) emitted: Option<ItemId>,
-    /// Set on a retransmission. Only retransmissions get a reply, and replies never set it, so
-    /// there are no loops.
+    /// Whether this message is a retransmission. Only retransmissions get a reply. A reply never
+    /// sets this flag, so two members cannot reply to each other forever.
     pub(super) is_repeat: bool,
 }

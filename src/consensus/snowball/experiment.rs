@@ -1,7 +1,8 @@
 //! A Monte Carlo measurement of Snowball's error rate, for comparison with the computed bound.
 //!
-//! It uses the engine's decision rule and sampling, but no network. Members run their rounds in
-//! lockstep, and a liar tries to sustain the split by always confirming the asker's preference.
+//! The experiment uses the engine's decision rule and sampling, but no network. Members run their
+//! rounds in lockstep. Byzantine members try to keep the correct members divided, by answering each
+//! query with the block that the asker already prefers.
 
 use rand::SeedableRng as _;
 use rand::rngs::ChaCha12Rng;
@@ -15,7 +16,8 @@ use crate::committee::MEMBERS_MAX;
 pub struct Experiment {
     /// The number of members, including Byzantine ones.
     pub members: usize,
-    /// The number of Byzantine members. The bound applies up to a tenth of the members.
+    /// The number of Byzantine members. The error bound holds only if at most a tenth of the
+    /// members are Byzantine.
     pub liars: usize,
     /// The percentage of correct members that initially prefer the second block. 0 means no fork.
     pub split_percent: u32,
@@ -33,7 +35,8 @@ pub struct Outcome {
     /// The number of wrong decisions. A decision is wrong if most deciding members in the same
     /// simulated fork chose the other block.
     pub wrong: u64,
-    /// The number of correct members that did not decide within the rounds that the bound covers.
+    /// The number of correct members that were still undecided at the round limit. The error bound
+    /// applies only up to that limit.
     pub undecided: u64,
     /// The largest number of rounds that any simulated fork took.
     pub rounds_max: u32,

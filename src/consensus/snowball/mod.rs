@@ -1,9 +1,12 @@
 //! The `snowball` engine: probabilistic consensus by repeatedly polling random samples of members.
 //!
-//! A participant supports the items that its host submitted. At a contested place it may switch to
-//! the competing item, and it journals that switch before telling anyone. Small groups ask everyone
-//! (`census`) and larger ones use samples (`sampling`). `docs/internals/engines.md` derives the
-//! bound on the probability of a wrong emission.
+//! A participant votes for the blocks that its own replica submitted. If two blocks compete for a
+//! height, the participant may switch to the other block. It journals that switch before telling
+//! anyone.
+//!
+//! With few members, each participant asks all others (the `census` module). With many members, it
+//! asks random samples (the `sampling` module). `docs/internals/engines.md` derives the bound on
+//! the probability of a wrong decision.
 
 mod ball;
 mod bound;
@@ -147,8 +150,9 @@ enum Mode {
     Sampling(Box<Sampling>),
 }
 
-/// The item that a participant supports after `number` voting rounds or changes of preference.
-/// Number 0 is the item that its own replica submitted.
+/// A participant's vote for an item. `number` counts the voting rounds or changes of preference
+/// that came before this vote. The vote with number 0 is for the item that the participant's own
+/// replica submitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Turn {
     number: u32,
@@ -156,8 +160,8 @@ struct Turn {
 }
 
 impl Turn {
-    /// The encoded size. Every conflict record is larger, which distinguishes the two in the
-    /// journal.
+    /// The encoded size of a vote. The journal also holds records of conflicts, which are always
+    /// larger, so a record's size shows which kind it is.
     const BYTES: usize = 44;
 
     fn save(self, out: &mut Out) {

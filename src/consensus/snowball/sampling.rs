@@ -1,7 +1,9 @@
-//! Snowball for large groups, which polls random samples about one place at a time.
+//! Snowball for a large number of members. It polls random samples of members about one height at a
+//! time.
 //!
 //! Invariants:
-//! - Only members of the current sample are counted, each once, and only for a validated item.
+//! - A response counts only if its sender is in the current sample and it names a validated block.
+//!   Each sender counts once.
 //! - At most f unresponsive members are left out of samples.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -34,8 +36,8 @@ pub(super) struct Sampling {
     /// Queries that we cannot answer yet, because our replica has not reached their height. Only
     /// the latest query from each participant is kept.
     held: BTreeMap<usize, Query>,
-    /// Our latest switch of preference. After [`ROUNDS_COVERED`] switches we only respond to
-    /// queries.
+    /// Our latest change of preference. After [`ROUNDS_COVERED`] changes we stop polling, and only
+    /// answer other members' queries.
     turn: Option<Turn>,
 }
 

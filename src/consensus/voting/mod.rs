@@ -1,11 +1,14 @@
-//! Shared machinery for the engines that vote on digests (`quorum-broadcast` and `snowball`).
+//! Shared code for the engines that vote on digests (`quorum-broadcast` and `snowball`).
 //!
-//! It stores payloads, fetches missing ones, detects and spreads conflicts, and runs the
-//! retransmission timer. Each engine adds its own voting rule, which reacts to [`Event`]s.
+//! This module stores the payloads of items (certified blocks), fetches missing payloads, and runs
+//! the retransmission timer. It also detects *conflicts*, which are two different items at one
+//! height, and tells other participants about them. Each engine adds its own voting rule, which
+//! reacts to [`Event`]s.
 //!
 //! Invariants:
-//! - An item from another participant is stored only if the host's validator accepts it.
-//! - Nothing is emitted above the lowest place at which two items were seen.
+//! - An item from another participant is stored only if the replica's validation function accepts
+//!   it.
+//! - The engine outputs nothing above the lowest height at which it has seen a conflict.
 
 mod tally;
 
@@ -30,8 +33,8 @@ const TIMER: u64 = 0;
 /// The initial retransmission timeout. It doubles on each expiry.
 const PATIENCE: Span = Span::from_ms(200);
 const DOUBLINGS_MAX: usize = 4;
-/// Evidence of a fork is forwarded to the next `NEIGHBOURS` participants after us in the
-/// participant list. Beyond those, it goes to the participants that are 16, 32, 64, … positions
+/// Evidence of a fork is forwarded to the `NEIGHBOURS` participants that follow us in the
+/// participant list. The evidence also goes to the participants that are 16, 32, 64, … positions
 /// after us.
 const NEIGHBOURS: usize = 8;
 
@@ -57,8 +60,9 @@ pub(super) struct Voting {
 }
 
 impl Voting {
-    /// Creates the state from `setup`. `recall` sees each journal record and returns true if the
-    /// engine consumed it. All other records must be conflicts.
+    /// Creates the state from `setup`. The callback `recall` is given each journal record, and
+    /// returns true if the record belongs to the specific engine. Every other record must describe
+    /// two conflicting items.
     pub(super) fn new(
         setup: &EngineSetup,
         mut recall: impl FnMut(&[u8]) -> bool,
@@ -89,8 +93,8 @@ impl Voting {
         Ok(voting)
     }
 
-    /// Handles the common part of `input`, and returns an event for the engine's rule if there is
-    /// one.
+    /// Does the processing of `input` that all voting engines share. Returns an event if the
+    /// specific engine's voting rule must react.
     pub(super) fn take<V>(&mut self, input: EngineInput, out: &mut Out) -> Option<Event<V>>
     where
         V: Serialize + DeserializeOwned,
@@ -151,7 +155,7 @@ impl Voting {
         self.contested().is_some_and(|contested| place > contested)
     }
 
-    /// Returns whether an item can still be emitted at `place`.
+    /// Returns whether the engine can still decide an item at the height `place`.
     pub(super) fn is_open(&self, place: u64) -> bool {
         place > self.emitted.place && !self.is_dead(place)
     }
@@ -204,7 +208,8 @@ impl Voting {
         }
     }
 
-    /// Requests the item that `voter` voted for, if it would prove a conflict.
+    /// Requests the item that `voter` voted for, if that item would prove that two different items
+    /// exist at one height.
     pub(super) fn challenge(&self, voter: usize, id: ItemId, out: &mut Out) {
         let is_known = id == self.emitted || self.payload(id).is_some();
         if !is_known && !self.is_dead(id.place) && self.rival_of(id).is_some() {
@@ -361,8 +366,8 @@ fn at(items: &BTreeMap<ItemId, Bytes>, place: u64) -> impl Iterator<Item = ItemI
         .take_while(move |id| id.place == place)
 }
 
-/// Inserts an item. Eviction happens first, so that the new item is always available to the
-/// engine's voting rule.
+/// Inserts an item. If the map is full, an old item is evicted before the insertion. The new item
+/// is therefore never the one evicted, and the voting rule can always use it.
 fn keep(items: &mut BTreeMap<ItemId, Bytes>, id: ItemId, payload: Bytes) {
     if items.len() == RECENT_PLACES_MAX {
         items.pop_first();

@@ -1,7 +1,8 @@
-//! Counts the votes of one round at all undecided places (block heights).
+//! Counts the votes of one round at all undecided block heights.
 //!
-//! A voter counts once per place, and at no more than [`RECENT_PLACES_MAX`] places. Beyond that its
-//! own lowest vote is evicted, so one voter cannot displace the votes of others.
+//! Each voter has at most one vote per height, and has votes at no more than [`RECENT_PLACES_MAX`]
+//! heights. If a voter exceeds that limit, its own lowest vote is evicted, so it cannot displace
+//! the votes of others.
 
 use std::collections::BTreeMap;
 

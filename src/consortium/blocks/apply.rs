@@ -27,8 +27,8 @@ use crate::fsm;
 use crate::machine::{Span, Time, To};
 use crate::mutants::{self, Mutant};
 
-/// The minimum size of a proposal that is made while an earlier proposal is still undecided. With
-/// less data than this, the leader waits for that decision first.
+/// The minimum size of a pipelined proposal. While an earlier proposal is undecided, the leader
+/// proposes again only if it has at least this many bytes to order.
 const PIPELINE_BYTES: usize = 64 << 10;
 
 /// A block that waits to be applied.
@@ -57,11 +57,11 @@ pub(crate) struct Chain {
     /// and by the limits on fetching blocks.
     pub(crate) pending: BTreeMap<Height, Source>,
     /// Set while a block is executing. The flag says whether the committee will sign the block's
-    /// header. The digest is present if the block was fetched from a peer, and is the header digest
-    /// that our execution must reproduce.
+    /// header. If the block was fetched from a peer, the digest is its certified header digest, and
+    /// our execution must produce the same one.
     under_way: Option<(bool, Option<Digest>)>,
-    /// For each applied block at or above the newest certified height, its header digest and
-    /// whether it is sealed (the committee signs its header).
+    /// Maps the height of each recent applied block to its header digest and a flag. The flag says
+    /// whether the committee signs that header. The map starts at the newest certified height.
     pub(crate) recent: BTreeMap<Height, (Digest, bool)>,
     /// Whether our state contradicts a certificate. If so, we sign nothing more, even in later
     /// views.
@@ -242,8 +242,8 @@ impl Consortium {
         let batches: Vec<Digest> = applied.block.body.batches().map(BatchRef::digest).collect();
         let transactions = applied.answers.len();
         let bytes = applied.block.body.batches().map(|b| self.bytes_of(b)).sum();
-        // A control block, such as a reconfiguration, has no transactions, so count it as one to
-        // show progress.
+        // Count a control block, such as a reconfiguration, as one transaction. It contains none,
+        // but must still count as progress by the leader.
         let is_control = applied.block.body.is_control();
         let ordered = transactions as u64 + u64::from(is_control);
         self.chain.recent.insert(height, (digest, is_sealed));
@@ -276,7 +276,8 @@ impl Consortium {
         };
         match expected {
             None => self.look_back(now, &block, out),
-            // A fetched block is no evidence of censorship by the leader.
+            // This block was fetched, so it may be old. If it omits a batch, that does not show
+            // that the current leader is censoring.
             Some(_) => self.pool.excuse(),
         }
         self.catch_up(now, Input::Applied, out);
@@ -360,13 +361,13 @@ impl Consortium {
     }
 
     /// If we are the leader, proposes as many blocks as are ready. A pending control block, such as
-    /// a reconfiguration, comes before transactions. If a leader change has left a height that must
-    /// be decided, that height gets a proposal even if the block is empty.
+    /// a reconfiguration, comes before transactions. If a leader change has left a gap in the
+    /// heights, we fill the gap even if we can only propose an empty block.
     pub(crate) fn lead(&mut self, now: Time, out: &mut Out) {
         while let Some((height, must_close)) = self.ordering.next_height() {
-            // Do not propose at a height that is already applied. This can happen while we apply a
-            // range of fetched blocks, because consensus treats those heights as undecided until
-            // the last block's certificate is processed.
+            // Do not propose at a height that is already applied. Consensus can offer such a height
+            // while we apply a range of fetched blocks. It learns that those heights are decided
+            // only when we process the certificate at the end of the range.
             if height <= self.chain.ledger.height() {
                 return;
             }
@@ -454,11 +455,11 @@ impl Consortium {
     /// Returns whether the leader must propose another block even though no transactions are
     /// waiting. There are two such cases:
     ///
-    /// - The committee was not asked to sign the last block's header, so only a later block's
-    ///   certificate can cover it. This happens if the leader expected more transactions, but they
-    ///   have since left the pool.
-    /// - The last block is a checkpoint. The checkpoint can be used for pruning or by joining
-    ///   members only after a later header links to it.
+    /// - The last block will get no certificate of its own, so it needs a later block's certificate
+    ///   to cover it. This happens if the leader expected to propose more transactions soon, but
+    ///   those transactions have since left the pool.
+    /// - The last block is a checkpoint. Members can use a checkpoint for pruning or joining only
+    ///   after a later header links to it.
     pub(crate) fn needs_successor(&self) -> bool {
         let ledger = &self.chain.ledger;
         let tip = ledger.height();

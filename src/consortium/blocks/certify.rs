@@ -1,10 +1,13 @@
 //! Collects PERSIST votes into block certificates (the PERSIST phase of SmartChain, Bessani et al.,
 //! 2020).
 //!
-//! A committee member signs the header of each applied block that is *sealed*, meaning marked for
-//! certification, and a quorum of matching votes is a certificate. A certificate above our tip is
-//! kept for later and makes us catch up. Any other certificate is compared with our own header and
-//! then passed to the finality protocol (the group engine), which makes the block final.
+//! Some blocks are marked for certification (*sealed*). After a committee member has applied such a
+//! block, it signs the header and sends the signature as a PERSIST vote. A quorum of matching votes
+//! is a certificate.
+//!
+//! If we have not applied a certificate's block yet, we keep the certificate and catch up.
+//! Otherwise we compare it with our own header and pass it to the finality protocol, which makes
+//! the block final.
 //!
 //! Invariants:
 //! - A PERSIST vote is sent only after its block is saved.
@@ -30,8 +33,9 @@ const LOG_TARGET: &str = "consortium::consortium::seal";
 #[derive(Debug, Default)]
 pub(crate) struct Seals {
     votes: BTreeMap<Height, BTreeMap<Seat, Verified<Vote>>>,
-    /// The certificates above our tip. Each is processed when we reach its height, so that we store
-    /// the certificate of every range of blocks that we fetched.
+    /// The certificates of blocks that we have not applied yet. We keep more than just the newest,
+    /// because every fetched range of blocks must be saved with its certificate. Each certificate
+    /// is processed when we reach its height.
     ahead: BTreeMap<Height, Verified<Certificate>>,
 }
 
@@ -109,8 +113,8 @@ impl Consortium {
         }
     }
 
-    /// Sends PERSIST votes for all blocks that still need a certificate. Called when we start to
-    /// vote, so that it also covers blocks that were saved just before a crash and never voted on.
+    /// Sends PERSIST votes for all blocks that still need a certificate. This runs when we start to
+    /// vote, because we may have saved a block and then crashed before voting for it.
     pub(crate) fn seal_again(&mut self, now: Time, out: &mut Out) {
         let above = self.chain.recent.range(self.certified().next()..);
         let sealed: Vec<(Height, Digest)> = above
@@ -199,8 +203,8 @@ impl Consortium {
         }
     }
 
-    /// Makes a block final, after the finality protocol (the group engine) has agreed on a
-    /// certificate that matches our header.
+    /// Makes a block final. The finality protocol has already agreed on `certificate`, and the
+    /// certificate matches our header.
     pub(crate) fn certify(&mut self, now: Time, certificate: Certificate, out: &mut Out) {
         let height = certificate.ballot.height;
         self.pacing.answered(height, self.pool.ready_bytes(), now);
@@ -231,8 +235,8 @@ impl Consortium {
         self.accuse(evidence.accused(), Some(Box::new(evidence)), out);
     }
 
-    /// Responds to a member's status with what it lacks: our newest certificate, or our PERSIST
-    /// votes above it.
+    /// Responds to a member's status report. Sends our newest certificate if the member lacks it,
+    /// or else our PERSIST votes for the blocks that are not certified yet.
     pub(crate) fn help(&self, from: MemberId, status: &fsm::Status, out: &mut Out) {
         if status.certified < self.certified() {
             if let Some(certificate) = self.certificate().cloned() {

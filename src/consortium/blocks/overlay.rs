@@ -1,7 +1,8 @@
 //! Runs the gossip overlay inside the replica, by passing it inputs and executing its outputs.
 //!
-//! Delivered blocks and certificates go to `spread`, and user events wait in a bounded queue for
-//! the driver. The overlay's suspicions only affect which peers we ask for data.
+//! The `spread` module handles the blocks and certificates that the overlay delivers. User events
+//! wait in a bounded queue until the driver collects them. If the overlay suspects that a peer has
+//! failed, that only affects which peers we ask for data.
 
 use bytes::Bytes;
 
@@ -41,8 +42,9 @@ impl Consortium {
         out: &mut Outbox<Self>,
     ) {
         if self.plugins.overlay.set_shares(member, shares) {
-            // Clear any suspicion. The member was silent only because it runs another overlay, and
-            // our overlay would never report it as trusted again.
+            // Stop suspecting this member. It seemed silent only because it runs a different
+            // overlay. Our overlay will never hear from it, so the suspicion would otherwise last
+            // forever.
             self.catchup.suspect(member, false);
             self.tell_members_again(now, out);
         }

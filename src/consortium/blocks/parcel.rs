@@ -1,10 +1,10 @@
 //! Packs certified blocks and their batches into *parcels*, each of which fits in one overlay
 //! broadcast.
 //!
-//! Batches are sent before the range of blocks (the *extent*) that refers to them, and the receiver
-//! buffers up to [`PUSHED_BYTES_MAX`] of them. A batch or extent that is too large for a broadcast
-//! is left out, and receivers fetch it instead. `spread` decides who sends parcels and what is
-//! trusted.
+//! Blocks refer to their batches by digest. The batches are sent first, and the receiver buffers up
+//! to [`PUSHED_BYTES_MAX`] of them until the blocks arrive. A batch or range of blocks that is too
+//! large for one broadcast is left out, and receivers fetch it instead. The `spread` module decides
+//! who sends parcels and how receivers verify them.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ use crate::consortium::message::{Block, EXTENT_BLOCKS_MAX, Extent};
 use crate::crypto::{Digest, Domain};
 use crate::membership::CONTENT_BYTES_MAX;
 
-/// The first byte of an encoded [`Parcel`]. The overlay also carries bare certificates, which start
-/// with their vote kind and so never with this byte.
+/// The first byte of an encoded [`Parcel`]. It distinguishes parcels from certificates that are
+/// broadcast alone. An encoded certificate starts with its vote kind, which never has this value.
 const PARCEL: u8 = 0xff;
 /// The room for batches and blocks in one broadcast, after subtracting the overhead of encoding it
 /// as a [`Parcel`].

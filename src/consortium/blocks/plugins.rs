@@ -1,12 +1,13 @@
-//! Creates the replica's plug-ins, the group engine and the overlay, and runs simple group engines.
+//! Creates the replica's two plug-ins: the finality engine and the gossip overlay.
 //!
-//! The *group engine* is the finality protocol of the whole membership. A block certificate is
-//! submitted to it, and the block becomes final when the engine emits it. An engine that emits at
-//! once runs here. An engine that must first reach agreement with the other members runs in `gate`.
+//! The finality engine (also called the *group engine*) decides when a certified block is final.
+//! The replica submits the block's certificate, and the block becomes final when the engine outputs
+//! that certificate. This module runs engines that output each certificate at once. The `gate`
+//! module runs engines that must first reach agreement with the other members.
 //!
 //! Invariants:
-//! - No block is final before the engine has emitted its certificate.
-//! - An emission is never undone.
+//! - No block is final before the engine has output its certificate.
+//! - A block that the engine has output stays final.
 
 use std::collections::VecDeque;
 
@@ -30,8 +31,8 @@ use crate::membership::{List, UserEvent};
 
 /// The plug-ins that the genesis file and this member's settings select.
 pub(crate) struct Plugins {
-    /// The engine that makes blocks final, or `None` if it needs agreement among the members and
-    /// therefore runs in `gate`.
+    /// The engine that makes blocks final. This is `None` if the engine needs agreement among the
+    /// members, because the `gate` module then owns it.
     engine: Option<Box<dyn Engine>>,
     /// The finality guarantee for the blocks that the engine outputs.
     pub(crate) finality: Finality,

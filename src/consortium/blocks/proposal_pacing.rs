@@ -1,19 +1,20 @@
 //! Decides how long the leader collects batches before it proposes the next block.
 //!
 //! Every block has a fixed cost in signatures, messages and disk syncs. If processors or disks are
-//! the bottleneck, fewer and larger blocks give more throughput. If the ledger is quiet, or the
-//! time goes into network latency, waiting would only add delay.
+//! the bottleneck, fewer and larger blocks give more throughput. If there is little load, or
+//! network latency dominates, waiting would only add delay.
 //!
-//! To tell these cases apart, the leader measures each block's *lap time*, from its proposal until
-//! it is *answered*. A sealed block is answered when it is certified, and any other when it is
-//! applied. The leader delays a proposal only if the last lap shows one of two signs of load:
+//! To tell these cases apart, the leader measures each block's latency, from its proposal until it
+//! *completes*. A block completes when it is certified. A block that gets no certificate of its own
+//! completes when it is applied. The leader delays a proposal only if the last block shows one of
+//! two signs of load:
 //!
-//! - **Queued:** more than a third of the lap was spent in queues, judging by the fastest recent
-//!   lap.
-//! - **Crowded:** the lap was quick, and the last proposal was large enough to serve several
-//!   clients.
+//! - **Queued:** the block spent more than a third of its latency in queues. Any time above the
+//!   lowest recent latency counts as queueing.
+//! - **Crowded:** the latency was low, and the block was large enough to contain transactions from
+//!   several clients.
 //!
-//! Under load, it waits for its previous block to be answered. It then waits a little longer,
+//! Under load, the leader waits for its previous block to complete. It then waits a little longer,
 //! because the clients of that block are likely to submit again at once.
 
 use std::collections::BTreeMap;
@@ -26,12 +27,12 @@ use crate::machine::{Span, Time};
 /// small by comparison.
 pub(crate) const BLOCK_BYTES_GOAL: usize = 512 << 10;
 /// The longest time that the leader delays a proposal while waiting for its previous block to
-/// complete. A block completes when it is certified, or when it is applied if it gets no
-/// certificate of its own. The value is about ten times the time that it takes to make a block.
+/// complete. A block completes when it is certified. A block that gets no certificate of its own
+/// completes when it is applied. Making a block takes about a tenth of this time.
 const PAUSE_MAX: Span = Span::from_ms(100);
 /// The longest time that the leader delays a proposal so that the previous block's clients can
 /// submit their next transactions. This limit applies if the previous block was slowed by queueing.
-/// The wait for two alternating sets of clients has its own limit (see `rest`).
+/// The `rest` method uses a different limit when two sets of clients take turns to fill blocks.
 const RETURN_MAX: Span = Span::from_ms(10);
 /// A block with more bytes than this is assumed to serve several clients.
 const CROWD_BYTES: usize = 2048;

@@ -1,13 +1,16 @@
 //! Distributes certified blocks to the members that are not on the committee (the observers).
 //!
-//! If the overlay can reach observers, the leader *pushes* blocks and their batches through it, so
-//! that no committee member has to serve every observer. After a delay, committee members send
-//! those observers a certificate as a *reminder*, so that an observer that missed the push can
-//! fetch the blocks. All other observers are sent each certificate at once, and fetch the blocks
-//! from a committee member.
+//! An observer gets blocks in one of two ways:
 //!
-//! The overlay only authenticates the sender of a broadcast, so its content is verified like any
-//! other message.
+//! - If the gossip overlay reaches the observer, the leader broadcasts the blocks and their batches
+//!   through the overlay. No committee member then has to serve every observer. A little later,
+//!   committee members also send the observer a certificate, so that it can fetch the blocks if it
+//!   missed the broadcast.
+//! - Otherwise committee members send the observer each certificate at once, and the observer
+//!   fetches the blocks from one of them.
+//!
+//! The overlay only authenticates the sender of a broadcast, so the receiver verifies the content
+//! like any other message.
 
 use bytes::Bytes;
 
@@ -56,8 +59,9 @@ impl Consortium {
         carries && self.plugins.overlay.shares(member)
     }
 
-    /// Returns whether we are the member that broadcasts blocks to observers. That is the leader
-    /// or, in a leaderless committee, the member that would otherwise lead.
+    /// Returns whether we are the member that broadcasts blocks to observers. The leader does this.
+    /// In a leaderless committee, the task goes to the member that would be the leader if the
+    /// committee had one.
     fn pushes(&self) -> bool {
         let leader = self.view.member(self.ordering.regency().1);
         let mut unseated = self.catchup.observers();

@@ -81,8 +81,9 @@ impl Consortium {
         }
     }
 
-    /// Returns whether we are further behind the newest known certificate than normal execution
-    /// delay can explain. If so, the transactions in our pool may have executed long ago.
+    /// Returns whether we lag behind the newest known certificate by more blocks than are normally
+    /// waiting to execute. If so, other members may have executed the transactions in our pool long
+    /// ago.
     pub(crate) fn is_lagging(&self) -> bool {
         let parameters = &self.options.genesis.parameters;
         let most = u64::from(parameters.ahead_max) + u64::from(parameters.window);
@@ -133,9 +134,9 @@ impl Consortium {
         self.carry_out(now, wanted, out);
     }
 
-    /// Fetches the `missing` batches of a proposal. Also stops waiting for the batches of any
-    /// proposal at the same height that consensus has evicted. If such a proposal arrives again, it
-    /// is validated again.
+    /// Fetches the `missing` batches of a proposal. If consensus has evicted other proposals at the
+    /// same height, we stop waiting for their batches. An evicted proposal that arrives again is
+    /// validated from the start.
     pub(crate) fn await_batches(
         &mut self,
         now: Time,
@@ -161,8 +162,9 @@ impl Consortium {
         self.catch_up(now, Input::Batch { digest, bytes }, out);
     }
 
-    /// Requests the missing batches of the next pending blocks, and exempts them from their
-    /// senders' pool quotas. Returns whether the next block has no missing batches.
+    /// Requests the missing batches of the next blocks to be applied. The pool will accept these
+    /// batches even if their sender is over its quota. Returns whether the next block has all its
+    /// batches.
     pub(crate) fn prefetch(&mut self, now: Time, out: &mut Out) -> bool {
         self.take_pushed_batches(now, PREFETCH_BLOCKS, out);
         let next = self.chain.ledger.height().next();
@@ -226,8 +228,9 @@ impl Consortium {
         for block in blocks {
             let height = block.header.height;
             if height > tip && !self.chain.is_under_way(height) {
-                // This may replace a decided proposal. The body is the same, and the certified
-                // header lets us check our execution.
+                // This may replace a proposal that we saw being decided at the same height. The
+                // fetched block has the same body, and it also has a certified header against which
+                // we can check our execution.
                 let source = Source::Certified(Box::new(block));
                 self.chain.pending.insert(height, source);
             }

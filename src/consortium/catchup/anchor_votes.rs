@@ -1,9 +1,9 @@
-//! Handles requests from joining members (*newcomers*) that are bootstrapping. A committee member
-//! signs *anchors* here, and leaves all other requests to the driver.
+//! Handles requests from joining members (*newcomers*) that are bootstrapping. Requests for an
+//! *anchor* are answered here, and the driver answers all others.
 //!
-//! An anchor is our newest certified block, signed together with the newcomer's nonce. The nonce
-//! proves that the signature is fresh, so no new block is needed and an idle ledger can provide an
-//! anchor too.
+//! An anchor is a committee member's signature over its newest certified block and a nonce that the
+//! newcomer chose. The nonce proves that the signature is fresh. The block itself may therefore be
+//! old, so even an idle ledger can provide an anchor.
 //!
 //! Invariants:
 //! - A newcomer gets at most one signature per [`ANCHOR_EVERY`].
@@ -20,8 +20,8 @@ use crate::machine::{Span, Time};
 /// The minimum interval between two anchors (signed statements of our newest certified block) for
 /// the same joining member.
 pub(crate) const ANCHOR_EVERY: Span = Span::from_ms(200);
-/// The maximum number of joining members for which we sign our newest block within one
-/// [`ANCHOR_EVERY`].
+/// Within one [`ANCHOR_EVERY`], at most this many joining members get our signature over our newest
+/// block.
 pub(crate) const ANCHORED_MAX: usize = 256;
 
 /// Limits how often we sign our newest block for joining members. It stores the time at which each

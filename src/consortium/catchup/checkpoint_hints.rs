@@ -1,9 +1,9 @@
-//! Counts the committee members that advise us to fetch a checkpoint, because it is much smaller
-//! than the blocks that we lack.
+//! Counts the committee members that advise us to fetch a checkpoint. A member sends such a *hint*
+//! if the checkpoint is much smaller than the blocks that we lack.
 //!
-//! We act only on the advice of more than f committee members, so after the first hint we ask the
-//! others too. A hint no longer counts once we have passed its height.
-//! `docs/operate/checkpoints.md` describes the behaviour.
+//! We follow the advice only if more than f committee members give it. After the first hint, we
+//! therefore ask the other members too. A hint no longer counts once we have applied the blocks up
+//! to its checkpoint. `docs/operate/checkpoints.md` describes the behaviour.
 
 use std::collections::BTreeMap;
 
@@ -39,7 +39,8 @@ impl CheckpointHints {
 
     /// Discards the hints that the applied block at `height` has made obsolete.
     pub(crate) fn applied(&mut self, height: Height, faulty: usize) {
-        // An obsolete hint must not count towards the f + 1 for a later checkpoint.
+        // Only hints for checkpoints above our height may count towards the f + 1 hints that we
+        // need.
         if mutants::is(Mutant::PassedHint) {
             return;
         }

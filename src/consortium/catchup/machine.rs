@@ -1,10 +1,11 @@
 //! The state machine that decides which missing blocks and batches to request, and from which peer.
 //!
-//! Connected peers take *turns* of [`PATIENCE`] each, and whatever is still missing at the end of a
-//! turn is requested from the next peer. A silent or slow peer therefore delays us only for its own
-//! turns, and a disconnected one not at all. Only one range of blocks is requested at a time.
+//! We ask one connected peer at a time, and give it a *turn* of [`PATIENCE`] to respond. Whatever
+//! is still missing at the end of the turn is requested from the next peer. A silent or slow peer
+//! therefore delays us only during its own turns. Disconnected peers are skipped. Only one range of
+//! blocks is requested at a time.
 //!
-//! This file routes the inputs, and `questions` contains the actions.
+//! This file routes the inputs, and the `questions` module contains the actions.
 
 use std::collections::BTreeSet;
 
@@ -145,8 +146,8 @@ pub(crate) struct CatchUp {
     /// Whether we requested batches while the response timer was already running. If so, the
     /// current peer gets one more timeout period to respond before we ask another peer.
     pub(super) is_fresh: bool,
-    /// The number of timeouts in a row after which none of the batches that we requested for
-    /// pending blocks had arrived. Any progress resets it.
+    /// Counts consecutive timeouts in which we had requested batches for pending blocks and
+    /// received none of them. Any progress resets the count.
     pub(super) barren: usize,
 }
 
@@ -187,7 +188,7 @@ impl CatchUp {
             Input::Disconnected(member) => {
                 self.peers.disconnect(&member);
                 if self.is_turn {
-                    self.next_turn(here, &mut out); // The lost peer may have had our request.
+                    self.next_turn(here, &mut out); // Our request may have gone to the lost peer.
                 }
             }
             Input::Ahead(member) => self.peers.add_ahead(member),

@@ -1,8 +1,8 @@
 //! Tracks the missing batches, and selects those for the next request.
 //!
 //! Batches of decided blocks come first, because correct members are known to have them. Batches of
-//! undecided proposals are requested in rotation, because a faulty leader may have invented their
-//! digests, and those must not crowd out the rest.
+//! undecided proposals are requested in round-robin order. A faulty leader may propose digests of
+//! batches that do not exist, and these must not fill every request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -1,8 +1,9 @@
 //! Fetches the blocks and batches that this member is missing, and serves them to others.
 //!
-//! `machine` and `questions` decide what to request from which peer, without access to the chain or
-//! the pool. `adapter` connects them to the replica, and `serve` builds the responses. A member
-//! whose peers have pruned the blocks that it needs falls back to `bootstrap`.
+//! The modules `machine` and `questions` decide what to request from which peer. They have no
+//! access to the chain or the pool, so the `adapter` module connects them to the replica. The
+//! `serve` module builds responses. If peers have pruned the blocks that this member needs, it
+//! loads a checkpoint through the `bootstrap` module instead.
 
 mod adapter;
 pub(super) mod anchor_votes;

@@ -22,8 +22,9 @@ pub(crate) struct Peers {
     connected: BTreeSet<MemberId>,
     /// The members that the overlay suspects. Its membership list bounds the set.
     suspected: BTreeSet<MemberId>,
-    /// The peers to ask, in round-robin order. They are the other committee members, plus members
-    /// that are in a later view, because the whole committee of our view may have left.
+    /// The peers to ask, in round-robin order. The list starts with the other committee members.
+    /// Members that are in a later view are added, because the whole committee of our view may have
+    /// left the network since.
     order: Vec<MemberId>,
     /// The index in `order` of the peer whose turn it is.
     turn: usize,

@@ -1,11 +1,11 @@
-//! Downloads the blocks above a snapshot while the snapshot itself is still being fetched.
+//! Downloads the blocks that follow a snapshot while the snapshot itself is still being fetched.
 //!
 //! When the replica later starts from the snapshot, its requests for blocks and batches are served
 //! from this buffer first.
 //!
 //! Invariants:
-//! - Only blocks that are certified by a committee that we have verified are kept, with the batches
-//!   that they name.
+//! - A block is kept only if it has a certificate from a verified committee. A batch is kept only
+//!   if such a block refers to it.
 //! - The buffer holds at most [`PREFETCHED_BYTES_MAX`]. The replica fetches the rest itself.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -1,20 +1,22 @@
 //! Decides when to stop fetching blocks and load a checkpoint, because our peers have pruned the
 //! blocks that we need.
 //!
-//! Up to f peers may falsely claim either to have the blocks or to have pruned them. We therefore
-//! give up only if more than f report pruning. We then still try the others, but a peer that
-//! supplies nothing or too little cannot delay us for long. `docs/operate/checkpoints.md` describes
-//! the behaviour.
+//! Up to f peers may falsely claim to have pruned the blocks, so we give up only if more than f say
+//! so. Even then, we first try to fetch from the remaining peers. Those may falsely claim to have
+//! the blocks, so we wait only a limited time for a peer that supplies nothing or too little.
+//! `docs/operate/checkpoints.md` describes the behaviour.
 
 use std::collections::BTreeMap;
 
 use super::peers::Peers;
 use crate::committee::{Height, MemberId};
 
-/// The minimum catch-up speed, which applies once more than f peers have said that they pruned
-/// blocks that we need. Our lag must shrink by `PACE_BLOCKS` blocks, or by half, in the time that
-/// it takes to ask each peer `PACE_TURNS` times. Otherwise a faulty peer could keep us behind
-/// forever by supplying blocks only as fast as new ones are produced.
+/// The slowest catch-up that we accept before we load a checkpoint instead. It applies once more
+/// than f peers have reported pruning the blocks that we need.
+///
+/// While we ask each peer `PACE_TURNS` times, our lag must shrink by `PACE_BLOCKS` blocks or by
+/// half. Otherwise a faulty peer could keep us behind forever by supplying blocks only as fast as
+/// new ones are produced.
 const PACE_BLOCKS: u64 = 256;
 const PACE_TURNS: usize = 16;
 
@@ -23,8 +25,8 @@ const PACE_TURNS: usize = 16;
 pub(crate) struct PrunedPeers {
     /// The peers that have reported pruning, each with the lowest height that it still has.
     pruned: BTreeMap<MemberId, Height>,
-    /// How many times a peer's response time has ended without progress. Counting starts when a
-    /// peer first reports that it has pruned blocks that we need.
+    /// The number of requests to peers that have brought no progress. Counting starts when a peer
+    /// first reports pruning the blocks that we need.
     turns: usize,
     /// Measures our catch-up speed while more than f peers have pruned blocks that we need. The
     /// first number counts the response timeouts since our lag last shrank enough. The second is
@@ -35,8 +37,8 @@ pub(crate) struct PrunedPeers {
 }
 
 impl PrunedPeers {
-    /// Records that a peer only has blocks from `first` on. `is_turn` says that this responds to
-    /// the current request.
+    /// Records that the peer `from` has pruned all blocks below `first`. `is_turn` is true if the
+    /// report is a response to our current request.
     pub(crate) fn hear(&mut self, from: MemberId, first: Height, is_turn: bool) {
         let is_again = self.pruned.insert(from, first).is_some();
         self.turns += usize::from(is_turn && is_again); // We have completed a round of peers.
@@ -66,8 +68,8 @@ impl PrunedPeers {
         self.is_told = false;
     }
 
-    /// Records that the block at `height` was applied. A peer that still has the next block can
-    /// help us again, so its report of pruning is discarded.
+    /// Records that the block at `height` was applied. Discards the pruning report of every peer
+    /// that still has the next block, because that peer can now help us again.
     pub(crate) fn applied(&mut self, height: Height) {
         self.progressed();
         self.pruned.retain(|_, first| *first > height.next());

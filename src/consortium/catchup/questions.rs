@@ -1,8 +1,8 @@
-//! The actions of the catch-up machine: sending requests, ending turns and giving up.
+//! The actions of the catch-up state machine: sending requests, moving on to the next peer and
+//! giving up.
 //!
-//! A *turn* is the time that one peer has to respond. A request in the middle of a turn does not
-//! extend the turn. While nothing arrives, everything that is missing is requested again in each
-//! turn.
+//! A *turn* is the time that one peer has to respond. Sending the peer a further request does not
+//! extend its turn. If nothing arrives, we request all missing data again in the next turn.
 
 use super::checkpoint_hints::CheckpointHints;
 use super::machine::{CatchUp, Output, PATIENCE, POLL, Surroundings};
@@ -90,8 +90,8 @@ impl CatchUp {
         }
     }
 
-    /// Requests missing batches. If only proposals are waiting, asks the leader, because it
-    /// proposed them.
+    /// Requests missing batches. If only undecided proposals need them, we ask the leader, because
+    /// it made those proposals.
     pub(super) fn ask_batches(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         // If we are already waiting for a peer's response, delay requests for a proposal's batches
         // until the timer fires, because those batches are usually in transit anyway. Batches of

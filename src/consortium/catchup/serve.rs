@@ -23,12 +23,13 @@ pub const BATCHES_BYTES_MAX: usize = 4 << 20;
 /// many log files, because loading a checkpoint has a fixed cost.
 const LONG_FILES: u64 = 2;
 
-/// Returns the height of the snapshot `taken`, if fetching it would be much faster than fetching
-/// the blocks from `from` up to it.
+/// Returns the height of the snapshot `taken`, if fetching the snapshot would be much faster than
+/// fetching blocks. The blocks in question run from the height `from` to the snapshot.
 ///
-/// That is the case if the blocks span at least [`LONG_FILES`] log files of `file_bytes` each, and
-/// more than twice the snapshot's size. `file` returns the number of the log file that contains a
-/// block, or `None` if it is not stored.
+/// The snapshot counts as faster if those blocks fill at least [`LONG_FILES`] log files, and the
+/// files are together more than twice as large as the snapshot. Each file has `file_bytes` bytes.
+/// The callback `file` returns the number of the log file that contains a block, or `None` if the
+/// block is not stored.
 ///
 /// # Errors
 ///

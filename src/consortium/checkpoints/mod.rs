@@ -30,8 +30,8 @@ const VOTE_EVERY: Span = Span::from_ms(1_000);
 /// deleted. It is limited because outgoing votes must wait for these writes.
 const RESAVED_BYTES: usize = 8 << 20;
 
-/// How many recent checkpoints are remembered, so that a snapshot of ours that finishes late can
-/// still be compared with its checkpoint.
+/// How many recent checkpoints are remembered. Our own snapshot may finish after the others have
+/// already certified a checkpoint at that height, and we must still be able to compare the two.
 const SETTLED_MAX: usize = 16;
 
 /// Our own snapshot, the committee's votes and the recent checkpoints.
@@ -156,8 +156,8 @@ impl Consortium {
     /// to be deleted.
     pub(crate) fn resave(&mut self, number: u64, out: &mut Out) {
         self.save_again(out);
-        // Save the oldest batches first, because they would keep the oldest files from being
-        // deleted.
+        // Rewrite the oldest batches first. A log file cannot be deleted while it has the only copy
+        // of a batch in the pool, and the oldest files are deleted first.
         let held: Vec<Digest> = self.pool.held().collect();
         let mut bytes = 0;
         for batch in held.iter().filter_map(|digest| self.pool.get(digest)) {

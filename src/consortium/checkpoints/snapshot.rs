@@ -1,11 +1,15 @@
 //! Encodes the state of the ledger and the application as snapshot segments, and decodes the ledger
 //! from them.
 //!
-//! A snapshot has three sections. The first is the ledger's chain state and membership register,
-//! split into segments of a fixed length. The second is the remembered transactions, split at fixed
-//! indexes of the receipt log, so that an unchanged range gives the same segment in the next
-//! snapshot. The third is the application's own pieces. The encodings are in
-//! `docs/reference/formats.md`.
+//! A snapshot has three sections:
+//!
+//! 1. The ledger's chain state and membership state, split into segments of a fixed length.
+//! 2. The executed transactions that the ledger remembers to detect duplicates. Each segment covers
+//!    a fixed range of receipt indexes, so an unchanged range gives the same segment in the next
+//!    snapshot.
+//! 3. The application's state, in segments that the application chooses.
+//!
+//! The encodings are in `docs/reference/formats.md`.
 //!
 //! Invariants:
 //! - Members that have applied the same blocks produce the same segments.
@@ -48,7 +52,7 @@ pub enum CutError<E> {
 
 /// The complete state that goes into a snapshot.
 pub struct Whole<M, P> {
-    /// The ledger's chain state and membership register.
+    /// The ledger's chain state and on-chain membership state.
     pub base: Base,
     /// The executed transactions that are remembered to detect duplicates, ordered by their index
     /// in the receipt log.
@@ -193,7 +197,7 @@ pub enum ReadError {
         /// A description of the problem.
         what: String,
     },
-    /// The membership register cannot be decoded.
+    /// The on-chain membership state cannot be decoded.
     #[error(transparent)]
     Register(#[from] RowsError),
     /// The decoded state does not match the checkpoint.
@@ -211,7 +215,7 @@ pub enum ReadError {
 pub struct Content {
     /// The last header and the state derived from the chain.
     pub parts: Parts,
-    /// The members, ballots and clients.
+    /// The on-chain membership state: the members, governance proposals and clients.
     pub register: Register,
     /// The executed transactions that are remembered to detect duplicates, ordered by their index
     /// in the receipt log.

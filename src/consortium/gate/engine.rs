@@ -1,10 +1,11 @@
-//! Creates a view's group engine, which is the protocol by which all members make a block final,
-//! and executes its outputs.
+//! Creates a view's finality engine and executes its outputs. With this engine (also called the
+//! group engine), all members agree that a block is final.
 //!
 //! Invariants:
-//! - Only participants run an engine, and it receives messages only from participants.
+//! - Only members that take part in the protocol run an engine, and messages from other members
+//!   never reach it.
 //! - An engine starts from a certificate that has been saved.
-//! - If the engine emits anything other than a valid certificate of the view, the member halts.
+//! - If the engine outputs anything other than a valid certificate of the view, the member halts.
 
 use std::sync::Arc;
 
@@ -38,9 +39,9 @@ pub(crate) fn participants(listed: impl IntoIterator<Item = PublicKey>) -> Vec<P
 }
 
 impl Gate {
-    /// Returns whether the ledger's finality engine runs an agreement protocol, in which case the
-    /// replica needs a [`Gate`] to drive it. Only an engine instance can answer that, so this
-    /// creates a temporary one with us as a participant.
+    /// Returns whether the ledger's finality engine runs an agreement protocol. If it does, the
+    /// replica needs a [`Gate`] to drive it. The answer comes from a method of the engine, so we
+    /// create a temporary engine just to ask.
     pub(super) fn is_wanted(&self, options: &Options, view: &View) -> bool {
         let keys = self.participants.iter().filter_map(|one| one.key);
         let setup = EngineSetup {
@@ -90,8 +91,8 @@ impl Gate {
     }
 }
 
-/// Returns the function with which the engine validates an input. It accepts an input whose payload
-/// is a valid certificate of this view for the input's height and digest.
+/// Returns the callback with which the engine validates an item. An item is valid if its payload is
+/// a valid certificate of this view, and the certificate matches the item's height and digest.
 fn judge(checker: FrameChecker) -> ItemJudge {
     Arc::new(move |item: &Item| {
         codec::decode(&item.payload, PAYLOAD_BYTES_MAX).is_ok_and(|shown: Certificate| {
@@ -129,7 +130,8 @@ impl Consortium {
 
     /// Passes one input to the engine and executes its outputs.
     pub(crate) fn drive_engine(&mut self, now: Time, input: EngineInput, out: &mut Out) {
-        // If our log was rolled back, the engine's journal is incomplete too, so it must stop.
+        // If our log was rolled back, the engine's journal is incomplete too, so the engine must
+        // stop.
         if self.has_left_gate() || self.ordering.normal_state() == (NormalState::Wiped {}) {
             return self.gate_mut().engine.replace(None);
         }

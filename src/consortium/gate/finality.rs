@@ -1,14 +1,16 @@
-//! Decides when a block that the group engine (the agreement protocol among all members) has
-//! emitted is final.
+//! Decides when a block is final, after the consensus engine that all members run has output it.
 //!
-//! This is the READY step of Bracha's reliable broadcast (1987). A participant durably records and
-//! announces that a block is *agreed* when its engine emits it, or when f + 1 participants have
-//! announced it. The block is *final* when 2f + 1 have announced it, or when f + 1 report that it
-//! is final.
+//! This is the READY step of Bracha's reliable broadcast (1987):
 //!
-//! At least f + 1 correct participants therefore know about every final block and can tell members
-//! that lag. That makes it safe to discard the journal up to that block, and the engine of a view
-//! that has ended. A fetched range of blocks is executed only once it is final.
+//! 1. A participant considers a block *agreed* when its own engine outputs the block, or when f + 1
+//!    participants have announced it as agreed. The participant durably records this and announces
+//!    it.
+//! 2. The block is *final* when 2f + 1 participants have announced it as agreed, or when f + 1
+//!    report it as final.
+//!
+//! At least f + 1 correct participants therefore know about every final block, and can tell members
+//! that lag. So we can safely discard the engine's journal up to a final block, and discard the
+//! whole engine when its view has ended. Fetched blocks are executed only once they are final.
 
 use std::collections::BTreeSet;
 
@@ -54,8 +56,8 @@ impl Gate {
             || self.count(&self.tally.vouchers(block)) > f
     }
 
-    /// Returns whether f + 1 participants have either confirmed `block` as final or reported that
-    /// they have pruned it.
+    /// Returns whether at least f + 1 participants have either confirmed `block` as final or
+    /// reported that they have pruned it. The two kinds of response are counted together.
     fn is_forgotten(&self, block: BlockId) -> bool {
         let pruned = self
             .tally
@@ -97,8 +99,8 @@ impl Consortium {
     /// Advances the newest agreed block and the newest final block, according to the announcements
     /// that we have received.
     pub(super) fn count_words(&mut self, now: Time, out: &mut Out) {
-        // Our engine may output a block that came from a faulty member. Before we accept it, wait
-        // for the headers that show whether it descends from the last agreed block.
+        // Our engine may output a block that came from a faulty member. We accept the block only
+        // after we have the headers that show whether it descends from the last agreed block.
         let Newest {
             emitted, agreed, ..
         } = self.gate().newest;
@@ -152,9 +154,9 @@ impl Consortium {
         if certificate.signers.count() >= gate.sizes().q {
             return true;
         }
-        // A member that does not take part in the finality protocol trusts the committee's
-        // certificate, as a bootstrapping member does, unless f + 1 participants contradict the
-        // block.
+        // If we do not take part in the finality protocol, we trust the committee's certificate,
+        // just as a bootstrapping member would. The exception is when f + 1 participants deny that
+        // the block is final.
         let reached = self.catchup.connected().iter();
         let denials = reached.filter(|who| gate.takes_part(who) && gate.tally.denies(who, block));
         !gate.takes_part(&self.options.me) && denials.count() <= gate.sizes().f
@@ -168,7 +170,7 @@ impl Consortium {
         }
         gate.newest.settled = gate.newest.settled.max(block);
         if gate.finals.len() >= AHEAD_MAX {
-            gate.finals.pop_last(); // That block will be fetched with a certificate.
+            gate.finals.pop_last(); // We will get that certificate again when we fetch its block.
         }
         gate.finals.insert(block.0, certificate.clone());
         self.on_certificate(now, Verified::vouch(certificate), out);
@@ -260,9 +262,9 @@ impl Consortium {
         }
     }
 
-    /// Certifies `last`, and also the earlier certificates that the engine skipped. We need those
-    /// to serve blocks to other members, because each response must end at a certificate and still
-    /// fit in one frame.
+    /// Records the certificate `last`, and also the earlier certificates that the finality engine
+    /// skipped. We need the earlier ones to serve blocks to other members. Each response must end
+    /// at a certified block and fit in one frame, so stored certificates must not be too far apart.
     fn certify_up_to(&mut self, now: Time, last: Certificate, out: &mut Out) {
         let block = block_of(&last);
         let is_covered = |held: &&Certificate| {

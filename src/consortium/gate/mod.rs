@@ -1,13 +1,13 @@
-//! The finality *gate* runs a *group engine*, a consensus protocol with which all members agree on
-//! each certified block before it counts as final.
+//! The finality *gate* holds back each certified block until the whole membership has agreed on it.
+//! The members reach that agreement with a consensus protocol called the *group engine*.
 //!
-//! The *participants* are the members that were listed when the view began. The gate submits block
-//! certificates to the engine, collects the participants' announcements of what it emitted, and
-//! lets a block pass once it is final and executed. `docs/internals/gate.md` describes the
-//! protocol.
+//! The *participants* are those that were on the membership list when the view began. The gate
+//! submits block certificates to the engine. Each participant announces which blocks its own engine
+//! has output, and the gate collects these announcements. It releases a block once the block is
+//! final and executed. `docs/internals/gate.md` describes the protocol.
 //!
-//! An input only records its information and marks the gate as *stirred*. [`Consortium::pass_gate`]
-//! then takes all the steps that have become possible.
+//! Handling an input only records the new information and sets a flag. [`Consortium::pass_gate`]
+//! later sees the flag and takes all the steps that have become possible.
 //!
 //! Invariants:
 //! - The engine gets the guarantees that the `consensus` module documents.
@@ -210,8 +210,8 @@ impl Consortium {
         self.start_engine(now, out);
     }
 
-    /// Replaces the finality gate for a new view, whose participants have the identity keys
-    /// `listed`.
+    /// Replaces the finality gate at the start of a new view. `listed` contains the identity keys
+    /// of the new view's participants.
     pub(crate) fn enter_gate(&mut self, now: Time, listed: Vec<PublicKey>, out: &mut Out) {
         let Some(old) = self.gate.take() else { return };
         let base = (self.view.opening().height, self.view.opening().digest);
@@ -315,10 +315,10 @@ struct Ticks {
     is_armed: bool,
     /// The number of ticks in which a certified block was waiting and no block became final.
     still: u64,
-    /// The number of timer ticks for which our engine has lagged without producing output. It lags
-    /// if we have already executed a final block above its last output.
+    /// The number of timer ticks for which our engine has been behind and has output nothing. The
+    /// engine is behind if we have executed a final block that is higher than its last output.
     outrun: u64,
-    /// The number of ticks in which some members had reported a block as final, but too few for us
-    /// to accept it.
+    /// The number of timer ticks for which we have been waiting for more confirmations of a block.
+    /// Some members have reported the block as final, but not enough of them.
     doubtful: u64,
 }

@@ -1,8 +1,9 @@
-//! Handles messages of the finality protocol from other members, and retransmits ours while no
-//! block becomes final.
+//! Handles other members' messages of the finality protocol. Also retransmits our own messages for
+//! as long as no block becomes final.
 //!
-//! The timer runs only while a certificate is waiting or the engine is behind. A request about a
-//! final block is served whichever view it comes from. A response never triggers another response.
+//! The timer runs only while a certified block is waiting to become final, or while our engine is
+//! behind. We answer a question about a final block even if the sender is in another view. A
+//! response never triggers another response.
 
 use std::collections::BTreeSet;
 
@@ -86,8 +87,8 @@ impl Consortium {
         }
     }
 
-    /// Records that `from` considers a block final. A member says so explicitly, or implies it by
-    /// sending the block or its certificate.
+    /// Records that the member `from` considers a block final. The member has either said so
+    /// explicitly, or implied it by sending us the block or its certificate.
     pub(crate) fn hear_final(&mut self, from: MemberId, block: BlockId) {
         if let Some(gate) = &mut self.gate {
             gate.tally.hear_final(from, block);

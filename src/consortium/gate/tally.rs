@@ -1,7 +1,8 @@
 //! Records which blocks each member has announced as agreed or final.
 //!
-//! An announcement that a block is agreed also supports its ancestors, so the tally stores headers
-//! to prove ancestry. `finality` defines the thresholds.
+//! Announcing a block as agreed also counts as a vote for all its ancestors. The tally therefore
+//! stores headers, so that it can find those ancestors. The `finality` module defines how many
+//! announcements are needed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::iter::successors;
@@ -16,8 +17,8 @@ pub(crate) const HEADERS_MAX: usize = 2 << 10;
 /// How many reports of final blocks are kept per member. The oldest is evicted first.
 const FINALS_MAX: usize = 32;
 
-/// The announcements in one view. Only peers that may connect can appear here, which bounds the
-/// maps.
+/// The members' announcements of agreed and final blocks in one view. The maps are bounded, because
+/// they contain only peers that are allowed to connect.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     headers: BTreeMap<BlockId, Header>,

@@ -1,10 +1,11 @@
-//! Derives a block from the contributions of n − f committee members, in a leaderless committee.
+//! Builds a block in a leaderless committee. The inputs are the *contributions* of n − f committee
+//! members, each of which lists batches and a timestamp.
 //!
 //! Every member must compute the same block, so these functions are part of the ledger's rules and
-//! must not change. Up to f faulty contributions cannot:
-//! - include a batch that no correct member has,
-//! - move the timestamp outside the range of the correct members' clocks, or
-//! - exclude a batch that all correct committee members name.
+//! must not change. If at most f contributions come from faulty members, the following holds:
+//! - Every batch in the block is stored by at least one correct member.
+//! - The timestamp lies within the range of the correct members' clocks.
+//! - Faulty members cannot exclude a batch that all correct committee members list.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,8 +30,8 @@ pub(super) struct Contribution {
     /// The digests and sizes of batches that the contributing member has stored, in order of
     /// priority.
     pub(super) batches: Vec<(Digest, u64)>,
-    /// The body of a control block, such as a reconfiguration, if one should come next and the
-    /// contributing member can build it.
+    /// The body of a control block, such as a reconfiguration. It is present if such a block should
+    /// come next and the contributing member can build it.
     pub(super) control: Option<Body>,
 }
 

@@ -1,14 +1,15 @@
 //! Orders blocks without a leader, using HoneyBadger.
 //!
-//! For each height, every committee member submits a contribution, and the engine agrees on n − f
-//! of them. `contribution` turns that set into a proposal, which is then executed and certified
-//! like any other. The ordering machines in `fsm` still track the member's role and check for a
+//! For each height, every committee member submits a *contribution*, which lists the batches that
+//! it wants ordered. The engine agrees on n − f of the contributions. The `contribution` module
+//! turns them into a proposal, which is then executed and certified like any other. The state
+//! machines in `fsm` order nothing in this mode, but still track the member's role and check for a
 //! rolled-back log.
 //!
 //! Invariants:
 //! - No decision depends on a timer.
-//! - A member contributes to a height only after the previous one is certified, so a member that
-//!   falls behind the engine can always fetch a certified block.
+//! - A member contributes to a height only after the previous height is certified. A member that
+//!   falls behind can therefore always fetch the blocks that it missed.
 
 mod contribution;
 
@@ -55,8 +56,9 @@ const ENGINES: &[Subsets] = &[
 /// The committee's engine, and its progress in the current view.
 pub(crate) struct Leaderless {
     subsets: Subsets,
-    /// The committee members with their identity keys. The engine signs with identity keys, because
-    /// only the `Voter`, which guards against double signing, may use a consensus key.
+    /// The committee members with their identity keys. The engine signs with identity keys instead
+    /// of consensus keys. A consensus key may be used only by the `Voter`, which guards against
+    /// double signing.
     seats: Vec<Participant>,
     pub(crate) engine: Hosted,
     pub(crate) journal: Journal,
@@ -334,8 +336,8 @@ impl Consortium {
     }
 
     /// After an empty block, retransmits the batches that a quorum has acknowledged. Faulty members
-    /// may have acknowledged a batch without storing it. Too few members would then list the batch
-    /// in their contributions, and empty blocks would continue forever.
+    /// may have acknowledged a batch without storing it. Too few members would then propose the
+    /// batch for it to be included, and every later block would be empty too.
     fn spread_passed(&self, out: &mut Out) {
         for digest in named(&Body::Transactions(self.pool.pick(FETCH_BYTES, usize::MAX))) {
             if let Some(batch) = self.pool.get(&digest) {

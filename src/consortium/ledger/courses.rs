@@ -18,9 +18,10 @@ use crate::membership::register::{Course, Draft, Drafted};
 /// The transactions of a block that the ledger handles itself.
 #[derive(Clone, Debug)]
 pub(super) struct Own {
-    /// The position of each such transaction among those that execute in the block, in ascending
-    /// order. The outcome is included if it is already known. Transactions without an outcome are
-    /// executed against the membership state when the block is finished.
+    /// For each transaction that the ledger handles itself, its index among the block's executing
+    /// transactions and its outcome. The list is sorted by index. An outcome of `None` means that
+    /// the transaction has not run yet. It will run against the membership state when the block is
+    /// finished.
     pub(super) places: Vec<(usize, Option<Outcome>)>,
     /// The uncommitted changes to the membership state, made by the transactions that have already
     /// been evaluated.

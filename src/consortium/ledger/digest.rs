@@ -10,9 +10,9 @@ use crate::crypto::{Digest, Domain, Hasher};
 use crate::membership::register::Register;
 
 impl Ledger {
-    /// Returns the digest of the chain state, the membership register and all remembered
-    /// transactions. The transactions are hashed in order of expiry, client and sequence number.
-    /// This visits every remembered transaction, so it can be slow.
+    /// Returns a digest of the chain state, the membership state and the table of executed
+    /// transactions that detects duplicates. The transactions are hashed in order of expiry, client
+    /// and sequence number. This visits the whole table, so it can be slow.
     pub fn digest(&self) -> Digest {
         let mut hasher = Hasher::new(Domain::State);
         hash_base(&self.parts, &self.register, &mut hasher);
@@ -23,7 +23,7 @@ impl Ledger {
     }
 }
 
-/// Hashes the chain state (`parts`) and the membership register.
+/// Hashes the chain state (`parts`) and the on-chain membership state (`register`).
 pub(in crate::consortium) fn hash_base(parts: &Parts, register: &Register, hasher: &mut Hasher) {
     hasher.update(parts.tip.digest().as_bytes());
     for link in [&parts.checkpoint, &parts.reconfiguration] {

@@ -101,8 +101,8 @@ impl Ledger {
         })
     }
 
-    /// Executes the ledger's own operations, and merges their outcomes with the application's
-    /// (`foreign`) in block order.
+    /// Executes the operations that the ledger handles itself, such as membership changes. Returns
+    /// their outcomes and the application's outcomes (`foreign`) as one list in block order.
     fn merge(&mut self, block: &UnderWay, foreign: Vec<Outcome>) -> Vec<Outcome> {
         let bounds = self.parameters.bounds();
         let mut foreign = foreign.into_iter();
@@ -132,9 +132,9 @@ impl Ledger {
         fresh.enumerate().map(outcome).collect()
     }
 
-    /// Appends a receipt for each executed transaction and remembers the transaction. Returns the
-    /// receipts and the remembered results in order, and adds the receipt tree's newly completed
-    /// nodes to `nodes`.
+    /// Appends a receipt for each executed transaction, and adds the transaction to the duplicate
+    /// detection table. Returns the receipts and the stored results in order. Merkle tree nodes
+    /// that the new receipts complete are added to `nodes`.
     fn record(
         &mut self,
         block: &UnderWay,
@@ -143,9 +143,9 @@ impl Ledger {
     ) -> (Vec<Receipt>, Vec<Executed>) {
         let mut receipts = Vec::with_capacity(outcomes.len());
         let mut all: Vec<Executed> = Vec::with_capacity(outcomes.len());
-        // Transactions that read the same long value share one buffer, so cache its digest by the
-        // buffer's address. No address can be reused during this loop, because `all` keeps every
-        // result alive.
+        // Cache each result's digest by the address of its buffer, because transactions that read
+        // the same long value share one buffer. The address is a safe cache key: `all` keeps every
+        // result alive, so no address is reused during this loop.
         let mut digests = BTreeMap::new();
         let pairs = block.judgement.fresh.iter().zip(outcomes);
         for (index, (fresh, outcome)) in (0u32..).zip(pairs) {
@@ -183,9 +183,9 @@ impl Ledger {
         (receipts, all)
     }
 
-    /// Returns the verdict for each transaction in the body, in order. The results of newly
-    /// `executed` transactions are complete, while repeats get the remembered, possibly truncated
-    /// result.
+    /// Returns the verdict for each transaction in the body, in order. A newly executed transaction
+    /// gets its full result from `executed`. A duplicate gets the stored result of its first
+    /// execution, which may be truncated.
     fn answers(&self, judgement: &Judgement, executed: Vec<Executed>) -> Vec<Answer> {
         let recall = |(client, sequence): &Name| {
             let before = self.executed(client, *sequence);

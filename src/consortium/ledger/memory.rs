@@ -1,11 +1,13 @@
-//! The table of remembered transactions, which makes each transaction execute at most once.
+//! The table of executed transactions, which detects duplicates so that each transaction executes
+//! at most once.
 //!
-//! A transaction is looked up by its [`Name`] when it is submitted again, and forgotten after its
-//! expiry height. The table can be large, so entries are packed into a slab, with a hash index by
-//! name and a linked list per expiry height.
+//! A resubmitted transaction is looked up by its client and sequence number (its [`Name`]). An
+//! entry is removed after its expiry height. The table can be large, so entries are packed into a
+//! slab. A hash index finds them by name, and a linked list for each height finds those that expire
+//! there.
 //!
 //! Invariants:
-//! - Each entry is counted under its current expiry height.
+//! - The count for each height equals the number of entries that currently expire at that height.
 //! - No result depends on the order in which entries were inserted.
 
 mod by_place;
@@ -46,8 +48,9 @@ pub struct Memory {
 struct Ending {
     /// The number of entries that currently have this expiry.
     count: usize,
-    /// The head of a list that is linked through [`Entry::next`]. An entry whose expiry is extended
-    /// stays in its old list until that height has passed, which avoids searching the list.
+    /// The head of a list that is linked through [`Entry::next`]. When an entry's expiry is
+    /// extended, the entry stays in this list until the old expiry height has passed. Moving it at
+    /// once would require searching the list.
     first: Option<Number>,
 }
 
@@ -219,8 +222,8 @@ pub trait Entries {
     ///
     /// # Errors
     ///
-    /// Returns the client and sequence number of an entry that `belongs` rejects, that is a
-    /// duplicate, or that exceeds the limit of `most` entries.
+    /// Fails if `belongs` rejects an entry, if an entry is a duplicate, or if there are more than
+    /// `most` entries. The error is that entry's client and sequence number.
     fn into_memory(self, most: usize, belongs: impl Fn(&Executed) -> bool) -> Result<Memory, Name>;
 }
 

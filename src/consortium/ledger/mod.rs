@@ -1,5 +1,5 @@
-//! The ledger: all replicated state apart from the application's, as a function of the decided
-//! blocks.
+//! The ledger: all replicated state except the application's state. It is computed from the decided
+//! blocks alone.
 //!
 //! A block is applied in two steps. [`Ledger::begin`] filters out repeated, conflicting and expired
 //! transactions, and returns the operations for the application. [`Ledger::finish`] takes their
@@ -8,9 +8,10 @@
 //! Invariants:
 //! - Blocks are applied in height order, without gaps.
 //! - The state changes only in [`Ledger::finish`].
-//! - A client's sequence number does not execute again while it is remembered.
-//! - The ledger's own operations never reach the application, although the members can vote to have
-//!   the application execute an operation.
+//! - Once a transaction has executed, no transaction with the same client and sequence number
+//!   executes until the first one has expired.
+//! - Governance operations, such as votes, are executed by the ledger and never reach the
+//!   application. However, a successful vote can tell the application to execute an operation.
 //! - Members that have applied the same blocks have the same [`Ledger::digest`].
 
 mod courses;
@@ -52,9 +53,9 @@ pub type Name = (PublicKey, u64);
 /// The cap on proposed timestamps, which ensures that a later timestamp always exists.
 pub const TIMESTAMP_US_MAX: u64 = i64::MAX as u64;
 
-/// Returns whether a block is sealed, which means that it includes the state root and gets PERSIST
-/// votes. A block is sealed at every `seal_every`-th height, if it is a control block such as a
-/// reconfiguration, or if its proposal asks for it.
+/// Returns whether a block is *sealed*, which means that its header includes the state root and is
+/// signed by the committee. Three kinds of block are sealed: every `seal_every`-th block, control
+/// blocks such as reconfigurations, and blocks whose proposal requests it.
 pub fn is_sealed(height: Height, body: &Body, is_asked: bool, parameters: &Parameters) -> bool {
     let every = u64::from(parameters.seal_every.max(1));
     is_asked || body.is_control() || height.0.is_multiple_of(every)
@@ -80,11 +81,13 @@ pub struct Decided {
 }
 
 impl Decided {
-    /// Reconstructs the decision from a stored or fetched block, so that it can be executed again.
+    /// Reconstructs the decided proposal from a stored or fetched block, so that the block can be
+    /// executed again.
     ///
-    /// The header does not record whether the proposal asked for the block to be sealed (given a
-    /// state root and signed by the committee), so that is inferred from the presence of a state
-    /// root. If the application has no state root, the flag does not affect the header.
+    /// The proposal's `is_sealed` flag asks for a header that includes the state root. The flag
+    /// itself is not stored, so we set it if the header has a state root. For an application
+    /// without a state root, this may give the wrong flag. That is harmless, because the flag then
+    /// does not affect the header.
     pub fn replay(block: Block, groups: Vec<Group>) -> Self {
         Self {
             height: block.header.height,
@@ -128,8 +131,9 @@ pub struct Ledger {
     due: Option<Due>,
     /// The next committee's threshold key, once its generation has succeeded.
     made: Option<Arc<ThresholdKey>>,
-    /// The transactions that a predecessor ledger executed, if this ledger continues one. To
-    /// prevent a replay, each is rejected here up to the height stored with it.
+    /// If this ledger is the successor of an earlier ledger, the transactions that the earlier
+    /// ledger executed. Each is stored with a height. Up to that height, this ledger rejects the
+    /// transaction to prevent a replay.
     inherited: Arc<BTreeMap<Name, Height>>,
 }
 
@@ -208,8 +212,8 @@ impl Ledger {
         })
     }
 
-    /// Returns the chain state, which is everything except the membership register and the
-    /// remembered transactions.
+    /// Returns the chain state. This is all of the ledger's state except the membership state and
+    /// the duplicate detection table.
     pub fn parts(&self) -> &Parts {
         &self.parts
     }
@@ -273,21 +277,21 @@ impl Ledger {
         &self.register
     }
 
-    /// Returns whether `client` may submit `operation`. A permitted client may submit anything, and
-    /// the identity key of a member or an applicant may submit the ledger's own operations, such as
-    /// votes.
+    /// Returns whether `client` may submit `operation`. A permitted client may submit any
+    /// operation. Members and applicants for membership may also use their identity keys to submit
+    /// governance operations, such as votes.
     pub fn may_submit(&self, client: &PublicKey, operation: &[u8]) -> bool {
         let register = &self.register;
         register.is_client(client) || register::is_own(operation) && register.knows(client)
     }
 
-    /// Checks that the transactions in `group` could execute in the next block, as far as is known
-    /// before it is ordered.
+    /// Checks whether the transactions in `group` could execute in the next block. This makes only
+    /// the checks that are possible before ordering.
     ///
     /// # Errors
     ///
-    /// Returns [`Denied::NotListed`] if the client may not submit it, and [`Denied::Expired`] if an
-    /// expiry height is out of range.
+    /// Returns [`Denied::NotListed`] if the client may not submit the transactions, and
+    /// [`Denied::Expired`] if an expiry height is out of range.
     pub fn admits(&self, group: &Group) -> Result<(), Denied> {
         let may = |t: &Transaction| self.may_submit(&group.client, &t.operation);
         if !group.transactions.iter().all(may) {
@@ -418,8 +422,8 @@ static BYTES: [u8; 256] = {
     bytes
 };
 
-/// Copies a result, so that it does not keep a larger buffer alive. Most results have one byte, and
-/// borrow it from [`BYTES`].
+/// Copies a result, so that it does not keep a larger buffer alive. Most results are a single byte.
+/// Those point into the static table [`BYTES`] and need no allocation.
 fn result_bytes(result: &[u8]) -> Bytes {
     match result {
         [byte] => Bytes::from_static(std::slice::from_ref(&BYTES[usize::from(*byte)])),

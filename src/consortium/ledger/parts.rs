@@ -1,5 +1,5 @@
-//! The small part of the ledger's state, which excludes the membership register and the remembered
-//! transactions.
+//! The ledger's chain state, such as the last header and the current view. It excludes the two
+//! large parts of the ledger's state: the membership state and the duplicate detection table.
 
 use serde::{Deserialize, Serialize};
 
@@ -70,16 +70,16 @@ pub enum RestoreError {
         /// The size in the header.
         want: u64,
     },
-    /// The membership register belongs to a different chain.
+    /// The stored membership state belongs to a different chain.
     #[error("the stored membership list belongs to chain {got}, not {want}")]
     OtherRegister {
-        /// The register's chain ID.
+        /// The chain ID in the stored membership state.
         got: Digest,
         /// The chain ID of the genesis file.
         want: Digest,
     },
-    /// A remembered transaction has expired, is newer than the last header, is a duplicate, or
-    /// exceeds the limit.
+    /// An entry in the stored table of executed transactions is invalid. It has expired, is newer
+    /// than the last header, is a duplicate, or does not fit within the table's size limit.
     #[error("stored transaction {sequence} of client {client} is inconsistent with the last block")]
     Entry {
         /// The transaction's client.

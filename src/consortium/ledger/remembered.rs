@@ -13,9 +13,10 @@ use crate::mutants::{self, Mutant};
 impl Ledger {
     /// Returns the verdict for each transaction in `group`, if none of them needs to be ordered.
     ///
-    /// Returns `None` if a transaction could still execute, or would extend its remembered expiry.
-    /// Also returns `None` if the whole group has simply expired, because [`Ledger::admits`]
-    /// reports that in more detail.
+    /// A transaction needs to be ordered if it could still execute. A duplicate also needs to be
+    /// ordered if it has a later expiry than the original, because the ledger must then remember it
+    /// for longer. In these cases the result is `None`. It is also `None` if all the transactions
+    /// have simply expired, because [`Ledger::admits`] reports that in more detail.
     pub fn recall(&self, group: &Group) -> Option<Vec<Answer>> {
         let client = group.client;
         let recalled = group.transactions.iter().map(|transaction| {
@@ -51,12 +52,14 @@ impl Ledger {
         is_taken.then_some(Verdict::Conflict)
     }
 
-    /// Returns whether ordering `group` would have no effect: no transaction would execute or
-    /// extend its remembered expiry.
+    /// Returns whether ordering the transactions in `group` would have no effect. That is the case
+    /// if none would execute, and none would extend the time for which the ledger remembers an
+    /// earlier execution.
     pub(in crate::consortium) fn has_ended(&self, group: &Group) -> bool {
         let height = self.height();
-        // Ignore an entry that expires at the current height. It is deleted before the next block,
-        // so its sequence number could then be reused for a different operation without a conflict.
+        // A different operation with the same sequence number is a conflict only if the earlier
+        // entry expires after the current height. Otherwise the entry is deleted before the next
+        // block, and the new operation could execute.
         let settles = |before: &Entry, transaction: &Transaction| {
             let is_taken = || before.expiry > height && before.operation != transaction.digest();
             transaction.expiry <= before.expiry || is_taken()
@@ -70,9 +73,9 @@ impl Ledger {
 
     /// Returns whether ordering `batch` would have no effect.
     ///
-    /// This is also checked after a restart. If a batch was logged later than the block that
-    /// committed it, the log makes it look uncommitted. Retransmitting it would be futile, because
-    /// no other member would accept it again.
+    /// After a restart, this check filters the batches that are restored from the log. A committed
+    /// batch looks uncommitted if it was written to the log after its block. Retransmitting such a
+    /// batch would be futile, because no other member would accept it again.
     pub(in crate::consortium) fn has_settled(&self, batch: &CheckedBatch) -> bool {
         batch.groups.iter().all(|group| self.has_ended(group))
     }

@@ -1,9 +1,12 @@
 //! Determines the heights at which all members take a snapshot.
 //!
 //! A snapshot is due after a number of blocks or bytes, or on a member's request. Time plays no
-//! part, so all members choose the same heights. The latest snapshot is *open*, meaning that it can
-//! become a checkpoint. It stays open until it has become one, the next snapshot is due or the view
-//! ends. A checkpoint block for any other snapshot is treated as an empty block.
+//! part, so all members choose the same heights.
+//!
+//! A snapshot becomes a checkpoint when the committee certifies it in a checkpoint block. Only the
+//! latest snapshot, called the *open* snapshot, can be certified. It stops being open when it is
+//! certified, when the next snapshot is due or when the view ends. A checkpoint block for any other
+//! snapshot is treated as an empty block.
 
 use std::sync::Arc;
 
@@ -20,8 +23,8 @@ use crate::membership::register::Register;
 /// member cannot force one after every block.
 const ASKED_BLOCKS_MIN: u64 = 8;
 
-/// A member's request cannot replace the latest snapshot for this many blocks, unless that snapshot
-/// has become a checkpoint. This gives the committee time to certify it.
+/// If the latest snapshot is not a checkpoint yet, a new snapshot that a member requests is delayed
+/// until this many blocks after it. This gives the committee time to certify the latest snapshot.
 const TRY_BLOCKS: u64 = 1024;
 
 /// The state of the snapshot schedule.
@@ -34,8 +37,8 @@ pub struct Snapshots {
     pub bytes: u64,
     /// Whether a member has requested a snapshot.
     pub is_asked: bool,
-    /// The block at which the latest snapshot was taken, while that snapshot can still become a
-    /// checkpoint.
+    /// The block at which the latest snapshot was taken. This is `None` once that snapshot can no
+    /// longer become a checkpoint, or already is one.
     pub open: Option<Link>,
 }
 
@@ -44,7 +47,7 @@ pub struct Snapshots {
 pub struct Base {
     /// The last header and the state derived from the chain.
     pub parts: Parts,
-    /// The members, ballots and clients.
+    /// The on-chain membership state: the members, governance proposals and clients.
     pub register: Arc<Register>,
 }
 
@@ -98,10 +101,10 @@ impl Snapshots {
         self.open == Some(named)
     }
 
-    /// Returns the two triggers for the next snapshot: the height at which it is due, and how many
-    /// more bytes of operations make it due. A trigger that is inactive is `None`. If a member
-    /// requests a snapshot, it can come earlier, once the previous snapshot has become a
-    /// checkpoint.
+    /// Returns when the next snapshot is due. The first value is a height, and the second is the
+    /// number of further bytes of operations. Whichever is reached first triggers the snapshot, and
+    /// a value is `None` if that trigger is inactive. A member can also request an earlier snapshot
+    /// once the previous one has become a checkpoint.
     pub fn due(&self, rules: &CheckpointRules) -> (Option<Height>, Option<u64>) {
         let count = u64::from(rules.every_blocks);
         let by_count = (count > 0).then(|| self.last.plus(count));

@@ -32,9 +32,10 @@ pub(super) enum Fate {
 #[derive(Clone, Debug)]
 pub(super) struct Fresh {
     pub(super) name: Name,
-    /// The digest of the signed group of transactions in which it was submitted.
+    /// The digest of the signed submission that contained this transaction. A client can sign
+    /// several transactions in one submission.
     pub(super) group: Digest,
-    /// The transaction's index in that signed group.
+    /// The transaction's index among the transactions that the client signed together.
     pub(super) index: u32,
     /// The digest of its operation.
     pub(super) digest: Digest,
@@ -51,21 +52,23 @@ pub(super) struct Judgement {
     pub(super) fates: Vec<(Name, Fate)>,
     /// The transactions that execute, in order.
     pub(super) fresh: Vec<Fresh>,
-    /// The remembered transactions that this block repeats with a later expiry, each with that new
-    /// expiry.
+    /// The already executed transactions that appear again in this block with a later expiry
+    /// height. Each is paired with its new expiry height.
     pub(super) extended: Vec<(Name, Height)>,
 }
 
 impl Ledger {
-    /// Sets the transactions that were executed by an earlier ledger that this one continues. Each
-    /// is rejected as expired up to its given height, so that it cannot execute a second time here.
+    /// Sets the transactions that this ledger's predecessor executed. Each comes with a height. Up
+    /// to that height, this ledger rejects the transaction as expired, so that it cannot execute a
+    /// second time.
     pub fn inheriting(mut self, names: Arc<BTreeMap<Name, Height>>) -> Self {
         self.inherited = names;
         self
     }
 
-    /// Returns every transaction that must not execute again, with the last height for which that
-    /// applies. This includes those inherited from a predecessor.
+    /// Returns the executed transactions that must not execute again, each with the last height at
+    /// which it is blocked. The result includes the transactions that a predecessor ledger
+    /// executed.
     pub fn used(&self) -> BTreeMap<Name, Height> {
         let height = self.height();
         let mut used: BTreeMap<Name, Height> = (*self.inherited).clone();
@@ -139,9 +142,9 @@ impl Bench<'_> {
             if before.operation != digest {
                 return Fate::Refused(Verdict::Conflict);
             }
-            // Remember the transaction until this copy's later expiry. Otherwise the ledger would
-            // forget the first execution while this copy is still valid, and could execute it
-            // again.
+            // This duplicate expires later than the original, so remember the transaction until the
+            // later height. Otherwise the ledger would forget the first execution while the
+            // duplicate is still valid, and could execute the transaction again.
             if expiry > before.expiry {
                 self.judgement.extended.push((name, expiry));
             }

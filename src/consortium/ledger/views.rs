@@ -1,17 +1,20 @@
 //! Determines from the decided blocks which step of a view change is due, and which control blocks
 //! take effect.
 //!
-//! Each step is a *control block*. A *freeze* block fixes the membership list, an *assemble* block
-//! selects the next committee, and a *reconfiguration* block installs it, as
-//! `docs/internals/protocol.md` describes. Members vote on a control body without the ledger's
-//! state, so a faulty leader can get one decided that is not due. The ledger replaces such a body
-//! with an empty one. Deadlines are counted in blocks, so that all members agree on them.
+//! A view change has three steps, each of which is a *control block*. A *freeze* block fixes the
+//! membership list, an *assemble* block selects the next committee, and a *reconfiguration* block
+//! installs that committee. `docs/internals/protocol.md` describes them. Deadlines are counted in
+//! blocks, so that all members agree on them.
+//!
+//! Members vote on a control block without consulting the ledger's state. A faulty leader can
+//! therefore get a control block decided at the wrong time. The ledger applies such a block as an
+//! empty block.
 //!
 //! Invariants:
-//! - A view ends with the first reconfiguration that matches the latest assemble block, including
-//!   its membership list and committee.
-//! - A header commits to a control body only if the body took effect. A certified reconfiguration
-//!   header therefore proves that its view has ended.
+//! - A view ends with the first reconfiguration block that has the same membership list and
+//!   committee as the latest assemble block.
+//! - A header contains the digest of a control block's body only if that block took effect. A
+//!   certified reconfiguration header therefore proves that its view has ended.
 
 use std::sync::Arc;
 
@@ -64,7 +67,7 @@ pub enum Due {
     /// The next block should have exactly this body.
     Body(Body),
     /// The next block should select the next committee, drawn with the random beacon. The link
-    /// identifies the block that froze the membership list for this draw.
+    /// identifies the earlier block that fixed the list of candidates for this draw.
     Draw(Link),
 }
 
@@ -87,8 +90,8 @@ pub struct Views {
     /// The next committee, if a block of this view has selected one. A later selection replaces an
     /// earlier one.
     pub announced: Option<Announced>,
-    /// The block that froze the membership list, while the next committee has not yet been drawn
-    /// from that list.
+    /// The block that froze the membership list. It is set only until the next committee has been
+    /// drawn from that list.
     pub frozen: Option<Link>,
 }
 
@@ -114,8 +117,8 @@ impl Views {
         }
     }
 
-    /// Returns whether the block at `height` should start a view change, or restart one whose
-    /// committee has not responded in time.
+    /// Returns whether the block at `height` should start a view change. A view change also starts
+    /// again if the selected committee has not sent its keys in time.
     fn is_due(&self, height: Height, register: &Register) -> bool {
         let rules = register.present_rules();
         match &self.announced {
@@ -192,9 +195,9 @@ impl Views {
         hasher.finish()
     }
 
-    /// Builds the reconfiguration that installs the selected committee, from `seats` and the frozen
-    /// membership list. Includes the threshold key `made` if enough of the new committee members
-    /// hold shares of it.
+    /// Builds the reconfiguration block body that installs the selected committee. `seats` lists
+    /// the new committee members and their keys. `made` is the newly generated threshold key, which
+    /// is included only if enough of those members hold shares of it.
     fn reconfiguration(
         &self,
         seats: Vec<NextSeat>,
@@ -260,13 +263,13 @@ impl Ledger {
         self.parts.views.drawn(signature, &self.register)
     }
 
-    /// Returns the body that the block is applied with. This is normally `body` itself. An invalid
-    /// or outdated control block, such as a reconfiguration that is not due, gets an empty body
-    /// instead.
+    /// Returns the body to apply for a decided block. This is normally `body` itself. For an
+    /// invalid or outdated control block, such as a reconfiguration that is not due, it is an empty
+    /// body.
     ///
-    /// Members vote on control blocks without consulting the ledger's state, so a faulty leader can
-    /// get one decided that names any committee. If the header committed to that body, the block's
-    /// certificate would look like proof that the view had ended.
+    /// Members vote on control blocks without consulting the ledger's state. A faulty leader can
+    /// therefore get a reconfiguration decided that names any committee it likes. If we applied
+    /// that body, the block's certificate would look like proof that the view had ended.
     pub(crate) fn effective(&self, body: Body) -> Body {
         let (views, register) = (&self.parts.views, &self.register);
         let has_effect = match (&body, &self.due) {
@@ -301,8 +304,9 @@ impl Ledger {
         }
     }
 
-    /// Returns whether the next block may end the view. That requires an announced committee, no
-    /// newer freeze of the membership list, and no threshold key generation in progress.
+    /// Returns whether the next block may end the view. The next committee must have been selected,
+    /// and the membership list must not have been frozen again since then. Any threshold key
+    /// generation must also be over.
     pub fn may_reconfigure(&self) -> bool {
         let views = &self.parts.views;
         let is_open = views.announced.is_some() && views.frozen.is_none();
@@ -319,8 +323,9 @@ impl Ledger {
         views.reconfiguration(seats, &self.register, made)
     }
 
-    /// Returns whether `body` ends the view. It does if it refers to the latest block that selected
-    /// a committee, and has the same committee and membership list.
+    /// Returns whether the reconfiguration `body` ends the view. The body must refer to the block
+    /// that most recently selected a committee. It must also have the same committee and membership
+    /// list as that block.
     fn ends_view(&self, body: &Reconfiguration) -> bool {
         let Some(mut answer) = self.reconfiguration(body.seats.clone()) else {
             return false;

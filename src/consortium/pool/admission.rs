@@ -1,8 +1,8 @@
-//! Connects the replica to the pool: admits clients' groups of transactions, accepts other members'
-//! batches and sends our own.
+//! Connects the replica to the pool: admits clients' transactions, accepts other members' batches
+//! and sends our own batches.
 //!
-//! A group whose result the ledger already knows is not ordered again. The pool itself enforces the
-//! limits and fairness, and `dissemination` handles retransmission.
+//! Transactions are not ordered again if the ledger already knows their results. The pool itself
+//! enforces the limits and fairness, and the `dissemination` module handles retransmission.
 
 use super::Adopted;
 use crate::blocks::{BatchRef, Body, CheckedBatch, Group, SignedGroup};
@@ -74,8 +74,8 @@ impl Consortium {
             let state = self.ordering.state();
             return Err(Denied::NotReady { state });
         }
-        // Reject transactions that would wait longer than this, because the progress timer would
-        // blame the leader for the delay.
+        // Reject transactions that would wait longer than this. Such a backlog could make the
+        // progress timer expire, and we would then ask to replace a correct leader.
         let patience = Span(self.ordering.timeout().0 / 2);
         let ledger = &self.chain.ledger;
         if let Some(adopted) = self
@@ -93,8 +93,8 @@ impl Consortium {
         Ok(())
     }
 
-    /// Takes responsibility for another member's batch that contains transactions that were also
-    /// submitted to us: saves it if necessary, and retransmits it until it is committed.
+    /// Takes responsibility for another member's batch, because a client also submitted some of its
+    /// transactions to us. We save the batch if necessary, and retransmit it until it is committed.
     fn see_to(&mut self, now: Time, adopted: Adopted, out: &mut Out) {
         let digest = adopted.digest;
         let Some(bytes) = self.pool.get(&digest).map(|batch| batch.bytes.clone()) else {
@@ -173,9 +173,10 @@ impl Consortium {
         }
     }
 
-    /// Records that a member has acknowledged the batches in `digests`. We may have dropped one of
-    /// them as redundant while other members still wait for it to be ordered (see `duplicates`). If
-    /// we are the leader, or the committee has no leader, we then fetch that batch again.
+    /// Records that a member has acknowledged the batches in `digests`. An acknowledgement can show
+    /// that other members still wait for a batch that we dropped as redundant (see the `duplicates`
+    /// module). We then fetch that batch again, but only if we are the leader or the committee is
+    /// leaderless.
     pub(crate) fn on_held(&mut self, now: Time, from: MemberId, digests: &[Digest], out: &mut Out) {
         let Some(seat) = self.view.seat_of(&from) else {
             return;

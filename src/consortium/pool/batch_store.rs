@@ -1,9 +1,9 @@
-//! Stores the pool's batches, indexed by digest, arrival order and expiry, and tracks how much each
-//! origin (the member that sent a batch) has stored.
+//! Stores the pool's batches, indexed by digest, arrival order and expiry. Also tracks how much of
+//! the pool each *origin* uses. A batch's origin is the member that sent it.
 //!
 //! Invariants:
 //! - All indexes contain the same batches.
-//! - An origin's usage is the total weight of its batches.
+//! - An origin's recorded usage equals the total size and transaction count of its batches.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -90,7 +90,8 @@ impl BatchStore {
         self.by_arrival.get(&arrival).copied()
     }
 
-    /// Returns whether any batch was created or adopted by us.
+    /// Returns whether we are responsible for any batch. That includes the batches that we created,
+    /// and other members' batches that we have taken over.
     pub(super) fn has_ours(&self) -> bool {
         self.ours > 0
     }

@@ -1,19 +1,20 @@
 //! Divides this member's admission capacity between clients, so that one client cannot lock out the
 //! others.
 //!
-//! Clients fall into two classes: *known* clients, which had a transaction executed recently, and
-//! *new* clients. A client's *fair share* is 1/[`FAIR_SHARE`] of the capacity, divided by the
+//! Clients fall into two classes. *Known* clients had a transaction executed recently, and all
+//! others are *new*. A client's *fair share* is 1/[`FAIR_SHARE`] of the capacity, divided by the
 //! number of active clients in its class. A client may exceed its fair share only while the pool is
-//! less than [`CROWDED`] full.
+//! less than [`CROWDED`] (5/8) full.
 //!
-//! The remaining 24/64 of the capacity always has room for all fair shares. The k-th client to
-//! become active gets 1/k of the first client's share, so one class's shares form a harmonic series
-//! whose sum stays below 12/64 of the capacity.
+//! The last 3/8 of the capacity is thus reserved for fair shares, and is always enough for them.
+//! When the k-th client of a class becomes active, its share is 1/k of the first client's share.
+//! The shares of one class therefore form a harmonic series. Its sum stays below 3/16 of the
+//! capacity, so both classes together need less than 3/8.
 //!
 //! Invariants:
 //! - The admitted transactions never exceed the capacity.
 //! - A client within its fair share is never rejected because of other clients.
-//! - A group of transactions is counted once, from its admission until it is released.
+//! - Each submission is counted once, from its admission until it is released.
 
 use std::collections::BTreeMap;
 
@@ -55,13 +56,13 @@ struct Tally {
 struct Held {
     class: Class,
     weight: Weight,
-    /// Whether the group is still queued, and not in a batch yet.
+    /// Whether these transactions are still in the queue, and not in a batch yet.
     waits: bool,
 }
 
-/// The transaction groups that we have admitted and not yet seen committed. Queued groups are
-/// stored here. For groups that are already in a batch, only their size and transaction count are
-/// kept.
+/// The groups of transactions that we have admitted and not yet seen committed. While a group is
+/// queued, it is stored here in full. Once it is in a batch, only its size and transaction count
+/// are kept here.
 #[derive(Clone, Debug)]
 pub(super) struct Admitted {
     bound: Weight,
@@ -70,7 +71,8 @@ pub(super) struct Admitted {
     new: Tally,
     queue: Queue,
     known_clients: KnownClients,
-    /// The maximum size of a batch with more than one group.
+    /// The maximum size of a batch. A batch may be larger only if it consists of a single
+    /// transaction group.
     batch_bytes: usize,
 }
 
@@ -96,12 +98,12 @@ impl Admitted {
         self.groups.contains_key(&name(group))
     }
 
-    /// Returns whether any group is queued for a batch.
+    /// Returns whether any transactions are waiting to be put into a batch.
     pub(super) fn waits(&self) -> bool {
         !self.queue.is_empty()
     }
 
-    /// Returns the weight of the queued groups.
+    /// Returns the size and number of the queued transactions.
     pub(super) fn unsent(&self) -> Weight {
         self.queue.weight()
     }
@@ -111,12 +113,14 @@ impl Admitted {
         cost(self.unsent())
     }
 
-    /// Returns the cost of the groups that are in batches and not committed yet.
+    /// Returns the estimated work for our clients' transactions that are in batches but not
+    /// committed yet.
     pub(super) fn sent(&self) -> u64 {
         cost(self.total()).saturating_sub(self.waiting())
     }
 
-    /// Returns whether the queued groups would fill a batch whose cost limit is `cost_max`.
+    /// Returns whether the queued transactions would fill a batch. `cost_max` is the most work that
+    /// one batch may contain.
     pub(super) fn is_full(&self, cost_max: u64) -> bool {
         self.waiting() >= cost_max.min(self.batch_bytes as u64)
     }
@@ -142,8 +146,8 @@ impl Admitted {
         }
     }
 
-    /// Estimates the cost of our own work that must commit before `group` does, including the group
-    /// itself.
+    /// Estimates how much work from our own clients must commit until the transactions in `group`
+    /// are done. The result includes the work for those transactions.
     pub(super) fn before(&self, signed: &SignedGroup, group: &Group) -> u64 {
         let (class, cost) = (
             self.class(&group.client),
@@ -175,8 +179,8 @@ impl Admitted {
         is_little && has_class_room && total.fits(&self.bound.share(parts, of))
     }
 
-    /// Queues a group, which must not have been admitted already. Fails with [`Denied::Busy`] if
-    /// there is no room for it.
+    /// Queues a transaction group, which must not have been admitted already. Fails with
+    /// [`Denied::Busy`] if there is no room for it.
     pub(super) fn admit(
         &mut self,
         checked: Verified<(SignedGroup, Group)>,
@@ -185,12 +189,13 @@ impl Admitted {
         let (signed, group) = checked.into_inner();
         let queued = Queued { signed, group };
         let (class, mut weight) = (self.class(&queued.group.client), queued.weight());
-        // Expected reads count against the pool's capacity. Cap that amount, so that any group of
-        // transactions fits into an empty pool.
+        // The bytes that the transactions are expected to read count against the pool's capacity.
+        // Cap that amount, so that an empty pool has room for any submission.
         let charge_max = self.bound.share(1, NEW_SHARE).bytes;
         weight.read_bytes = read_bytes.min(charge_max.saturating_sub(weight.bytes));
-        // Check the queue's size separately. A group that was committed through another member no
-        // longer counts as admitted, but stays in the queue until it reaches the front.
+        // Check the queue's size as well as the admitted total, because the queue can hold more.
+        // Transactions that were committed through another member no longer count as admitted, but
+        // stay in the queue until they reach its front.
         let has_place = self.unsent().plus(weight).fits(&self.bound);
         if !has_place || !self.has_room(class, &queued.group.client, weight) {
             return Err(Denied::Busy {
@@ -218,7 +223,7 @@ impl Admitted {
         }
     }
 
-    /// Accounts for the groups of a batch that was restored from the log.
+    /// Counts the transactions of a batch as admitted, after the batch was restored from the log.
     pub(super) fn restore(&mut self, batch: &CheckedBatch) {
         for group in &batch.groups {
             let operations = group.transactions.iter().map(|t| t.operation.len() + 24);
@@ -238,8 +243,8 @@ impl Admitted {
         }
     }
 
-    /// Releases groups that were committed, whichever member admitted them, and records that their
-    /// clients have had a transaction executed.
+    /// Frees the capacity that committed transaction groups used. Also records that their clients
+    /// have had a transaction executed, even if another member admitted it.
     pub(super) fn committed(&mut self, groups: &[Group]) {
         let mut last = None;
         for client in groups.iter().map(|group| group.client) {
@@ -250,7 +255,8 @@ impl Admitted {
         self.release(groups);
     }
 
-    /// Releases the capacity used by `groups`. Groups that we did not admit are ignored.
+    /// Frees the capacity that these transaction groups used. Any that we did not admit are
+    /// ignored.
     pub(super) fn release(&mut self, groups: &[Group]) {
         for group in groups {
             let Some(Held { class, weight, .. }) = self.groups.remove(&name(group)) else {
@@ -267,8 +273,9 @@ impl Admitted {
         }
     }
 
-    /// Dequeues the next group in fair order, if it fits into `open` within `cost_max`. An empty
-    /// batch accepts any group. The group still uses capacity until it is released.
+    /// Dequeues the next transaction group in fair order, if adding it to the batch `open` would
+    /// not exceed `cost_max`. An empty batch accepts a group of any size. The transactions still
+    /// count against the pool's capacity until they are released.
     pub(super) fn next(&mut self, open: &OpenBatch, cost_max: u64) -> Option<Queued> {
         loop {
             let with = open.weight().plus(self.queue.first()?.weight());
@@ -277,7 +284,8 @@ impl Admitted {
                 return None;
             }
             let queued = self.queue.pop()?;
-            // Skip groups that were released while queued, because they were committed elsewhere.
+            // Skip transactions that were committed through another member while they were in our
+            // queue.
             let held = self.groups.get_mut(&name(&queued.group));
             if let Some(held) = held.filter(|held| held.waits) {
                 held.waits = false;

@@ -56,12 +56,12 @@ impl Consortium {
             .for_each(|digest| self.spread_lone(now, digest, out));
     }
 
-    /// Sends an adopted batch to the committee if too few members hold it. We adopt another
-    /// member's batch when it contains transactions that a client also submitted to us.
+    /// Sends an adopted batch to the committee if too few members hold it. We *adopt* another
+    /// member's batch if a client also submitted some of its transactions to us.
     ///
-    /// Clients often submit to several members at once, so most adopted batches are already on
-    /// their way to everyone. A batch that arrived recently is therefore checked again later, when
-    /// its holders have had time to acknowledge it.
+    /// Clients often submit to several members at once, so the batch's creator has usually sent it
+    /// to everyone already. If the batch arrived only recently, we therefore wait for the other
+    /// members' acknowledgements and check again.
     pub(crate) fn spread_lone(&mut self, now: Time, digest: &Digest, out: &mut Out) {
         match self.pool.is_lone(digest, now) {
             Some(false) => {}
@@ -143,8 +143,9 @@ impl Consortium {
         }
     }
 
-    /// Returns our batches that need to be sent, oldest first. A leader omits those that it can
-    /// inline. A member that lags sends none, because they may already have been ordered.
+    /// Returns our batches that need to be sent, oldest first. If we are the leader, small batches
+    /// are omitted, because we can embed them in a proposal. If we lag, the result is empty,
+    /// because the batches may already have been ordered.
     pub(crate) fn to_spread(&self) -> impl Iterator<Item = &Verified<CheckedBatch>> {
         let (leads, is_lagging) = (self.ordering.is_leading(), self.is_lagging());
         let own = self.pool.own().filter(move |_| !is_lagging);

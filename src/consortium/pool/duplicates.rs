@@ -2,23 +2,23 @@
 //! members.
 //!
 //! The ledger executes a transaction at most once in any case, so duplicates only waste bandwidth
-//! and block space. The pool deals with a duplicate at whichever of these stages it first notices
-//! it:
+//! and block space. The pool has three ways to remove a duplicate, depending on how early it
+//! notices:
 //!
-//! 1. **Adoption.** If a submitted group is already in another member's batch, we do not put it in
-//!    a batch of our own. We *adopt* that batch, which means that we retransmit it and expect it to
-//!    commit as if we had created it. A faulty sender therefore cannot suppress the group by
-//!    withholding its batch. This also works for a *rider*, a batch that we have only seen inline
-//!    in a proposal.
-//! 2. **Skipping.** If two members batched the group at the same moment, the leader does not
-//!    propose a batch whose groups are all in open proposals already.
-//! 3. **Dropping.** Once all of a batch's groups have executed through other batches or expired,
-//!    the batch is *superfluous*. Every member drops it and remembers its digest, to ignore late
-//!    copies.
+//! 1. **Adoption.** If the submitted transactions are already in another member's batch, we do not
+//!    create a batch for them. We *adopt* the existing batch: we retransmit it and expect it to
+//!    commit, as if we had created it. A faulty sender therefore cannot suppress the transactions
+//!    by withholding its batch. We can also adopt a batch that we have only seen inline in a
+//!    proposal (a *rider*).
+//! 2. **Skipping.** Two members may put the same transactions into batches at the same moment. The
+//!    leader skips a batch if all its transactions have already been proposed in other batches.
+//! 3. **Dropping.** A batch is *superfluous* once all its transactions have expired or have
+//!    executed through other batches. Every member drops it, and remembers its digest to ignore
+//!    late copies.
 //!
 //! Members that run an older release do not drop superfluous batches. They keep acknowledging and
-//! retransmitting them, and would eventually blame the leader. If that continues after the batch
-//! was dropped, we accept the batch again and the leader orders it once, which satisfies them. See
+//! retransmitting such a batch, and would eventually accuse the leader of censoring it. If we see
+//! this after dropping a batch, we accept the batch again and the leader orders it once. See
 //! [`Pool::miss`] and [`Pool::wants`].
 
 use super::open_batch::OpenBatch;
@@ -31,18 +31,20 @@ use crate::crypto::{Digest, Verified};
 use crate::machine::{Span, Time};
 use crate::mutants::{self, Mutant};
 
-/// A grace period after we drop a redundant batch. During it, copies and acknowledgements of the
-/// batch are ignored as late arrivals. After it, they mean that the sender is still waiting for the
-/// batch to be ordered. The period must end before members broadcast their delayed acknowledgements
-/// to the committee, or we would ignore those too.
+/// A grace period after we drop a redundant batch. During this period, we ignore copies and
+/// acknowledgements of the batch as late arrivals. Any that come later show that their sender is
+/// still waiting for the batch to be ordered.
+///
+/// A member that holds an uncommitted batch acknowledges it to the whole committee after a delay.
+/// The grace period must be shorter than that delay, or we would ignore those acknowledgements too.
 const ECHO_ENDS: Span = Span::from_ms(100);
 
-/// How long after a batch's arrival we expect to have all its holders' acknowledgements. This is
-/// twice the time for which a holder waits before it broadcasts its acknowledgement.
+/// How long after a batch arrives we expect to know which members hold it. Each member delays the
+/// broadcast of its acknowledgement, and this value is twice that delay.
 const ECHOED: Span = Span::from_ms(300);
 
-/// Another member's batch that contains transactions that were also submitted to us. We have
-/// adopted it, which means that we must now get it committed.
+/// Another member's batch that we have *adopted*, which means that we must now get it committed. We
+/// adopt a batch if a client also submitted some of its transactions to us.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Adopted {
     /// The digest of the batch.
@@ -85,16 +87,17 @@ impl Pool {
         self.riders.get(digest)
     }
 
-    /// Forgets a batch that was known only from being inline in a proposal. Called when that
-    /// proposal is closed or the batch enters the store.
+    /// Forgets a batch that we had only seen inline in a proposal. This is called when the proposal
+    /// is applied or discarded, or when the batch is added to the pool's batch store.
     pub(super) fn dismount(&mut self, digest: &Digest) {
         if let Some(batch) = self.riders.remove(digest) {
             self.group_index.remove(&batch.groups, digest);
         }
     }
 
-    /// Finds an existing batch that already contains `group` and that we can take responsibility
-    /// for. Prefers a batch that is already proposed, and otherwise takes the earliest.
+    /// Looks for an existing batch that contains the transactions in `group`, so that we need not
+    /// create another. Only batches that we may take responsibility for are considered. A batch
+    /// that is already proposed is preferred, and otherwise the earliest is returned.
     pub(super) fn elsewhere(&self, group: &Group) -> Option<Digest> {
         let places = self.group_index.of(group).iter();
         // Skip batches that are already committed. Such a batch is still in the pool only because a
@@ -137,9 +140,9 @@ impl Pool {
         })
     }
 
-    /// Returns whether we should send an adopted batch to the committee, because it is not proposed
-    /// and fewer than a quorum hold it. Returns `None` if it is too early to tell, because
-    /// acknowledgements may still arrive.
+    /// Returns whether we should send the committee a batch that we took over from another member.
+    /// We should if the batch is not proposed yet and fewer than a quorum hold it. Returns `None`
+    /// if it is too early to tell, because acknowledgements may still arrive.
     pub fn is_lone(&self, digest: &Digest, now: Time) -> Option<bool> {
         let entry = self.batch_store.get(digest);
         let Some(entry) = entry.filter(|entry| entry.care == Care::Adopted) else {
@@ -152,9 +155,10 @@ impl Pool {
         (now - entry.since >= ECHOED).then_some(true)
     }
 
-    /// Moves a batch from its sender's queue to the queue of the member `by`, if that queue is
-    /// shorter. `by` also wants the batch ordered. Without this, a faulty sender could delay a
-    /// client's transactions by queueing them behind a flood of its own batches.
+    /// Moves a batch to a shorter queue, so that it is proposed sooner. The leader has one queue of
+    /// batches per sender. If the member `by` also wants this batch ordered and has a shorter
+    /// queue, the batch moves there. Otherwise a faulty sender could delay a client's transactions
+    /// by queueing them behind a flood of its own batches.
     pub(super) fn shorten(&mut self, digest: &Digest, by: MemberId) {
         let Some(entry) = self.batch_store.get(digest) else {
             return;
@@ -171,9 +175,9 @@ impl Pool {
         }
     }
 
-    /// Builds our next batch from the queued groups. Leaves out groups that have executed or
-    /// expired, and groups that have meanwhile arrived in another member's batch. Those batches are
-    /// appended to `adopted`.
+    /// Builds our next batch from the queued transactions, leaving out those that have executed or
+    /// expired. Transactions that have meanwhile arrived in another member's batch are also left
+    /// out. We take responsibility for that batch instead, and append it to `adopted`.
     pub(super) fn close(
         &mut self,
         ledger: &Ledger,
@@ -185,9 +189,9 @@ impl Pool {
         while let Some(queued) = self.own.next(&open, most) {
             let found = self.elsewhere(&queued.group);
             if found.is_some() || ledger.has_ended(&queued.group) {
-                // Take responsibility for the other member's batch now. The number of bytes that we
-                // adopt in this way is limited, and the check for the next transaction group must
-                // include this batch.
+                // Take responsibility for the other member's batch now, and not after the loop.
+                // There is a limit on the total size of such batches, and the next iteration must
+                // count this batch against the limit.
                 adopted.extend(found.and_then(|digest| self.adopt(&digest, now)));
                 self.own.release(std::slice::from_ref(&queued.group));
             } else {
@@ -261,9 +265,9 @@ impl Pool {
         }
     }
 
-    /// Drops a batch if ordering it would have no effect, and returns whether it did. A batch that
-    /// was dropped before and then accepted again is kept, because another member waits for it to
-    /// be ordered.
+    /// Drops a batch if ordering it would have no effect, and returns whether the batch was
+    /// dropped. We never drop the same batch twice. If we accepted it again after dropping it,
+    /// another member is waiting for it to be ordered.
     fn drop_superfluous(&mut self, digest: &Digest, ledger: &Ledger, now: Time) -> bool {
         let entry = self.batch_store.get(digest);
         let is_over = entry.is_some_and(|entry| ledger.has_settled(&entry.batch));
@@ -278,13 +282,13 @@ impl Pool {
         true
     }
 
-    /// Returns whether to accept an incoming batch that is not in the pool. `is_settled` says that
-    /// ordering it would have no effect on the ledger.
+    /// Returns whether to accept an incoming batch that is not in the pool. `is_settled` is true if
+    /// ordering the batch would have no effect on the ledger.
     ///
-    /// Ordering a committed batch again can still have an effect, if its transactions were rejected
-    /// with [`Verdict::Busy`](crate::consortium::Verdict::Busy) the first time. A member that
-    /// loaded a checkpoint may never have seen that block, and then keeps retransmitting the batch.
-    /// In that case we allow the batch to be ordered again.
+    /// A batch can be committed without executing, because its transactions were rejected with
+    /// [`Verdict::Busy`](crate::consortium::Verdict::Busy). If its sender skipped that block by
+    /// loading a checkpoint, the sender does not know this and keeps retransmitting the batch. We
+    /// then allow the batch to be ordered again.
     pub fn wants(&mut self, digest: &Digest, is_settled: bool, now: Time) -> bool {
         if !is_settled && !self.committed.contains(digest) {
             return true;
@@ -296,9 +300,10 @@ impl Pool {
         is_wanted
     }
 
-    /// Returns whether to accept a batch that is already committed, or whose transactions can have
-    /// no further effect. We accept it if a pending proposal refers to it, or if it is still
-    /// arriving [`ECHO_ENDS`] after we dropped it. Otherwise it is recorded as dropped.
+    /// Returns whether to accept a batch that we would normally ignore, because it is already
+    /// committed or can have no effect. We accept the batch if a pending proposal refers to it. We
+    /// also accept it if we dropped it at least [`ECHO_ENDS`] ago, because its sender is evidently
+    /// still waiting. Otherwise we record the batch as dropped.
     pub(super) fn insists(&mut self, digest: &Digest, now: Time) -> bool {
         let dropped = self.superfluous.get_mut(digest);
         let is_late = dropped.is_some_and(|dropped| now - dropped.since >= ECHO_ENDS);

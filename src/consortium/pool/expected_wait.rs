@@ -1,15 +1,17 @@
-//! Predicts how long a new transaction would wait, so that overload is rejected at admission
-//! instead of causing leader changes.
+//! Predicts how long a new transaction would wait. The pool uses the prediction to reject excess
+//! load, which could otherwise cause timeouts and leader changes.
 //!
 //! The prediction is `backlog / rate + base`.
 //!
-//! The *rate* is the work that the ledger applies per second, measured as *cost*: bytes, plus a
-//! fixed amount per transaction. Without a backlog, a measurement shows the demand and not the
-//! capacity, so it may raise the estimate but never lowers it. A ledger that was slow can thus show
-//! that it is fast again, even though little is being admitted.
+//! The *rate* is the work that the ledger applies per second. Work (also called *cost*) is the size
+//! of the transactions in bytes, plus a fixed amount for each transaction. Without a backlog, the
+//! ledger is partly idle, so the measured rate is only a lower bound on its capacity. Such a
+//! measurement may raise the estimate but never lowers it. A low estimate can thus recover even
+//! while few transactions are admitted.
 //!
-//! The *base* covers the batch delay, round trips and disk syncs. It is measured as the part of our
-//! own batches' latency that the work applied in the meantime does not explain.
+//! The *base* is the latency without a backlog: the batch delay, round trips and disk syncs. To
+//! measure it, we time one of our own batches, and subtract the time that the ledger needed for the
+//! work that it applied meanwhile.
 //!
 //! All arithmetic uses integers, so the result is the same on every platform.
 
@@ -30,8 +32,8 @@ struct Stretch {
     since: Time,
     /// The estimated work, in bytes, of the blocks applied in the interval.
     cost: u64,
-    /// Whether the ledger was under load for the whole interval. It was if, after every block, the
-    /// remaining backlog was at least as large as that block.
+    /// Whether the ledger was under load for the whole interval. This requires that each block left
+    /// a backlog at least as large as the block itself.
     is_loaded: bool,
 }
 
@@ -137,7 +139,8 @@ impl ExpectedWait {
         Span(us.min(WAIT_MAX.0))
     }
 
-    /// Predicts the time until a backlog of cost `queue` is applied.
+    /// Predicts how long the ledger needs to apply a backlog. `queue` is the backlog's estimated
+    /// work in bytes.
     pub(super) fn wait(&self, queue: u64) -> Span {
         Span(self.drain(queue).0 + self.base.0)
     }

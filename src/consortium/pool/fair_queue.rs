@@ -1,13 +1,13 @@
 //! A fair queue of the transaction groups that wait to be put into a batch.
 //!
-//! Clients are served by start-time fair queueing (Goyal, Vin and Cheng, 1996), weighted by cost.
-//! While two clients both have groups queued, the service they receive differs by about one group
-//! at most. A client that submits little therefore waits little, however much the others have
-//! queued.
+//! Clients are served by start-time fair queueing (Goyal, Vin and Cheng, 1996), weighted by the
+//! estimated work of their transactions. While two clients both have transactions queued, neither
+//! gets ahead of the other by more than about one submission. A client that submits little
+//! therefore waits little, however much the others have queued.
 //!
-//! Keys are free to create, so a flooding client could pose as many clients. Clients without a
-//! recently executed transaction therefore form a separate class, and the two classes share the
-//! service equally. A flood from fresh keys takes at most half from the known clients.
+//! Keys are free to create, so one flooding client could pose as many clients. We therefore put
+//! clients without a recently executed transaction in a separate class, and serve the two classes
+//! equally. A flood from fresh keys can then take at most half of the throughput.
 
 use std::collections::BTreeMap;
 
@@ -47,21 +47,23 @@ const RESTING_MAX: usize = 1_024;
 struct Turn {
     groups: usize,
     cost: u64,
-    /// The virtual finish time of the client's last group.
+    /// The virtual finish time of the client's last transaction group.
     end: u64,
 }
 
 /// The queue for one class of clients, either known or new.
 #[derive(Clone, Debug, Default)]
 struct Flow {
-    /// The groups, ordered by virtual start time and then by arrival.
+    /// The transaction groups, ordered by virtual start time and then by arrival.
     waiting: BTreeMap<(u64, u64), Queued>,
-    /// The clients' positions. Idle clients are remembered until the queue is empty, so that a
-    /// client gains nothing by submitting one group at a time.
+    /// Each client's position in virtual time. A client with nothing queued keeps its position
+    /// until the whole queue is empty. Otherwise it could jump the queue by making one submission
+    /// at a time.
     clients: BTreeMap<PublicKey, Turn>,
-    /// The number of clients that have groups queued.
+    /// The number of clients that have transactions queued.
     busy: usize,
-    /// The virtual time, which is the start time of the group that was served last.
+    /// The current virtual time. It is the virtual start time of the transaction group that was
+    /// dequeued last.
     now: u64,
     /// The total work that has been dequeued for this class of clients. The class with the lower
     /// total is served next.
@@ -102,9 +104,9 @@ impl Flow {
         Some(queued)
     }
 
-    /// Estimates how much work is dequeued until a new transaction group of `client` is done,
-    /// including the group's own `cost`. In that time, each other active client is served at most
-    /// as much as `client`.
+    /// Estimates how much work must be dequeued to finish a new submission from `client`. The
+    /// result includes `cost`, the work for that submission. Because the queue is fair, each other
+    /// active client adds at most as much work as `client` has queued, including this submission.
     fn before(&self, client: &PublicKey, cost: u64) -> u64 {
         let own = self.clients.get(client).filter(|turn| turn.groups > 0);
         let others = self.busy - usize::from(own.is_some());
@@ -131,7 +133,7 @@ impl Queue {
         }
     }
 
-    /// Queues a group after its client's other groups.
+    /// Queues a transaction group behind the earlier ones from the same client.
     pub(super) fn push(&mut self, class: Class, queued: Queued) {
         let (flow, other) = match class {
             Class::Known => (&mut self.known, &self.new),
@@ -154,13 +156,13 @@ impl Queue {
         if is_new { Class::New } else { Class::Known }
     }
 
-    /// Returns the group that is served next.
+    /// Returns the transaction group that is served next.
     pub(super) fn first(&self) -> Option<&Queued> {
         let (flow, _) = self.flows(self.turn());
         flow.waiting.first_key_value().map(|(_, queued)| queued)
     }
 
-    /// Removes and returns the group that is served next.
+    /// Removes and returns the transaction group that is served next.
     pub(super) fn pop(&mut self) -> Option<Queued> {
         let queued = match self.turn() {
             Class::Known => self.known.pop(),
@@ -170,15 +172,16 @@ impl Queue {
         Some(queued)
     }
 
-    /// Estimates how much work is dequeued, for known and new clients together, until a new
-    /// transaction group of `client` is done. `cost` is the work of that group.
+    /// Estimates how much work must be dequeued to finish a new submission from `client`. The
+    /// estimate covers the queues of both known and new clients. `cost` is the work for the
+    /// submission itself.
     pub(super) fn before(&self, class: Class, client: &PublicKey, cost: u64) -> u64 {
         let (flow, other) = self.flows(class);
         let own = flow.before(client, cost);
         own.saturating_add(own.min(other.cost))
     }
 
-    /// Returns the total weight of the queued groups.
+    /// Returns the total size and number of the queued transactions.
     pub(super) fn weight(&self) -> Weight {
         self.weight
     }

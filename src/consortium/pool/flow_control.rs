@@ -2,14 +2,15 @@
 //! meaning sent but not yet applied.
 //!
 //! Transactions above the limit stay in the fair queue, where a new client can still overtake a
-//! busy one. As in TCP Vegas (Brakmo and Peterson, 1995), the limit is steered by delay. We time
-//! one batch at a time. If it takes longer than a target, the limit shrinks by a quarter. Otherwise
-//! the limit grows, provided that groups are waiting. Any bottleneck, whether in the network,
-//! ordering or execution, shows up in that time, so no rate has to be estimated.
+//! busy one. As in TCP Vegas (Brakmo and Peterson, 1995), the limit is adjusted according to
+//! latency. We measure the latency of one batch at a time. If the latency exceeds a target, the
+//! limit shrinks by a quarter. Otherwise the limit grows, provided that transactions are waiting. A
+//! bottleneck in the network, ordering or execution always increases the latency, so we need not
+//! estimate any throughput.
 //!
-//! The target is derived from the latency of a *lone* batch, one that did not queue behind our own
-//! batches. At the minimum limit, essentially one batch is in flight at a time, which measures that
-//! latency afresh. One batch may always be sent.
+//! The target is derived from a baseline: the latency of a *lone* batch, which did not queue behind
+//! our other batches. When the limit falls to its minimum, essentially one batch is in flight at a
+//! time, so the baseline is measured again. If nothing is in flight, a batch may always be sent.
 
 use crate::consortium::lap_times::LapTimes;
 use crate::crypto::Digest;
@@ -18,12 +19,12 @@ use crate::machine::{Span, Time};
 /// The lowest target latency. It is long enough for blocks to be large, and short enough that the
 /// next client in the queue waits for little more than two blocks.
 const TARGET: Span = Span::from_ms(60);
-/// The target latency, as a multiple of the latency of a batch that did not queue behind our other
-/// batches. It applies only if the result exceeds [`TARGET`].
+/// The target latency is this many times the baseline latency, but at least [`TARGET`]. The
+/// baseline is the latency of a batch that did not queue behind our other batches.
 const LONES: u64 = 2;
-/// A cap on the target latency that is computed by multiplying the baseline latency by [`LONES`]. A
-/// baseline this high may be caused by waiting behind other members' batches. If every member then
-/// aimed for twice its baseline, the shared queue would keep growing.
+/// Multiplying the baseline latency by [`LONES`] never gives a target above this value. A very high
+/// baseline may be caused by waiting behind other members' batches. If every member then aimed for
+/// twice its baseline, the shared queue would keep growing.
 const DOUBLED_MAX: Span = Span::from_ms(1_000);
 /// The highest target latency.
 const TARGET_MAX: Span = Span::from_ms(5_000);
@@ -98,8 +99,8 @@ impl FlowControl {
         }
     }
 
-    /// Starts to time a batch, unless another is being timed. `sent` is the cost already in flight,
-    /// and `waits` says whether more groups are queued.
+    /// Starts to measure a batch's latency, unless another batch is being measured. `sent` is the
+    /// work already in flight, and `waits` says whether more transactions are queued.
     pub(super) fn sent(&mut self, batch: Digest, since: Time, sent: u64, waits: bool) {
         let is_lone = sent == 0 && (!waits || self.limit == LEAST);
         self.probe.get_or_insert(Probe {
@@ -109,8 +110,8 @@ impl FlowControl {
         });
     }
 
-    /// Adjusts the limit if `batch`, which was just applied, is the one being timed. `waits` says
-    /// whether groups are queued.
+    /// Adjusts the limit after `batch` was applied, if we were measuring its latency. `waits` says
+    /// whether more transactions are queued.
     pub(super) fn arrived(&mut self, now: Time, batch: &Digest, waits: bool) {
         let Some(probe) = self.probe.take_if(|probe| probe.batch == *batch) else {
             return;
@@ -130,8 +131,8 @@ impl FlowControl {
         }
     }
 
-    /// Returns the target latency in microseconds. Below [`TARGET_MAX`], it is at least a quarter
-    /// above the baseline latency of a batch that did not queue.
+    /// Returns the target latency in microseconds. The target is at least 25% above the baseline
+    /// latency (measured without queueing), but never above [`TARGET_MAX`].
     fn target(&self) -> u64 {
         let doubled = self.doubled(DOUBLED_MAX);
         doubled.max(self.lone.0 / 4 * 5).min(TARGET_MAX.0)

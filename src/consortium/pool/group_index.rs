@@ -1,8 +1,8 @@
-//! An index from each transaction group to the batches that contain it. The `duplicates` module
-//! uses it.
+//! An index from each signed group of transactions to the batches that contain it. The `duplicates`
+//! module uses the index.
 //!
-//! A batch is listed once per group, even if it repeats the group. Only the first [`PLACES_MAX`]
-//! batches of a group are listed.
+//! A batch that contains the same transaction group several times is listed only once. At most
+//! [`PLACES_MAX`] batches are listed for each transaction group, and later ones are ignored.
 
 use super::client_shares::{GroupName, name};
 use crate::blocks::Group;

@@ -1,8 +1,10 @@
-//! Remembers which clients had a transaction executed recently, to classify them in `fair_queue`.
+//! Remembers which clients had a transaction executed recently. The `fair_queue` module queues
+//! these clients separately from new ones.
 //!
-//! The set approximates an LRU cache of [`KNOWN_CLIENTS_MAX`] clients with two generations. When
-//! the newer generation is full, the older one is discarded, so an active client is always
-//! retained.
+//! The set approximates an LRU cache of [`KNOWN_CLIENTS_MAX`] clients. It is split into an older
+//! and a newer generation, and a client is added to the newer one whenever one of its transactions
+//! executes. When the newer generation is full, the older one is discarded. An active client is
+//! therefore always retained.
 
 use super::KNOWN_CLIENTS_MAX;
 use crate::consortium::Lookup;

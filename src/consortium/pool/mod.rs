@@ -101,9 +101,9 @@ pub const NEW_SHARE: usize = 4;
 /// The fraction of the admission capacity, as numerator and denominator, above which only clients
 /// within their fair share are admitted.
 pub const CROWDED: (usize, usize) = (5, 8);
-/// We take responsibility for (adopt) other members' batches that contain transactions that were
-/// also submitted to us. Such batches may total at most 1/`ADOPTED_SHARE` of the admission
-/// capacity.
+/// Limits the batches that we *adopt*: their total size is at most 1/`ADOPTED_SHARE` of the
+/// admission capacity. We adopt another member's batch, and become responsible for getting it
+/// committed, if a client also submitted some of its transactions to us.
 pub const ADOPTED_SHARE: usize = 8;
 /// The maximum number of clients that are remembered as having had a transaction executed recently.
 pub const KNOWN_CLIENTS_MAX: usize = 1 << 16;
@@ -242,8 +242,8 @@ impl Pool {
         };
         self.overtaken = OvertakenBatches::default();
         if self.holding.seat.is_none() {
-            // Reset flow control, because outside the committee we only see fetched blocks. Those
-            // yield no latency measurements, so the old limit would never change.
+            // Reset flow control. Outside the committee we see only fetched blocks, which give us
+            // no latency measurements. The old limit would therefore never be adjusted.
             self.flow_control = FlowControl::new();
         }
         let own: SeatSet = self.holding.seat.into_iter().collect();
@@ -256,15 +256,17 @@ impl Pool {
         }
     }
 
-    /// Admits a client's group and queues it for batching. If any member's batch in the pool
-    /// already contains the group, we adopt that batch instead of queueing the group again.
+    /// Admits a client's group of transactions and queues it for batching. If a batch in the pool
+    /// already contains these transactions, we take responsibility for that batch instead of
+    /// queueing them again.
     ///
     /// # Errors
     ///
-    /// - [`Denied::NotListed`] or [`Denied::Expired`] if the ledger does not accept the group.
+    /// - [`Denied::NotListed`] or [`Denied::Expired`] if the ledger does not accept the
+    ///   transactions.
     /// - [`Denied::Busy`] if the pool is full and the client already has its fair share, or if the
-    ///   group is expected to wait longer than `patience`. The expected wait is ignored while this
-    ///   member has little in flight, so that a wrong estimate cannot lock clients out.
+    ///   expected wait is longer than `patience`. The expected wait is ignored while this member
+    ///   has little in flight, so that a wrong estimate cannot lock clients out.
     pub fn admit(
         &mut self,
         group: Verified<(SignedGroup, Group)>,
@@ -275,8 +277,9 @@ impl Pool {
         self.admit_reading(group, 0, ledger, now, patience)
     }
 
-    /// Like [`Pool::admit`], for a group that is expected to read `read_bytes` of stored values.
-    /// Those bytes take up room in the pool like the group's own bytes.
+    /// Like [`Pool::admit`], for transactions that are expected to read `read_bytes` of stored
+    /// values. Those bytes count against the pool's capacity in addition to the size of the
+    /// transactions.
     pub(crate) fn admit_reading(
         &mut self,
         group: Verified<(SignedGroup, Group)>,
@@ -311,10 +314,12 @@ impl Pool {
 
     /// Returns how long to collect transactions before building a batch.
     ///
-    /// If none of our batches is in flight, a transaction is normally sent at once. Otherwise the
-    /// delay grows with the queueing delay that our batches experience. Under such load, a member
-    /// with several clients also waits briefly after a batch commits, because that batch's clients
-    /// are likely to submit again.
+    /// While one of our batches is in flight, we wait. The wait is longer if our batches have been
+    /// spending time in queues.
+    ///
+    /// If none is in flight, we normally send at once. The exception is when our batches have been
+    /// queueing and several clients are active. We then wait briefly, because the clients of the
+    /// batch that just committed are likely to submit again.
     pub fn gathers_for(&self) -> Span {
         let queued = self.flow_control.queued();
         match self.has_own() {
@@ -436,7 +441,8 @@ impl Pool {
         }
     }
 
-    /// Updates every queue and index for a batch after its holders, owner or proposal have changed.
+    /// Updates every queue and index for a batch. Call this when the batch has been acknowledged,
+    /// has moved to another member's quota, or has entered or left a proposal.
     fn place(&mut self, digest: &Digest) {
         let Some(entry) = self.batch_store.get(digest) else {
             return;
@@ -477,13 +483,14 @@ impl Pool {
         }
     }
 
-    /// Selects the batches for the leader's next proposal, fairly between the members that sent
-    /// them and oldest first. Selects up to `bytes_target` bytes, but at least one batch if any is
-    /// available.
+    /// Selects the batches for the leader's next proposal. Each sending member gets a fair share,
+    /// and its oldest batches come first. The selection totals at most `bytes_target` bytes, but
+    /// has at least one batch if any is available.
     ///
     /// Batches that a quorum holds are referred to by digest. Small batches that no quorum holds
-    /// yet are included inline, up to [`INLINE_BYTES_MAX`] in total. A batch is skipped if it, or
-    /// each of its groups, is already in an open proposal (see [`Pool::mark_proposed`]).
+    /// yet are included inline, up to [`INLINE_BYTES_MAX`] in total. A batch is skipped if it is
+    /// already proposed (see [`Pool::mark_proposed`]), or if all its transactions are in other
+    /// proposed batches.
     pub fn pick(&self, bytes_target: usize, count_max: usize) -> Vec<BatchRef> {
         let count_max = count_max.min(BLOCK_BATCHES_MAX);
         let picked = self
@@ -502,8 +509,8 @@ impl Pool {
         picked.into_iter().map(by_ref).collect()
     }
 
-    /// Records the batches of the open proposal at `height`, whether or not we have them. Replaces
-    /// any earlier proposal for that height.
+    /// Records that the proposal at `height` refers to these batches, even if we do not have them
+    /// yet. Replaces any earlier proposal for that height.
     pub fn mark_proposed(&mut self, height: Height, digests: &[Digest]) {
         let before = self.open_proposals.remove(height);
         self.open_proposals.insert(height, digests);

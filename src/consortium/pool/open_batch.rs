@@ -1,5 +1,5 @@
-//! A batch under construction. Its encoded size is tracked as groups are added, so that it stays
-//! within the limit that other members enforce.
+//! A batch under construction. Its encoded size is tracked as transactions are added, so that it
+//! stays within the limit that other members enforce.
 //!
 //! The encoding is in `docs/reference/formats.md`.
 
@@ -10,7 +10,8 @@ use super::weight::Weight;
 use crate::blocks::{Batch, CheckedBatch, Group, SignedGroup, codec};
 use crate::crypto::{Digest, Domain, Verified};
 
-/// The size of the group count at the start of an encoded batch.
+/// An encoded batch starts with the number of transaction groups in it. This is the size of that
+/// number in bytes.
 const EXTRA_BYTES: usize = 8;
 
 /// The transaction groups collected for the next batch.
@@ -40,12 +41,13 @@ impl OpenBatch {
         self.groups.push(queued.group);
     }
 
-    /// Encodes the batch with a digest that is not `taken`. Returns the groups as the error if that
-    /// is impossible within `bytes_max`.
+    /// Encodes the batch, and pads it for as long as the callback `taken` reports that its digest
+    /// is already in use. If padding would exceed `bytes_max`, returns the batch's transaction
+    /// groups as the error.
     ///
-    /// The same groups may have been committed before without executing, for example with the
-    /// verdict `Busy`. Other members would ignore an identical batch as a late copy, so we pad it
-    /// until its digest is new.
+    /// Padding is needed because the same transactions may have been committed before without
+    /// executing, for example with the verdict `Busy`. Other members would ignore an identical
+    /// batch as a late copy.
     pub(super) fn close(
         mut self,
         taken: impl Fn(&Digest) -> bool,
@@ -75,8 +77,8 @@ impl OpenBatch {
         }
     }
 
-    /// Pads the batch by repeating its smallest group, which still executes only once. Returns
-    /// false if that would exceed `most` bytes.
+    /// Pads the batch by adding a second copy of its smallest transaction group. The repeated
+    /// transactions still execute only once. Returns false if the batch would exceed `most` bytes.
     fn lengthen(&mut self, most: usize) -> bool {
         let smallest = self.signed.iter().zip(&self.groups);
         let smallest = smallest.min_by_key(|(signed, _)| signed.bytes.len());

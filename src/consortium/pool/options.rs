@@ -13,8 +13,9 @@ pub const BLOCK_BYTES_TARGET: usize = 2 << 20;
 /// it over the target size. That batch goes into a later block, so blocks average at least half the
 /// target.
 const FULL_BLOCK_BYTES: u64 = BLOCK_BYTES_TARGET as u64 / 2;
-/// How many blocks may omit a batch that a quorum holds before we suspect censorship. Twice the
-/// consensus window, and an allowance for the sender's backlog, are added to this.
+/// The base number of blocks that may leave out a batch before we suspect censorship. Counting
+/// starts when a quorum holds the batch. The actual limit adds two consensus windows, and the
+/// blocks needed to order the backlog of the batch's sender.
 pub const TURN_BLOCKS_LEAST: u64 = 8;
 /// The parameters of a [`Pool`](super::Pool).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,8 +34,9 @@ impl Options {
     /// Returns how much of the pool one member's batches may use. The quota has room for several
     /// batches, however many members there are.
     ///
-    /// The quota is at least twice what a member admits, because a sender that is ahead of us sends
-    /// new batches before we have seen its old ones commit.
+    /// The quota is at least twice the amount that a member admits from its clients. A sender that
+    /// is ahead of us may already have seen its old batches commit. It then sends new batches while
+    /// the old ones are still in our pool.
     pub(super) fn share(&self) -> Weight {
         let members = self.members_count.max(1);
         let bytes = (2 * POOL_BYTES_MAX).min(ORIGINS_BYTES_MAX / members);
@@ -46,15 +48,17 @@ impl Options {
         }
     }
 
-    /// Returns how many blocks may omit a batch that a quorum holds before we suspect the leader of
-    /// censorship. `queue` is the backlog of the member that sent the batch, and `origins` is the
-    /// number of members with a backlog.
+    /// Returns how many blocks may leave out a batch before we suspect the leader of censorship.
+    /// Counting starts when a quorum holds the batch. `queue` is the backlog of the batch's sender,
+    /// and `origins` is the number of members with a backlog.
     ///
     /// The base allowance is two consensus windows plus a margin, because those blocks may have
     /// been proposed before the leader received the acknowledgements. We add the number of blocks
-    /// that a fair leader needs to order `queue`. The sender may also have sent the leader more
-    /// batches than it sent us, up to its quota. Those would fill the blocks, so they raise only
-    /// the allowance for full blocks.
+    /// that a fair leader needs to order `queue`.
+    ///
+    /// The sender's backlog at the leader may be larger than the one that we see, up to the
+    /// sender's quota. The leader would then produce full blocks, so full blocks get a separate
+    /// allowance that is based on the quota.
     pub(super) fn allowance(&self, queue: Weight, origins: usize) -> Allowance {
         let origins = origins.max(self.members_count) as u64;
         let drain = |queue: Weight| {

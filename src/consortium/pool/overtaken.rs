@@ -40,11 +40,12 @@ pub struct Overtaken {
 /// How many blocks may be ordered without a batch before we suspect the leader of censoring it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Allowance {
-    /// After this many blocks have omitted the batch, we retransmit it to remind the leader. If the
-    /// same number of blocks then omit it although they have room, we complain about the leader.
+    /// After this many blocks have omitted the batch, we retransmit it to remind the leader. We
+    /// complain about the leader if this many further blocks omit the batch despite having room for
+    /// it.
     pub(super) blocks: u64,
-    /// The number of full blocks that may follow the first reminder before we complain about the
-    /// leader.
+    /// After we first retransmit the batch, this many full blocks may omit it before we complain
+    /// about the leader.
     pub(super) full: u64,
 }
 
@@ -66,8 +67,8 @@ struct Watch {
     since: Height,
     allowance: Allowance,
     reminders: u32,
-    /// The state when we first retransmitted the batch: the number of full blocks so far, the time
-    /// and the height.
+    /// Recorded when we first retransmitted the batch: the number of full blocks applied until
+    /// then, the time and the height.
     reminded: (u64, Time, Height),
     /// The batch is checked again when a block above this height is applied.
     due: Height,

@@ -151,8 +151,8 @@ fn reminders_of_one_block_are_bounded_and_none_is_forgotten() {
 #[test]
 fn full_blocks_excuse_a_leader_that_got_a_batch_last_of_all_that_its_origin_may_have_there() {
     let mut pool = pool();
-    // The sender gave this batch to all members, but first filled its quota at the leader with
-    // other batches that we never see.
+    // The sender gave this batch to all members. Before that, it sent other batches only to the
+    // leader, until it had used up its quota there.
     ready(&mut pool, 1, &one(1, 1, 10));
     let share = pool.options.share();
     let queues = share.bytes as u64 * 4 / BLOCK_BYTES_TARGET as u64;

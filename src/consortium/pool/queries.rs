@@ -69,8 +69,8 @@ impl Pool {
     }
 
     /// Returns whether we expect the leader to order something: transactions that we admitted, or a
-    /// batch that a quorum has acknowledged. Other batches do not count, because a faulty member
-    /// could then cause a leader change by sending a batch to only a few members.
+    /// batch that a quorum has acknowledged. Other batches do not count. If they did, a faulty
+    /// member could cause a leader change by sending a batch to only a few members.
     pub fn has_work(&self) -> bool {
         !self.work.is_empty() || self.own.waits()
     }
@@ -93,9 +93,8 @@ impl Pool {
         self.ready_batches.has_ready()
     }
 
-    /// Returns the age of the oldest batch that we expect to be ordered and that is not proposed
-    /// yet. Transactions that are not in a batch yet do not count, because the leader has not seen
-    /// them.
+    /// Returns the age of the oldest batch that the leader should order but has not proposed yet.
+    /// Transactions that are not in a batch yet do not count, because the leader has not seen them.
     pub fn oldest_wait(&self, now: Time) -> Option<Span> {
         let first = self.left_out.values().next();
         first.map(|since| now - *since)

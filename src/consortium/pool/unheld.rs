@@ -1,7 +1,8 @@
-//! Tracks other members' batches that fewer than a quorum have acknowledged.
+//! Tracks other members' batches that have not been acknowledged by a quorum.
 //!
-//! A batch that stays in this state is *stale*. It is excluded from the backlog that
-//! `expected_wait` sees, because it would make an idle ledger look overloaded.
+//! A batch that stays in this state for too long is *stale*, and may never be ordered. Stale
+//! batches are left out of the backlog when the `expected_wait` module predicts waiting times.
+//! Otherwise they would make an idle ledger look overloaded.
 
 use std::collections::BTreeMap;
 

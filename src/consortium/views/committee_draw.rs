@@ -1,15 +1,15 @@
 //! Produces the random beacon from which the next committee is drawn.
 //!
-//! The beacon is the current committee's threshold signature over the *freeze block*, which fixes
-//! the membership list for the draw, so no member can know the beacon before the list is fixed.
-//! Committee members exchange signature shares until they can combine them. `ledger::views` defines
-//! the fallback if that takes too long.
+//! First, a *freeze block* fixes the list of candidates. The beacon is the current committee's
+//! threshold signature over that block, so no member can know the beacon before the list is fixed.
+//! Committee members exchange signature shares until they can combine them. The `ledger::views`
+//! module defines the fallback if that takes too long.
 //!
 //! Invariants:
 //! - We send our share only after the freeze block's certificate is saved, so a beacon can only
 //!   exist for a list that is final.
 //! - We keep at most one share per committee member, and ignore a member after it has sent an
-//!   invalid one.
+//!   invalid share.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -97,9 +97,9 @@ impl Consortium {
         self.try_draw();
     }
 
-    /// Sends our share, or the combined signature if we have it. Others may be unable to combine it
-    /// themselves, because messages can be lost and a faulty member may have sent its share only to
-    /// us.
+    /// Sends our share of the beacon signature, or the combined signature if we have it. Other
+    /// members may have too few shares to compute the combined signature themselves. Messages can
+    /// be lost, and a faulty member may have sent its share only to us.
     pub(crate) fn share_again(&self, out: &mut Out) {
         let Some(draw) = &self.draw else { return };
         let beacon = draw.drawn.as_ref().and_then(|drawn| drawn.beacon.as_ref());

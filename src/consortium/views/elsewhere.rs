@@ -1,9 +1,9 @@
 //! Responds to messages from members that are in a different view.
 //!
-//! A member that lags is sent the certificate that ended its view, and a member that is ahead is
-//! asked for blocks. Our response also belongs to a view, so it could trigger a response in turn.
-//! Responses therefore back off exponentially for as long as the other member stays in the same
-//! view.
+//! If the member is behind us, we send it the certificate that ended its view. If it is ahead, we
+//! ask it for blocks. The member sees our response as a message from a different view too, and may
+//! respond in turn. To limit this exchange, we back off exponentially for as long as the member
+//! stays in the same view.
 
 use std::collections::BTreeMap;
 
@@ -32,8 +32,8 @@ struct Answered {
     pause: Span,
 }
 
-/// The rate limits for our responses in the current view. Only peers that may connect can appear
-/// here, which bounds the map.
+/// The rate limits for our responses in the current view. The map is bounded, because it contains
+/// only peers that are allowed to connect.
 #[derive(Debug, Default)]
 pub(crate) struct Elsewhere {
     answered: BTreeMap<MemberId, Answered>,
@@ -73,8 +73,8 @@ impl Elsewhere {
 }
 
 impl Consortium {
-    /// Handles a message from a member in another view. If we have halted, we do not ask a member
-    /// that is ahead for blocks, but tell it that we will not vote.
+    /// Handles a message from a member in another view. Normally we request blocks from a member
+    /// that is ahead of us. If we have halted, we tell that member instead that we will not vote.
     pub(crate) fn on_elsewhere(&mut self, now: Time, from: MemberId, view: ViewId, out: &mut Out) {
         let is_ahead = view > self.view.id();
         if is_ahead {

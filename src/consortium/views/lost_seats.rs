@@ -1,13 +1,18 @@
 //! Tracks which committee members can no longer vote, so that operators can tell whether the view
 //! still has a quorum.
 //!
-//! A *seat* is a place on the committee. It is *lost* if the view has no key for it, if its member
-//! has rejoined with a different key, or if its member declares it vacant, as a halted member does.
+//! A member's place on the committee is called its *seat*. A seat is *lost* in three cases:
+//!
+//! - The view has no key for the member.
+//! - The member has rejoined with a different key.
+//! - The member declares that it cannot vote, for example because it has halted.
+//!
 //! The loss of a key cannot be proved, so this information is only reported and never affects the
 //! protocol.
 //!
-//! A member can declare only its own seat vacant, so a false declaration counts as one of the f
-//! faults. A later vote from that seat cancels the declaration, and so does a new view.
+//! A member can make such a declaration only about itself, so a member that lies is simply one of
+//! the f faulty members. The declaration is cancelled when the member votes again or a new view
+//! starts.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +70,7 @@ impl Consortium {
         is_seated && !signs && !self.handover.is_between()
     }
 
-    /// Tells `to` that we cannot vote, if we are on the committee and that is the case.
+    /// If we are on the committee but cannot vote, announces this to `to`.
     pub(crate) fn tell_vacancy(&mut self, to: To<MemberId>, out: &mut Out) {
         if self.is_vacant() {
             out.send(to, Message::Vacant(self.view.id()));
@@ -95,10 +100,11 @@ impl Consortium {
         }
     }
 
-    /// Handles a member's reconnection by discarding its earlier declaration that it cannot vote.
-    /// The member repeats the declaration if it is still true. A declaration that arrived after the
-    /// disconnection is kept, because it came over the new connection before we were notified of
-    /// that connection.
+    /// Discards a member's declaration that it cannot vote, because the member has reconnected. The
+    /// member will repeat the declaration if it is still true.
+    ///
+    /// We keep a declaration that arrived after the member disconnected. It must have come over the
+    /// new connection, before we were notified of that connection.
     pub(crate) fn forget_vacancy(&mut self, of: &MemberId) {
         if self.vacancies.declared.get(of) == Some(&true) {
             self.vacancies.declared.remove(of);
@@ -121,9 +127,9 @@ impl Consortium {
         let (mut lost, mut reachable) = (Vec::new(), 0);
         for seat in self.view.seats() {
             let member = seat.member;
-            // If the member's registered key differs from its key in this view, it has rejoined and
-            // lost the old key. This test is valid only while the ledger's membership state is for
-            // our view, because keys change with every view.
+            // If the member's key on the ledger differs from its key in this view, the member has
+            // rejoined and lost the old key. Keys also change with every view, so we compare them
+            // only if the ledger is in the same view as we are.
             let rejoined = register.view() == self.view.id()
                 && register
                     .get(&member)

@@ -1,15 +1,18 @@
 //! The replica's part of a view change: ordering its control blocks, exchanging keys and entering
 //! the next view.
 //!
-//! *Control blocks* freeze the membership list, select the next committee and install it. The
-//! ledger determines which one is needed next, and `fsm::view` collects the keys. Deadlines are
-//! counted in blocks, so an idle leader proposes empty blocks while a deadline is running. Members
-//! complain about a leader that keeps omitting a required control block.
+//! A view change uses three *control blocks*. The first freezes the membership list, the second
+//! selects the next committee, and the third (the *reconfiguration* block) installs that committee.
+//! The ledger determines which one is needed next, and the `fsm::view` module collects the new
+//! committee's keys.
+//!
+//! Deadlines are counted in blocks, so an idle leader proposes empty blocks while a deadline is
+//! running. Members complain about a leader that keeps omitting a required control block.
 //!
 //! Invariants:
 //! - We do not vote in a view before the certificate that opened it is durable.
-//! - Nothing above the reconfiguration block is voted on, applied or certified in the old view.
-//!   Batches that were ordered there return to the pool.
+//! - The old view ends at the reconfiguration block. It does not vote on, apply or certify higher
+//!   blocks. If batches were already proposed at higher heights, they return to the pool.
 
 pub(super) mod committee_draw;
 mod elsewhere;
@@ -32,9 +35,8 @@ use crate::fsm::{self, Assembly, Ordering, Resumed};
 use crate::machine::{Span, Time, To};
 use crate::mutants::{self, Mutant};
 
-/// The timer interval during a view change. It is the shortest time between retransmissions of our
-/// key for the next view, and the time between the empty blocks that an idle leader proposes while
-/// keys are awaited.
+/// The timer interval during a view change. We retransmit our key for the next view at most once
+/// per interval. An idle leader proposes one empty block per interval while it waits for keys.
 const KEYS_EVERY: Span = Span::from_ms(250);
 
 /// How many [`KEYS_EVERY`] ticks may pass without a block during a view change before we expect the
@@ -84,8 +86,9 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
-    /// Creates the state for a view that `opened` started. `last` is the view's reconfiguration
-    /// block, if it is already applied.
+    /// Creates the view change state at the start of a view. `opened` is the certificate that
+    /// started the view. `last` is the reconfiguration block that ends the view, if that block is
+    /// already applied.
     pub(crate) fn new(
         opened: Option<Certificate>,
         last: Option<(Opening, Box<Reconfiguration>)>,
@@ -162,17 +165,17 @@ impl Consortium {
         }
     }
 
-    /// Returns whether `control` must wait until all blocks below `height` are applied. A block
-    /// that freezes the membership list or selects the next committee depends on that list, and
-    /// would have no effect if an earlier block changed the list.
+    /// Returns whether proposing the control block `control` must wait until all blocks below
+    /// `height` are applied. This applies to a block that freezes the membership list or selects
+    /// the next committee. Such a block is built from the current list, and would have no effect if
+    /// an earlier block changed that list.
     pub(crate) fn is_early(&self, control: Option<&Body>, height: Height) -> bool {
         let is_of_list = matches!(control, Some(Body::Freeze(_) | Body::Assemble(_)));
         is_of_list && height != self.chain.ledger.height().next()
     }
 
-    /// Returns whether a view change is waiting for a deadline that is counted in blocks, but no
-    /// blocks are being ordered. On an idle ledger, nothing else would reveal that the leader has
-    /// failed.
+    /// Returns whether a view change is stalled: its deadline is counted in blocks, but no blocks
+    /// are being ordered. On an idle ledger, this is the only sign that the leader has failed.
     fn is_stalled(&self) -> bool {
         let (ledger, assembly) = (&self.chain.ledger, self.ordering.assembly());
         let height = ledger.height();
@@ -218,12 +221,12 @@ impl Consortium {
         self.handover.proposed = None;
     }
 
-    /// Counts a decided block, and returns whether to complain that the leader keeps omitting a
-    /// required control block, such as a reconfiguration. A leader might do that to postpone its
-    /// own removal.
+    /// Counts a decided block, and returns whether to complain about the leader. We complain if the
+    /// leader keeps omitting a required control block, such as a reconfiguration. A leader might do
+    /// that to postpone its own removal.
     ///
-    /// A reconfiguration counts only after its deadline, because until then the leader may be
-    /// waiting for a key that we already have.
+    /// We require a reconfiguration only after the deadline for the next committee's keys. Until
+    /// then, the leader may still be waiting for a key that has already reached us.
     pub(crate) fn passes_over_control(&mut self, now: Time) -> bool {
         let height = self.chain.ledger.height();
         let assembly = self.ordering.assembly();
@@ -293,7 +296,7 @@ impl Consortium {
         };
         self.handover.own = None;
         if !self.options.makes_keys {
-            return; // No keys would ever arrive.
+            return; // The driver cannot create keys, so none would ever arrive.
         }
         if committee.contains(&self.options.me) {
             out.emit(Event::MakeKey(call));

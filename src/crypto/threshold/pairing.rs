@@ -270,7 +270,8 @@ fn shared(party: &Party<'_>, parts: &Parts<'_>) -> Option<Vec<u8>> {
     Some(point_bytes(&at.mul(party.element(Purpose::Decrypt, 0))))
 }
 
-/// Returns whether the value that `shared` decrypts differs from the committed one.
+/// Decrypts a receiver's value with the Diffie-Hellman secret `shared`, and returns whether the
+/// value contradicts the dealer's commitment.
 fn is_wrong(
     terms: &Terms<'_>,
     dealer: u16,
