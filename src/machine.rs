@@ -65,7 +65,8 @@ pub enum Input<M: Machine + ?Sized> {
     Message {
         /// The sender, as authenticated by the connection.
         from: M::Peer,
-        /// The message, after the checks that [`Machine::Heard`] implies.
+        /// The message. If [`Machine::Heard`] is a `Verified` type, its signatures and size limits
+        /// have already been checked.
         message: M::Heard,
     },
     /// A timer has fired. The machine ignores it if it is no longer relevant.

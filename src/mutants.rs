@@ -92,8 +92,8 @@ plants! {
     NoWindow = "no-window",
     /// The signatures of votes are not verified.
     UncheckedVote = "unchecked-vote",
-    /// A fresh consensus key is accepted even if it was created for a different announcement of the
-    /// next committee.
+    /// A member's new consensus key is accepted even if it was created in response to a different
+    /// committee announcement than the current one.
     AnyCall = "any-call",
     /// A leader proposes a reconfiguration with only n − f − 1 fresh keys.
     FewFreshKeys = "few-fresh-keys",
@@ -106,13 +106,13 @@ plants! {
     EndIgnored = "end-ignored",
     /// A bootstrapping member accepts a segment that does not match the manifest.
     AnySegment = "any-segment",
-    /// A bootstrapping member accepts a peer's report of its latest block even if the reported
-    /// header is not the one that the peer signed.
+    /// A bootstrapping member trusts the latest block header that a peer reports, even if the
+    /// peer's signature is for a different header.
     AnyAnchor = "any-anchor",
     /// A lagging member switches to fetching a checkpoint on the advice of a single peer.
     LoneHint = "lone-hint",
-    /// A member acts on peers' advice to fetch a checkpoint even after it has passed that
-    /// checkpoint.
+    /// A member follows its peers' advice to fetch a checkpoint even if its own chain is already
+    /// past that checkpoint.
     PassedHint = "passed-hint",
 }
 

@@ -132,8 +132,9 @@ impl Normal {
         }
     }
 
-    /// Waits until a quorum, including us, has reported its status and answered our check for a
-    /// rolled-back log.
+    /// Waits until a quorum, including us, has sent its status and has responded to our rollback
+    /// check. That check detects whether our log has lost votes, for example after a restore from a
+    /// backup.
     #[state(superstate = "running", entry_action = "ask")]
     fn synchronising(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
@@ -142,7 +143,8 @@ impl Normal {
                     context.core.heard.insert(*seat, *status);
                     return self.role(context);
                 }
-                // We cannot vote yet, but recording the message saves a retransmission.
+                // We cannot vote yet, but we record the message so that its sender need not
+                // retransmit it later.
                 self.hear(*seat, heard.clone(), context);
                 Handled
             }
@@ -360,9 +362,9 @@ impl Normal {
             }
         }
         let is_ahead = status.decided > context.core.decided && !context.core.has_open();
-        // If a committee member is ahead, query it once, and not again until there is activity or
-        // the timer fires. Its response includes another status, so querying on every status would
-        // loop.
+        // If a committee member is ahead of us, ask it for its status only once, until there is new
+        // activity or the resend timer fires. Its response is another status that is ahead of us,
+        // so asking every time would cause an endless loop.
         if is_ahead && self.asked_at != Some(context.core.moves) {
             self.asked_at = Some(context.core.moves);
             let question = context.core.status(true);

@@ -20,7 +20,7 @@ pub(super) struct Presence {
     able: BTreeSet<Seat>,
     /// The committee members whose connection went down and has not come back.
     lost: BTreeSet<Seat>,
-    /// The last time at which the members that can vote became a quorum.
+    /// When the number of members that can vote last rose to a quorum.
     since: Time,
 }
 
@@ -45,8 +45,8 @@ impl Presence {
                 self.count(seat, true, now);
             }
             Message::StopData(data, _) if data.seat == seat => self.count(seat, true, now),
-            // A member that cannot vote yet sends its status only as a query, so any other status
-            // shows that it can vote.
+            // A status message is either a question or an announcement. A member that cannot vote
+            // yet sends only questions, so an announcement shows that the sender can vote.
             Message::Status(status) if !status.is_question => self.count(seat, true, now),
             // The sender only forwarded this message, so it does not show that the sender can vote.
             Message::Propose(..) | Message::Vote(_) | Message::StopData(..) => {}

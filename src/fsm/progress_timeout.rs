@@ -32,17 +32,18 @@ const LAPS_LEAST: usize = 4;
 const ACCIDENT: u64 = 8;
 /// The half-life of the timeout while the ledger is idle.
 const HALVING: Span = Span::from_ms(500);
-/// The timeout does not decrease for this long after the leader disconnects. Otherwise flapping
-/// connections would depose one leader after another.
+/// The timeout does not decrease for this long after the leader disconnects. Otherwise, connections
+/// that keep going up and down would cause one leader change after another.
 const DOUBT: Span = Span::from_ms(2_000);
 /// The factor by which the timeout estimate exceeds the measured time between decisions.
 const MARGIN: u64 = 3;
-/// The expected duration of a leader change, as a multiple of the time that it took to collect a
-/// quorum of STOP messages. It covers STOP-DATA, SYNC, PROPOSE, WRITE and ACCEPT, and the disk
-/// syncs between them.
+/// A leader change is expected to take this many times as long as collecting a quorum of STOP
+/// messages took. The factor allows for the remaining message rounds (STOP-DATA, SYNC, PROPOSE,
+/// WRITE and ACCEPT) and the disk syncs between them.
 const CHANGE_STEPS: u64 = 8;
-/// The maximum factor by which the timeout grows when a quorum of STOP messages was slow to form.
-/// The growth is capped because we may simply have sent our STOP long before the others.
+/// The maximum factor by which the timeout grows when it took long to collect a quorum of STOP
+/// messages. The growth is capped because a long wait need not mean a slow network: we may simply
+/// have sent our STOP long before the others.
 const GROWTH_MAX: u64 = 16;
 
 /// The bounds on the progress timeout.
@@ -57,13 +58,15 @@ pub struct PaceOptions {
     pub most: Span,
 }
 
-/// The current progress timeout and the latency measurements (laps) from which it is derived.
+/// The current progress timeout, and the latency measurements from which it is derived.
 ///
-/// A lap ends whenever the height up to which all blocks are decided increases. It starts at the
-/// end of the previous lap, or when work arrives. If one of the newly decided blocks took longer
-/// than that from its first message to its decision, the longer time is used. So if one late
-/// message decides several blocks, they count as one slow lap and not as many fast ones. Laps
-/// include disk and execution time.
+/// A measurement (a *lap*) is the time that we waited for the next decision. It starts at the
+/// previous decision or when work arrives, and ends when the next block in height order is decided.
+/// It includes disk and execution time.
+///
+/// One late message can decide several blocks at once. They count as one slow lap and not as many
+/// fast ones. That lap is at least as long as the slowest of these blocks took from its first
+/// message to its decision.
 #[derive(Clone, Debug)]
 pub(super) struct ProgressTimeout {
     options: PaceOptions,
@@ -184,9 +187,9 @@ impl ProgressTimeout {
         self.laps.push_back((now, lap));
     }
 
-    /// Returns the timeout that the measured times between decisions suggest. This is three times
-    /// their recent 99th percentile or three times the slowest of the last few, whichever is
-    /// larger.
+    /// Returns a timeout based on the measured times between decisions. It is three times the
+    /// larger of two values: the 99th percentile of the recent measurements, and the slowest of the
+    /// last few measurements.
     fn estimate(&self, now: Time) -> u64 {
         let last = self.laps.iter().rev().take(LAPS_LEAST);
         let last = match slowest_first(last.map(|(_, lap)| *lap))[..] {

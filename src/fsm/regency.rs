@@ -90,8 +90,8 @@ pub(super) enum Event {
     /// The message that starts a leader term (SYNC), from the leader or forwarded by another
     /// member.
     Sync(Sync),
-    /// The number of newly ordered transactions and control blocks, and the age of the oldest
-    /// pending work.
+    /// Blocks were decided. The fields are the number of newly ordered items (transactions, and
+    /// control blocks such as reconfigurations), and the age of the oldest pending work.
     Progress(u64, Span),
     /// Whether there is work that the leader should order.
     Work(bool),
@@ -104,8 +104,9 @@ pub(super) enum Event {
     Resend,
 }
 
-/// The phase of the progress timer. It runs in two halves, like the two request timeouts in
-/// Mod-SMaRt, so that lost messages can be repaired before the leader is blamed.
+/// The phase of the progress timer. The timeout is split into two halves, like the two request
+/// timeouts in Mod-SMaRt. After the first half we ask peers to resend lost messages, and only after
+/// the second half do we blame the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Watch {
     /// The timer is not running.
@@ -131,7 +132,7 @@ pub(super) struct RegencyChange {
     pub(super) complained: Option<Regency>,
     /// When the first half of the timer last expired and we queried all committee members.
     pub(super) questioned_at: Time,
-    /// When we first sent STOP for the leader term that we currently want.
+    /// When we first asked (with STOP) for the leader change that we are currently requesting.
     pub(super) asked_at: Time,
     /// Until this time, we keep asking for a leader change (STOP) even if the leader makes
     /// progress.

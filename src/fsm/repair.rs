@@ -18,8 +18,8 @@ use crate::machine::Span;
 /// An idle member announces its status once in this many resend periods.
 const REST_FACTOR: u64 = 16;
 
-/// Limits the response to a lagging committee member, which contains at most about four times this
-/// number of messages. The member asks again if it needs more.
+/// Limits the size of a response to a lagging committee member. The response ends once it has four
+/// times this number of messages, and the member asks again if it needs more.
 const DECISIONS_PER_ANSWER: usize = 8;
 /// A response ends once its payloads exceed this size.
 const ANSWER_BYTES: usize = 1 << 20;
@@ -56,8 +56,8 @@ impl Scene<'_> {
         }
     }
 
-    /// Sends the member `seat` our decisions, proposals and votes for the heights after
-    /// `status.decided`, up to which it has decided everything.
+    /// Sends the member `seat` the decisions, proposals and votes that it may be missing. That
+    /// member has decided all heights up to `status.decided`, so only later heights are sent.
     pub(super) fn answer(&mut self, seat: Seat, status: &Status) {
         let from = status.decided.next();
         let mut messages = Vec::new();
@@ -99,7 +99,8 @@ impl Scene<'_> {
         messages
     }
 
-    /// Responds to a request for a payload, together with its decision or PROPOSE if possible.
+    /// Sends a requested payload to the member `seat`. If possible, the payload is sent inside its
+    /// decision or PROPOSE message.
     pub(super) fn on_fetch(&mut self, seat: Seat, height: Height, digest: &Digest) {
         let Some(instance) = self.core.instances.get(&height) else {
             return;
@@ -111,9 +112,9 @@ impl Scene<'_> {
             .decision()
             .filter(|c| c.ballot.digest == *digest)
             .cloned();
-        // The receiver drops a PROPOSE from an old leader term along with its payload. Send the
-        // bare payload in that case, so that a new leader can obtain the payloads that it must
-        // propose again.
+        // If the PROPOSE is from an old leader term, send only the payload. The receiver would drop
+        // the old PROPOSE together with its payload, but it may be a new leader that must propose
+        // this payload again.
         let is_current = |vote: &&Vote| {
             vote.ballot.digest == *digest && vote.ballot.regency == self.core.regency
         };
@@ -227,8 +228,8 @@ impl Scene<'_> {
         self.arm_resend_in(self.core.options.resend);
     }
 
-    /// Starts the resend timer unless it is already due sooner. If it could be postponed, a steady
-    /// stream of messages would keep it from ever firing.
+    /// Starts the resend timer, unless it is already set to fire sooner. The timer is never
+    /// postponed, because a steady stream of messages could then keep it from ever firing.
     fn arm_resend_in(&mut self, span: Span) {
         let due = self.now + span;
         if self.core.resend_due.is_none_or(|earlier| due < earlier) {

@@ -33,8 +33,8 @@ use crate::mutants::{self, Mutant};
 pub(super) struct Recall {
     /// The contents of our log at startup, or `None` if we are not on the committee.
     memory: Option<Memory>,
-    /// The number of our request. It is taken from the clock, so that responses from before a
-    /// restart do not count.
+    /// The id of our rollback check request. It is taken from the clock, so that responses to a
+    /// request from before a restart do not count.
     number: u64,
     answered: BTreeSet<Seat>,
     is_fresh: bool,
@@ -54,8 +54,8 @@ pub(super) struct Recall {
 pub(super) enum Verdict {
     /// The outcome has not changed.
     Same,
-    /// A quorum has now responded, and our log is consistent with every statement of ours that they
-    /// sent back.
+    /// A quorum has now responded. Each response lists statements that we signed earlier, and our
+    /// log is consistent with all of them.
     Cleared,
     /// Our log was rolled back.
     Lapsed(Lapse),
@@ -147,7 +147,8 @@ impl Core {
         }
     }
 
-    /// Returns the first statement in `held` that we signed and that our log cannot account for.
+    /// Looks in `held` for a statement that has our signature but is not consistent with our log,
+    /// and returns the first one.
     fn unknown_of(&self, held: &Held) -> Option<Promised> {
         let voter = self.voter.as_ref()?;
         let own = voter.seat();

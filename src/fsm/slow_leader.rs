@@ -15,12 +15,13 @@ use crate::machine::{Span, Time};
 
 /// A leader must reach this percentage of the best recent throughput.
 const SHARE_PERCENT: u64 = 80;
-/// The threshold for detecting a backlog. The leader has one if the oldest pending work has waited
-/// `STANDING` times as long as the last block took to decide. Work that old could have been
-/// included in that block.
+/// The threshold for deciding that the leader has a backlog. There is a backlog if the oldest
+/// pending work has waited `STANDING` times as long as the last block took to decide, because the
+/// leader could have included such old work in that block.
 const STANDING: u64 = 2;
 
-/// The initial measuring interval, in progress timeouts.
+/// The initial length of the interval over which throughput is measured, as a multiple of the
+/// progress timeout.
 const TIMEOUTS: u64 = 8;
 
 /// One step of progress, in which one or more consecutive heights were decided.

@@ -39,8 +39,9 @@ impl Stops {
         word.is_some_and(|(said, _)| *said == regency)
     }
 
-    /// Returns the highest leader term r for which `count` committee members have an unexpired STOP
-    /// for r or higher. The member `apart` is not counted.
+    /// Returns the highest leader term that at least `count` committee members are asking for. A
+    /// member asks for a term if it has an unexpired STOP for that term or a later one. The member
+    /// `apart` is not counted.
     pub(super) fn wanted_by(&self, count: usize, apart: Option<Seat>, now: Time) -> Regency {
         let said = self
             .words

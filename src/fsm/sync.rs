@@ -30,8 +30,8 @@ pub(super) struct Settled {
     /// The heights at which an earlier payload must be proposed again, each with that payload's
     /// digest.
     pub(super) bound: BTreeMap<Height, Digest>,
-    /// The (f + 1)-th highest timeout in the members' reports. Some correct committee member has at
-    /// least this value, so faulty members cannot inflate it.
+    /// The (f + 1)-th highest timeout in the members' reports. At least one correct member reported
+    /// this value or a higher one, so faulty members cannot inflate it.
     pub(super) timeout_us: u64,
 }
 
@@ -79,8 +79,8 @@ pub(super) fn settle(sync: &Sync, view: &View) -> Result<Settled, SyncError> {
     })
 }
 
-/// Selects from `proofs` the certificates that a SYNC message must contain to prove the members'
-/// reports in `set`.
+/// Returns the certificates from `proofs` that a SYNC message must include. They prove the claims
+/// that the members make in their reports, `set`.
 pub(super) fn needed(set: &[StopData], proofs: &[Certificate], view: &View) -> Vec<Certificate> {
     let mut needed = Vec::new();
     let base = base_of(set.iter(), proofs, view.opening().height);

@@ -46,7 +46,8 @@ use crate::mutants::{self, Mutant};
 /// A request for fresh consensus keys, made by the block that announces the next committee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assembly {
-    /// The view and block that each new key's proof must refer to.
+    /// The view and the block that requested the keys. A member signs both together with its new
+    /// key.
     pub call: Call,
     /// The members of the next committee, in order.
     pub committee: Vec<MemberId>,
@@ -121,8 +122,8 @@ impl ViewGeneration {
         (self.keys.len(), named)
     }
 
-    /// Returns the next committee and its keys. A member without a fresh key keeps its existing
-    /// certified key.
+    /// Returns the members of the next committee with their keys. A member that has not sent a new
+    /// key keeps the key that the chain already records for it.
     pub(super) fn seats(&self) -> Vec<NextSeat> {
         let committee = self.assembly.iter().flat_map(|a| &a.committee);
         let seat = |member: &MemberId| NextSeat {

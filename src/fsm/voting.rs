@@ -27,8 +27,8 @@ impl Scene<'_> {
         instance
     }
 
-    /// Proposes `payload` as the leader. We built or recovered it ourselves, so our WRITE follows
-    /// without validation.
+    /// Proposes `payload` as the leader, and sends our own WRITE vote for it. The payload is not
+    /// validated, because we built it ourselves or recovered it in a leader change.
     pub(super) fn propose(&mut self, height: Height, payload: Payload) {
         let regency = self.core.regency;
         let may = self.core.may_vote && self.core.is_leading() && self.core.is_open(height);
@@ -51,8 +51,8 @@ impl Scene<'_> {
         instance.add_payload(&payload, &kept);
         instance.mark_valid(&payload.digest);
         instance.propose(vote.clone());
-        // Save the payload before the PROPOSE record, because `try_write` takes that record to mean
-        // that the payload is saved. One disk sync covers both records.
+        // Save the payload before the PROPOSE record, because `try_write` assumes that the payload
+        // is saved whenever that record exists. One disk sync covers both records.
         if !mutants::is(Mutant::LateBytes) {
             self.out.save(Record::Payload(height, payload.clone()));
         }
@@ -143,8 +143,8 @@ impl Scene<'_> {
         let Ok((records, vote)) = voter.write(regency, height, lock.digest) else {
             return;
         };
-        // The payload must be durable before the WRITE is sent. The leader saved it with its
-        // PROPOSE.
+        // The payload must be durable before the WRITE vote is sent. If we are the leader, we
+        // already saved the payload when we proposed it.
         if let Some(payload) = payload.filter(|_| !is_own && !mutants::is(Mutant::LateBytes)) {
             self.out.save(Record::Payload(height, payload));
         }
@@ -300,8 +300,8 @@ impl Scene<'_> {
         self.propose_bound();
     }
 
-    /// Handles a new block certificate by discarding the state of all heights that are both
-    /// certified and at most `applied`.
+    /// Handles a new block certificate. Discards the consensus state of every block that is now
+    /// both certified and applied. `applied` is the height of the last applied block.
     pub(super) fn on_certified(&mut self, certificate: Certificate, applied: Height) {
         if self.core.base.is_some() && certificate.ballot.height <= self.core.certified() {
             return;

@@ -25,8 +25,8 @@ use crate::membership::{DATAGRAM_BYTES_MAX, Overlay, OverlayInput, OverlayOutput
 /// The network's delay and loss.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Links {
-    /// The minimum and maximum delay. Each datagram gets a random delay, while each link has a
-    /// fixed one, so that it preserves order.
+    /// The minimum and maximum message delay. Each datagram gets its own random delay. All messages
+    /// on one link get the same delay, so that they arrive in order.
     pub(crate) delay: (Span, Span),
     /// The fraction of datagrams that are lost.
     pub(crate) datagram_loss: f64,

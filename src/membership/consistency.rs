@@ -1,5 +1,5 @@
-//! How strongly the members' copies of a membership list are guaranteed to match. This depends on
-//! the consensus engine that is used to agree on the list.
+//! Describes whether correct members can end up with different copies of a membership list. The
+//! guarantee depends on the consensus engine with which they agree on the list.
 
 use std::fmt;
 

@@ -36,14 +36,15 @@ impl Directory {
         self.members.len()
     }
 
-    /// Returns the index of `id`, if it is listed.
+    /// Returns the index of the member `id`, or `None` if it is not in this directory.
     pub(crate) fn place(&self, id: &MemberId) -> Option<Place> {
         let place = self.below(id);
         let is_listed = self.members.get(place).is_some_and(|(at, _)| at == id);
         is_listed.then_some(place as Place)
     }
 
-    /// Returns the number of members whose id is lower than `id`, which need not be listed.
+    /// Returns the number of members whose id is lower than `id`. `id` itself need not be in this
+    /// directory.
     pub(crate) fn below(&self, id: &MemberId) -> usize {
         let part = part(id, self.len());
         let Some(&[first, end]) = self.parts.get(part..part + 2) else {

@@ -71,8 +71,9 @@ impl Accusation {
     }
 }
 
-/// The byte that marks a signed statement as an accusation. It follows the signer's id in the
-/// signed bytes, where [`Kind`] uses the values 0 to 2.
+/// The byte that marks a signed statement as an accusation. In the signed bytes it follows the
+/// signer's id. Envelopes put their [`Kind`] (0 to 2) at the same position, so an accusation cannot
+/// be mistaken for an envelope.
 const ACCUSES: u8 = 3;
 /// The byte that marks a signed statement as one made by [`Seal::say`], for domain separation.
 const SAYS: u8 = 4;
@@ -88,8 +89,9 @@ fn accusing(chain: &Digest, accuser: &MemberId, accused: &MemberId, at: u64) -> 
 }
 
 impl UserEvent {
-    /// Signs a request for the member with this `identity` to broadcast the event. The signature is
-    /// required so that access to the member's HTTP address is not enough to speak in its name.
+    /// Signs a request that asks a member to broadcast this event. `identity` is that member's own
+    /// identity key. Without this signature, anyone who can reach the member's HTTP API could send
+    /// events in its name.
     pub fn order(&self, chain: &Digest, identity: &SecretKey) -> Signature {
         identity.sign(&self.ordering(chain, &identity.public()))
     }
@@ -207,7 +209,8 @@ impl Seal {
         }
     }
 
-    /// Verifies an accusation against `key`, the accuser's listed identity key.
+    /// Verifies an accusation. `key` is the accuser's identity key according to the membership
+    /// list.
     pub(super) fn has_accused(&self, accusation: &Accusation, key: &PublicKey) -> bool {
         let a = accusation;
         let statement = accusing(&self.chain, &a.accuser, &a.accused, a.incarnation);

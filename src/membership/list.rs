@@ -122,14 +122,9 @@ impl List {
         Self::of(&Register::genesis(genesis), Height(0))
     }
 
-    /// Builds the membership list from `register`, the on-chain record of members, as of the block
-    /// at `height`. The list omits members that are invited but have not joined, and excluded
-    /// members that are no longer on the committee.
-    ///
-    /// # Errors
-    ///
-    /// Returns a [`ListError`] if the register is inconsistent. This cannot happen for a register
-    /// that the ledger produced.
+    /// Builds the membership list at `height` from `register`, the on-chain record of members.
+    /// Invited members are omitted until they join. Excluded members are omitted once they are no
+    /// longer on the committee.
     pub fn of(register: &Register, height: Height) -> Result<Self, ListError> {
         let is_listed = |member: &Member| match member.status {
             Status::Invited => false,

@@ -58,7 +58,8 @@ pub enum OverlayInput {
     /// start as down. The overlay ignores this input for a member that is not on its list, so send
     /// it again once the member has been added.
     Reachable(MemberId, bool),
-    /// Broadcast these bytes to every listed member. They are not delivered locally.
+    /// Broadcast these bytes to every member on the membership list. They are not delivered
+    /// locally.
     Broadcast(Bytes),
     /// A message arrived over a link or as a datagram.
     Message {
@@ -99,7 +100,7 @@ pub enum OverlayOutput {
         /// The broadcast's content.
         bytes: Bytes,
     },
-    /// A listed member is considered unreachable.
+    /// The overlay considers this member unreachable.
     Suspect(MemberId),
     /// A suspected member is reachable again.
     Trust(MemberId),
@@ -148,7 +149,7 @@ pub struct OverlayStats {
     pub repeated: u64,
     /// Messages dropped because a limit was reached.
     pub dropped: u64,
-    /// Messages rejected because they were invalid or came from an unlisted member.
+    /// Messages rejected because they were invalid or their sender is not on the membership list.
     pub refused: u64,
 }
 
@@ -243,8 +244,9 @@ pub trait Overlay: Send {
         None
     }
 
-    /// Returns the accusations that the member `id` has not refuted. There is one for each accuser
-    /// that is on the membership list.
+    /// Returns the signed accusations against the member `id` that it has not yet refuted. An
+    /// accusation states that the member did not respond. The result has at most one accusation per
+    /// accuser, and only from accusers on the membership list.
     fn accusations(&self, _id: &MemberId) -> Vec<Accusation> {
         Vec::new()
     }

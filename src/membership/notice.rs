@@ -1,5 +1,4 @@
-//! Optional information that a program passes to the overlay that it runs: notices, tags and
-//! parameters.
+//! Notices, tags and parameters. These are optional inputs that a program can give to an overlay.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

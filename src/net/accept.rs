@@ -131,12 +131,13 @@ fn register(shared: &Arc<Shared>, met: Met) -> Result<(), Refusal> {
         agreed,
     } = met;
     let Agreed { lane, tells, .. } = agreed;
-    // This calls the network owner's callback to report the connection. The callback may change the
-    // peer list, which needs the lock below, so it must run before we take that lock.
+    // Report the new connection before taking the lock below. `Open::new` runs the caller's event
+    // callback, which may change the peer list, and changing the list needs the same lock.
     let open = Open::new(shared, &link, agreed, Direction::In);
     let mut inbound = lock(&shared.inbound);
-    // The peer may have been removed during the handshake. A later removal needs this lock, so it
-    // will find our reader and abort it.
+    // Check that the peer was not removed from the peer list during the handshake. If it is removed
+    // after this check, the removal waits for the lock that we hold, and then finds and aborts our
+    // reader task.
     match shared.book().by_key(&link.key) {
         Some(now) if Arc::ptr_eq(now, &link) => {}
         Some(_) | None => return Err(Refusal::StrangerKey),
@@ -252,9 +253,9 @@ impl Reader {
         }
     }
 
-    /// Responds to a ping with a pong. If the peer supports them, further frames follow: our clock,
-    /// a warning if another process is using the peer's identity, and the number of its datagrams
-    /// that we have accepted.
+    /// Responds to a ping with a pong. If the peer supports the optional frames, we then send our
+    /// clock time and the number of its datagrams that we have accepted. We also warn the peer if
+    /// another process is using its identity key.
     async fn pong(&self, frames: &mut FrameReader<TlsStream<TcpStream>>) -> Result<(), FrameError> {
         let mut bytes = header(Kind::Pong, self.lane, 0).to_vec();
         if self.tells {

@@ -13,8 +13,8 @@ use super::datagram::Secret;
 /// We fall back to TCP when this many consecutive pongs report that none of our datagrams arrived.
 const STRIKES_MAX: u8 = 2;
 
-/// Tracks whether UDP reaches a peer. Each instance belongs to a TCP connection that we dialed. It
-/// stays in use after that connection closes, until a new connection replaces it.
+/// Tracks whether our UDP datagrams reach a peer. An instance is created for each TCP connection
+/// that we open. It stays in use after that connection closes, until the next connection is opened.
 pub(super) struct Path {
     pub(super) secret: Secret,
     /// The address at which the peer accepted the connection.

@@ -133,7 +133,7 @@ impl Dialer<'_> {
                     *last = Some(at);
                     return Ok(open);
                 }
-                // DNS may list stale addresses, so another one may still be the peer's.
+                // The DNS records may include stale addresses, so try the next address.
                 Ok(Err(reason)) => why = reason,
                 Err(_) => why = Refusal::Timeout,
             }
@@ -269,9 +269,9 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Returns the time between pings. Pings are the main cost of an idle member. The connection
-    /// for bulk data needs them only to stay open, so it is pinged half as often if `silence_max`
-    /// allows that.
+    /// Returns the time between pings. Pings are the main cost of an idle member, so the connection
+    /// for bulk data is pinged half as often if `silence_max` allows it. That connection needs
+    /// pings only to avoid being closed as idle.
     fn ping_interval(&self) -> Duration {
         let usual = self.shared.limits.ping_interval;
         match self.lane {

@@ -14,11 +14,12 @@ use crate::crypto::{Digest, Domain};
 
 /// The number of processes that are remembered for each peer.
 const LIVES_MAX: usize = 4;
-/// How many times a process that was replaced by a newer one must reconnect before we conclude that
-/// two processes share a key. A few such reconnections are normal after a restart, because
-/// handshakes of the dead process can still arrive late.
+/// We conclude that two processes share a key once an older process has reconnected this many times
+/// after a newer one appeared. A few such reconnections are normal after a restart, because
+/// handshakes from the dead process can arrive late.
 const RETURNS_MIN: u32 = 6;
-/// After we reject a duplicate process, we keep warning the connected one for this long.
+/// After we reject a second process that uses a peer's key, we keep warning the connected process
+/// about it for this long.
 const WARNED_FOR: Duration = Duration::from_secs(10);
 
 /// Returns a number that identifies this process. It differs between restarts and between machines.
@@ -36,8 +37,8 @@ pub(super) struct Lives {
     seen: VecDeque<u64>,
     /// The process that was admitted last.
     present: Option<u64>,
-    /// How often a process that we had seen before has displaced another one. It is reset when a
-    /// new process appears.
+    /// How often a previously seen process has reconnected and replaced the connected one. The
+    /// count is reset when a new process appears.
     returns: u32,
     /// When a process was last rejected.
     refused: Option<Instant>,

@@ -21,8 +21,8 @@ pub const BULK_FRAME_BYTES_MAX: usize = 4 << 20;
 pub(super) const HEADER_BYTES: usize = 5;
 /// The payload size of a frame that contains one number.
 pub(super) const WORD_BYTES: usize = 8;
-/// Each frame counts against its sender's memory allowance with the size of its payload plus this
-/// many bytes, so that empty frames are limited too.
+/// The fixed overhead that is added to a frame's payload size when the frame is counted against its
+/// sender's memory allowance. Without it, a peer could send unlimited empty frames.
 pub(super) const FRAME_CHARGE_BYTES: usize = 256;
 
 /// The size of each connection's read buffer.

@@ -50,9 +50,9 @@ pub(super) struct LinkLane {
     pub(super) filled: Notify,
     /// Wakes the dialer when it should retry immediately.
     pub(super) retry: Notify,
-    /// The peer's remaining allowance, in bytes, for payloads that we have received but not yet
-    /// processed. It carries over to the next connection, so that a sender cannot use more memory
-    /// by reconnecting.
+    /// How many more bytes of unprocessed payloads we will hold for this peer. This allowance
+    /// carries over to the next connection, so that a peer cannot use more of our memory by
+    /// reconnecting.
     pub(super) credits: Arc<Semaphore>,
     pub(super) counters: Counters,
 }

@@ -22,9 +22,9 @@ pub struct Limits {
     pub queue_messages_max: usize,
     /// The maximum number of bytes that are queued for one peer on one lane (class of traffic).
     pub queue_bytes_max: usize,
-    /// Limits the memory for received payloads that the caller still holds as [`Inbound`] values,
-    /// in bytes per connection. At the limit, that connection is not read until the caller drops
-    /// some of them.
+    /// The maximum number of received bytes per connection that the caller may hold as [`Inbound`]
+    /// values. At this limit, we stop reading from the connection until the caller drops some of
+    /// those values.
     pub inbound_bytes_max: usize,
     /// The initial delay between attempts to connect to a peer.
     pub backoff_min: Duration,
@@ -33,7 +33,7 @@ pub struct Limits {
     /// The time between pings. Connections for bulk data use twice this interval if `silence_max`
     /// is at least four times `ping_interval`.
     pub ping_interval: Duration,
-    /// How long a peer may neither send nor read before its connection is closed.
+    /// A connection is closed if the peer has sent nothing and read nothing for this long.
     pub silence_max: Duration,
     /// The number of threads that serve all connections.
     pub threads: usize,

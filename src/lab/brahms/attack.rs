@@ -24,8 +24,8 @@ use crate::membership::{
 /// What each faulty member pushes in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pushes {
-    /// Sends all the pushes that the rate limit allows, each with a valid ticket, and this many
-    /// extra pushes without one.
+    /// Sends as many pushes as the rate limit allows, each with a valid ticket (its proof of being
+    /// within the limit). Also sends this many extra pushes that have no ticket.
     Tickets(usize),
     /// Sends this many pushes to random correct members, each with a trivial one-bit proof of work.
     /// The number models the attacker's computing power.
@@ -70,11 +70,12 @@ pub(crate) struct Census {
     pub(crate) in_views: f64,
     /// The percentage of faulty entries in their samples.
     pub(crate) in_samples: f64,
-    /// The number of correct members that are cut off in the views: their own view contains no
-    /// correct member, and no correct member's view contains them.
+    /// The number of correct members that are isolated if only views (lists of gossip peers) are
+    /// considered. Such a member has no correct member in its view, and is in no correct member's
+    /// view.
     pub(crate) out_of_views: usize,
-    /// The number of correct members that are cut off from all other correct members in both the
-    /// views and the samples.
+    /// The number of correct members that are completely isolated. No view or sample connects such
+    /// a member to another correct member.
     pub(crate) isolated: usize,
 }
 

@@ -99,7 +99,8 @@ fn balanced(bench: &mut Bench<'_>) {
 const TARGETED_ROUNDS: (u64, u64) = (2, 20);
 
 /// Runs one targeted attack and returns how many members are isolated at its end. If `has_history`
-/// is false, a member never refills its view from its sample, so only the views are considered.
+/// is false, members do not refill their views from their samples. A member then counts as isolated
+/// even if its sample still contains a correct peer.
 fn isolated(members: usize, has_history: bool, seed: u64) -> usize {
     let base = with_tickets(members, 20);
     let attack = Attack {

@@ -117,8 +117,8 @@ fn graph(bench: &mut Bench<'_>) {
     }
 }
 
-/// Returns the local clustering coefficient: the fraction of pairs of a member's neighbours that
-/// are connected.
+/// Returns the local clustering coefficient of `member`. Among all pairs of its neighbours, this is
+/// the fraction that are also neighbours of each other.
 fn clustering(edges: &[Vec<usize>], member: usize) -> f64 {
     let around = &edges[member];
     let shared = |other: &usize| edges[*other].iter().filter(|i| around.contains(i)).count();

@@ -149,8 +149,9 @@ enum Senders {
     All,
 }
 
-/// A number of members, and iroh-gossip's results for it: the relative message redundancy, the hops
-/// to the last delivery, and the latency in milliseconds.
+/// One result from iroh-gossip's simulator. It consists of the number of members and three
+/// measurements: the relative message redundancy, the hops to the last delivery, and the latency in
+/// milliseconds.
 type Measured = (usize, [f64; 3]);
 
 /// The results of iroh-gossip's own simulator.

@@ -212,7 +212,7 @@ impl Network {
             .sum()
     }
 
-    /// Returns the members that an overlay reports as its neighbours or view.
+    /// Returns the peers that the overlay of `member` reports as its neighbours.
     pub(crate) fn neighbours(&self, member: usize) -> Vec<usize> {
         let ids = self.world.machine(member).report().neighbours;
         ids.iter().map(|id| place(&self.group, id)).collect()

@@ -132,8 +132,8 @@ impl Stopwatch {
         ]
     }
 
-    /// Makes every other member send member 0 a change of tags, and returns the nanoseconds taken
-    /// to process each.
+    /// Makes every other member change its tags and send the update to member 0. Returns how many
+    /// nanoseconds member 0 took to process each update.
     fn fill_queue(&mut self) -> Vec<f64> {
         let n = self.machines.len();
         let tell = |i: usize| {

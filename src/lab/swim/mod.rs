@@ -38,8 +38,8 @@ type Parameters<'a> = &'a [(&'a str, u64)];
 /// The default protocol period.
 const PERIOD: Span = Span::from_ms(1_000);
 
-/// Disables Lifeguard's three extensions and our own, `last_call`, which pings a suspect once more
-/// before it is declared dead.
+/// Parameters for plain SWIM. They disable the three Lifeguard extensions. They also disable our
+/// own extension, `last_call`, which pings a suspect once more before it is declared dead.
 const PLAIN: Parameters<'_> = &[
     ("slowdown", 1),
     ("confirmations", 0),

@@ -69,8 +69,9 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
             let all = sizes.len() as u64 * trials;
             bench.progress(done * trials + trials.min(times.len() as u64), all);
         }
-        // We detect a failed probe one period after it was sent, but the paper dates the detection
-        // to the period in which it was sent.
+        // Round the times down to match the paper. We notice that a probe has failed one period
+        // after sending it, whereas the paper counts the detection in the period in which the probe
+        // was sent.
         let mut found: Vec<_> = times.iter().map(|time| time.floor()).collect();
         let target = match n < 1_000 {
             // With few members, probing in round-robin order detects a crash sooner than the
@@ -195,8 +196,8 @@ pub(super) fn suspicion(bench: &mut Bench<'_>) {
         chart.point("ours", n as f64, lasted);
     }
     bench.chart(chart);
-    // In a group of four, every live member comes to suspect the crashed one. We can therefore
-    // choose the number of accusers by crashing more members.
+    // With only four members, every live member eventually accuses the crashed one. The number of
+    // accusers therefore equals the number of members that we leave running.
     let least = 10.0 * 5_f64.ln();
     let parameters = [("suspicion", 10), ("slowdown", 1), ("last_call", 0)];
     for accusers in 1..=3 {
@@ -268,9 +269,9 @@ pub(super) fn loss(bench: &mut Bench<'_>) {
     bench.chart(chart);
 }
 
-/// Adds one member every second period, with equal loss on links and datagrams, and returns the
-/// number of members after each period. As in the paper, a member is removed permanently once
-/// anyone declares it dead.
+/// Adds a member in every second period, and returns the number of members after each period. The
+/// fraction `loss` of all messages is lost, both on links and as datagrams. As in the paper, a
+/// member is removed permanently once anyone declares it dead.
 pub(super) fn joins(n: usize, seed: u64, parameters: Parameters<'_>, loss: f64) -> Vec<usize> {
     let group = Group::new(n, Scheme::Simulated, seed);
     let links = Links {

@@ -5,8 +5,9 @@ use super::{PLAIN, Parameters, after, number, periods, sends, verdicts, world};
 use crate::lab::{Bench, Chart, Group, Links, Scheme, Target, quantile};
 use crate::machine::{Span, Time};
 
-/// The configurations compared: plain SWIM, each Lifeguard extension alone, all three, and all
-/// three with our final ping of a suspect (`last_call`).
+/// The configurations that are compared. They are plain SWIM, SWIM with one Lifeguard extension at
+/// a time, and SWIM with all three extensions. The last configuration also adds our own final ping
+/// of a suspect (`last_call`).
 #[rustfmt::skip]
 const VARIANTS: [(&str, Parameters<'_>); 6] = [
     ("SWIM", PLAIN),
@@ -26,7 +27,7 @@ const FLOW: Span = Span::from_ms(16);
 pub(super) struct Tally {
     /// How often a healthy member was declared dead.
     pub(super) wrong: u64,
-    /// How many of those declarations came from healthy members.
+    /// How often a healthy member was declared dead by another healthy member.
     pub(super) wrong_of_healthy: u64,
     messages: u64,
 }

@@ -77,9 +77,10 @@ impl Slot {
         }
     }
 
-    /// Computes the rank of an id in this slot. `hash` is the id's hash under our secret, and is
-    /// mixed with the SplitMix64 finalizer. The mixing need not be cryptographic, because attackers
-    /// do not know `hash`. Each id therefore needs only one cryptographic hash for all slots.
+    /// Computes the rank of a peer's id in this slot. `hash` is a cryptographic hash of the id and
+    /// our secret. It is combined with the slot's seed by a fast mixing function (the SplitMix64
+    /// finalizer). That is safe because attackers do not know `hash`, and it avoids one
+    /// cryptographic hash per slot.
     fn rank(&self, hash: u64) -> u64 {
         let mixed = hash ^ self.seed;
         let mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -132,9 +133,9 @@ impl Basalt {
         }
     }
 
-    /// Draws as many random peers as there are slots, and offers them to every slot. They come from
-    /// the certified membership list, which faulty members cannot bias. If any slot is empty, also
-    /// offers the `known` peers.
+    /// Draws as many random peers as there are slots, and considers each peer for every slot. The
+    /// peers are drawn from the certified membership list, which faulty members cannot bias. If any
+    /// slot is empty, the `known` peers are considered too.
     fn fill(&mut self, mut known: Vec<MemberId>, probes: &Probes, post: &mut Post) {
         if self.slots.iter().all(|slot| slot.peer.is_some()) {
             known.clear();

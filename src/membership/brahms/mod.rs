@@ -98,7 +98,8 @@ pub(crate) fn pushes_for(size: usize, history_percent: usize) -> usize {
 /// The Brahms state of one member.
 #[derive(Debug)]
 struct Brahms {
-    /// This and the next three fields hold [`VIEW`], [`HISTORY`], [`WORK`] and [`REFRESH`].
+    /// The configured view size, from the parameter [`VIEW`]. The next three fields hold the
+    /// parameters [`HISTORY`], [`WORK`] and [`REFRESH`].
     fixed_size: usize,
     history_percent: usize,
     work_bits: u32,
@@ -139,8 +140,8 @@ impl Brahms {
         }
     }
 
-    /// Returns the view size that follows from the length of the certified membership list, unless
-    /// a fixed size is configured.
+    /// Returns the configured view size. If none is configured, computes the size from the number
+    /// of members on the certified membership list.
     fn listed_size(&self, post: &Post) -> usize {
         match self.fixed_size {
             0 => size_for(post.members().len() as f64),
@@ -180,8 +181,8 @@ impl Brahms {
             self.floods += 1;
             return;
         }
-        // A push needs a ticket, and tickets only target members on the membership list. An
-        // observer therefore never receives pushes and must not wait for them.
+        // Do not wait for pushes if we are an observer. Pushes are only sent to members on the
+        // membership list, so an observer never receives any.
         let has_pushes = !pushed.is_empty() || !post.is_listed(&post.me);
         if usize::from(has_pushes) + usize::from(!pulled.is_empty()) < self.refresh {
             return;
@@ -269,8 +270,9 @@ impl Sampler for Brahms {
         let round = post.now.0 / post.period.0;
         self.resize(post);
         if self.rounds == 0 {
-            // Seed the sample from the list. Faulty members advertise all their ids at once, and
-            // would otherwise dominate it early on.
+            // Initialise the sample with random members from the membership list. Otherwise faulty
+            // members would dominate the early sample, because they advertise all their ids at
+            // once.
             for _ in 0..SKETCH_MAX {
                 let drawn = post.draw(|_| true);
                 drawn

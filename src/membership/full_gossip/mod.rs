@@ -50,8 +50,8 @@ pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     make: |setup| Box::new(FullGossip::new(&setup)),
 };
 
-/// The maximum number of broadcast ids in an offer or request. It equals the limit on how many
-/// broadcasts we request at once because of one member's offers.
+/// The maximum number of broadcast ids in one offer or request. It equals the number of missing
+/// broadcasts that we track for one offering member.
 const NAMES_MAX: usize = wants::WANTS_MAX;
 
 /// The only timer. It triggers a round of offers and overdue requests.
@@ -83,17 +83,18 @@ const SERVED_SHARE: Share = Share {
     bytes: 8 << 20,
 };
 
-/// The state kept for each listed member.
+/// The state that we keep for each member on the membership list.
 #[derive(Debug)]
 struct Peer {
     identity: PublicKey,
     is_up: bool,
     is_suspected: bool,
-    /// The peer has been offered all stored messages before this position in the store.
+    /// A position in our message store. We have already told the peer about (offered it) all
+    /// broadcasts that are stored before this position.
     told: u64,
-    /// A position in our message store. The peer may have missed our own broadcasts before this
-    /// position, because its link was down. We normally send our own broadcasts without offering
-    /// them, but these are offered too.
+    /// The end of our message store at the time when the peer's link came up. The peer may have
+    /// missed our own broadcasts before this position, so we offer it their ids. Our later
+    /// broadcasts need no offer, because we send them to the peer directly.
     own_until: u64,
     seen: Seen,
     of_link: Budget,
@@ -260,7 +261,8 @@ impl FullGossip {
         }
     }
 
-    /// Delivers and stores a new, verified broadcast whose author is a listed member.
+    /// Delivers and stores a new broadcast. Its signature has been verified, and its author is on
+    /// the membership list.
     fn payload(
         &mut self,
         now: Time,
@@ -388,8 +390,8 @@ impl FullGossip {
     }
 
     fn close(&mut self, kind: Kind, content: Bytes) -> Envelope {
-        // Only broadcasts increment the counter, because offers and requests are never identified
-        // by their counter.
+        // Only broadcasts increment the counter, because it is part of a broadcast's id. Offers and
+        // requests need no id.
         if kind == Kind::Payload {
             self.counter = self.counter.saturating_add(1);
         }

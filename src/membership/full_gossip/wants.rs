@@ -11,7 +11,7 @@ use super::super::envelope::Name;
 use crate::committee::MemberId;
 use crate::machine::{Span, Time};
 
-/// The maximum number of missing broadcasts that we track because of one member's offers. Further
+/// The maximum number of missing broadcasts that one member's offers can add to our table. Further
 /// offers from that member are dropped.
 pub(super) const WANTS_MAX: usize = 64;
 
@@ -83,8 +83,9 @@ impl Wants {
         }
     }
 
-    /// For each request that has timed out, chooses the next member that offered the broadcast and
-    /// for which `is_up` is true. Returns the new requests, grouped by member.
+    /// Retries each request that has timed out. The retry goes to the next member that offered the
+    /// broadcast, skipping members for which `is_up` is false. Returns the new requests, grouped by
+    /// member.
     pub(super) fn overdue(
         &mut self,
         now: Time,

@@ -53,12 +53,13 @@ const RESERVE_AT: u8 = 3;
 const SHUFFLED: (usize, usize) = (3, 4);
 /// The size of the largest message, which is a shuffle.
 const MESSAGE_BYTES_MAX: usize = 13 + 32 * (1 + SHUFFLED.0 + SHUFFLED.1);
-/// How many neighbour requests we make after losing a neighbour before waiting for the next round.
+/// How many peers we ask to become our neighbour after we have lost one. If none of them accepts,
+/// we wait for the next round.
 const TRIES_MAX: usize = 32;
 /// The timeout for a neighbour request.
 const PATIENCE: Span = Span::from_ms(2_000);
-/// A neighbour is dropped when its heartbeat acknowledgements are too far behind. Both limits must
-/// be reached: a number of rounds and a duration.
+/// How far a neighbour may fall behind in acknowledging our heartbeats, as a number of rounds and
+/// as a duration. The neighbour is dropped once it has reached both limits.
 const LAG_MAX: (u64, Span) = (4, Span::from_ms(10_000));
 
 /// Creates the overlay with default parameters.
@@ -86,9 +87,9 @@ enum Message {
     Refuse,
     /// The sender has removed the receiver as a neighbour.
     Disconnect { is_leaving: bool },
-    /// A shuffle that travels along a random walk. It contains the number of steps left, and peers
-    /// for the passive view of the member where the walk ends. The first of those peers started the
-    /// walk.
+    /// An exchange of known peers, which is forwarded along a random walk. The fields are the
+    /// number of steps left and a list of peers. The member at the end of the walk adds these peers
+    /// to its passive view. The first peer in the list started the walk.
     Shuffle(u8, Vec<MemberId>),
     /// The peers returned in exchange for a shuffle.
     Shuffled(Vec<MemberId>),
@@ -279,8 +280,8 @@ impl HyParView {
         }
         match self.onwards(left, [from, newcomer], post) {
             Some(next) => post.send(next, Part::Mesh, &Message::ForwardJoin(newcomer, left - 1)),
-            // This random walk ended early, so we are still close to the joining member in the
-            // graph. Do not connect to it, because that edge would only form a triangle.
+            // Do not connect to the joining member. The random walk ended early, so we are only a
+            // few hops from that member, and the new edge would just form a triangle.
             None if left > 0 => {}
             None if post.is_reached(&newcomer) && !self.active.contains_key(&newcomer) => {
                 self.accept(newcomer, false, post);
@@ -389,8 +390,8 @@ impl Mesh for HyParView {
         }
         self.beat(post);
         self.shuffle(post);
-        // If all other members' active views are full, the last place in ours may stay empty
-        // forever, so try to fill that place only once per round.
+        // Try to fill the last free place in our active view only once per round. It may never be
+        // filled, because all other members' active views may be full.
         let is_short = self.active.len() + 1 < self.sizes.0 || self.active.is_empty();
         self.tries = if is_short { self.sizes.0 } else { 1 };
         self.fill(post);

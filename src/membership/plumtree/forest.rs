@@ -29,8 +29,7 @@ use crate::membership::{OverlayFaultKind, OverlayOutput, OverlayReport};
 
 /// The maximum number of broadcast ids in one message.
 pub(super) const NAMES_MAX: usize = WANTS_OF_ONE_MAX;
-/// The maximum number of broadcast ids that we offer to a peer that is not a neighbour. We accept
-/// no more than this from such a peer either.
+/// The maximum number of broadcast ids in an offer to or from a peer that is not our neighbour.
 const RECALLED_MAX: usize = 8;
 /// The average number of rounds between offers to a random non-neighbour.
 const RECALL_EVERY: usize = 4;
@@ -41,8 +40,9 @@ const TREE_LIFE: Span = Span::from_ms(30_000);
 /// How long a member batches offers of broadcasts before it sends them to a neighbour. This delay
 /// applies if the member's id is lower than the neighbour's.
 const OFFER_AFTER: Span = Span::from_ms(150);
-/// How long a member batches offers of broadcasts if its id is higher than the neighbour's. The
-/// neighbour sends its offers first, and they usually show that ours are not needed.
+/// How long a member batches offers of broadcasts before it sends them to a neighbour with a lower
+/// id. The delay is longer so that the neighbour's offers arrive first. They usually show that the
+/// neighbour already has these broadcasts.
 const ANSWER_AFTER: Span = Span::from_ms(500);
 /// How long we wait for our parent to deliver a broadcast that another neighbour has offered.
 const PULL_AFTER: Span = Span::from_ms(250);
@@ -70,8 +70,9 @@ const SERVED_SHARE: Share = ORIGIN_SHARE;
 pub(super) enum Message {
     /// The sender has these broadcasts.
     Offer(Vec<Name>),
-    /// Requests each listed broadcast, and subscribes to that broadcast's tree. Each id comes with
-    /// a counter, and the subscription covers only broadcasts with a higher counter.
+    /// Requests the listed broadcasts, and makes the sender a child of the receiver in their
+    /// broadcast trees. Each id comes with a counter. From then on, the receiver forwards the
+    /// tree's broadcasts that have a higher counter.
     Graft(Vec<(Name, u64)>),
     /// The reply to a scout, the small message that announces a new tree. It makes the receiver our
     /// parent, and requests all broadcasts of the tree from its start.
@@ -88,10 +89,11 @@ pub(super) enum Message {
 struct Tree {
     first: u64,
     parent: Option<MemberId>,
-    /// Until this time, broadcasts that the new parent offers may already be in flight, so we do
-    /// not pull them.
+    /// Until this time, we do not request broadcasts that our new parent offers, because the parent
+    /// may already be sending them.
     adopting: Time,
-    /// The former parent whose prune is not yet confirmed, and the deadline for that.
+    /// A former parent that we have asked to stop sending (with a prune message), and the deadline
+    /// for its confirmation.
     leaving: Option<(MemberId, Time)>,
     /// Our children in this tree, each with a counter. A child is sent only the broadcasts with a
     /// higher counter.
@@ -152,8 +154,8 @@ pub(super) struct Forest {
     wants: Wants,
     /// The earliest time at which an offer or pull is due.
     due: Option<Time>,
-    /// The position that the message store had reached one round ago. Every member should by now
-    /// have the broadcasts that were stored before it.
+    /// The end position of the message store one round ago. Broadcasts before this position are old
+    /// enough that every member should have received them.
     settled: u64,
     /// The rate limiter for each neighbour's requests for broadcasts. It is kept when the neighbour
     /// disconnects, so that reconnecting does not reset the limit.
@@ -360,8 +362,8 @@ impl Forest {
         let mut moved = BTreeSet::new();
         for name in self.wants.due(post.now).0 {
             if let Some(holder) = self.pull(name, &mut moved, post) {
-                // The new parent may be behind the old one, so tell it which broadcasts we do not
-                // need.
+                // Tell the new parent the highest counter that we have seen. It may lag behind our
+                // old parent, and would otherwise forward broadcasts that we already have.
                 let above = self.origin(name.0).highest;
                 grafts.entry(holder).or_default().push((name, above));
             }
@@ -455,9 +457,9 @@ impl Forest {
 
     /// Returns the peer from which to request the broadcast `name` now, if any.
     ///
-    /// `moved` identifies, by their senders, the trees in which we have already chosen a new parent
-    /// during this tick. We must not prune such a parent yet, because we have not sent it our graft
-    /// message.
+    /// `moved` lists the broadcast trees in which we have already chosen a new parent during this
+    /// tick. Each tree is identified by the member at its root. We must not replace such a parent
+    /// yet, because we have not even sent it our request to attach (the graft message).
     fn pull(
         &mut self,
         name: Name,
@@ -484,7 +486,8 @@ impl Forest {
                 return None;
             }
             (Some(parent), _) => {
-                // Links preserve order, so once the prune is confirmed no payload is in flight.
+                // Ask the old parent to stop sending, and wait for its confirmation. Links preserve
+                // order, so no duplicate payload can arrive after the confirmation.
                 post.send(parent, Part::Tree, &Message::Prune(name));
                 want.due = post.now + PATIENCE;
                 (tree.parent, tree.leaving) = (None, Some((parent, want.due)));
@@ -577,15 +580,16 @@ impl Forest {
         let budget = &mut self.origin(origin).budget;
         let fits = budget.take(post.now, bytes, ORIGIN_SHARE);
         post.stats.dropped += u64::from(!fits);
-        // Blame the author only if it sent the message to us directly. A relay could have saved up
-        // the author's messages to release them all at once.
+        // Blame the author only if it sent the message to us directly. Otherwise a relaying peer
+        // could frame the author by holding back its messages and releasing them all at once.
         if !fits && from == origin {
             post.fault(origin, OverlayFaultKind::Flood);
         }
         fits
     }
 
-    /// Returns the state for the broadcasts of a listed member, creating it if necessary.
+    /// Returns the state that we keep about the broadcasts of the member `id`, creating it if
+    /// necessary.
     fn origin(&mut self, id: MemberId) -> &mut Origin {
         self.origins.entry(id).or_default()
     }

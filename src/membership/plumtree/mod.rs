@@ -108,9 +108,9 @@ impl Plumtree {
         }
     }
 
-    /// Installs a membership list that several overlay instances share, without copying it. Callers
-    /// of this method create links on demand, so every member is assumed to be reachable until the
-    /// caller reports otherwise.
+    /// Installs a membership list without copying it, so that several overlay instances can share
+    /// one list. Every member is assumed to be reachable until the caller reports otherwise,
+    /// because callers of this method open links only when they are needed.
     pub(crate) fn share(&mut self, now: Time, list: Arc<Directory>, out: &mut Vec<OverlayOutput>) {
         self.step(now, out, |this| {
             this.post.presume_links();

@@ -41,8 +41,9 @@ const LINK_SHARE: Share = Share {
     messages: 2048,
     bytes: 32 << 20,
 };
-/// The total rate limit for random walks and probes that we forward for others. It is well below
-/// [`LINK_SHARE`], so that no peer can make us flood a third one.
+/// The rate limit for random walks and probes that we forward on behalf of all other peers
+/// together. It is well below [`LINK_SHARE`], so a faulty peer cannot make us exceed another peer's
+/// rate limit.
 const ERRAND_SHARE: Share = Share {
     messages: 512,
     bytes: LINK_SHARE.bytes,
@@ -86,8 +87,8 @@ impl Part {
     }
 }
 
-/// The context through which the broadcast trees and the protocol that chooses neighbours look up
-/// peers and send messages.
+/// Gives access to the known peers and sends messages to them. Both the broadcast trees and the
+/// protocol that chooses neighbours use it.
 pub(crate) struct Post {
     /// The id of this member or observer.
     pub(crate) me: MemberId,
@@ -113,8 +114,9 @@ pub(crate) struct Post {
     /// reachable.
     up: Option<BTreeSet<MemberId>>,
     down: BTreeSet<MemberId>,
-    /// When the rate limiters were last discarded, and the limiters themselves. Each peer,
-    /// identified by its index, has one for relayed frames (`true`) and one for one-hop frames.
+    /// The time at which the rate limiters were last discarded, and the rate limiters. The map's
+    /// key is a peer's index and a flag, which is `true` for relayed frames and `false` for frames
+    /// that travel only one hop.
     budgets: (Time, BTreeMap<(Place, bool), Budget>),
     errands: Budget,
     faulted: BTreeMap<MemberId, Time>,
@@ -194,8 +196,8 @@ impl Post {
         ids.partial_shuffle(&mut self.rng, count).0.to_vec()
     }
 
-    /// Adds `id` as a neighbour. The caller must already have sent `id` the message that announces
-    /// this.
+    /// Adds `id` as a neighbour. The caller must already have told that peer that it is being
+    /// added.
     pub(crate) fn attach(&mut self, id: MemberId) {
         self.changes.push((id, true));
     }

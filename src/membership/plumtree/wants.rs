@@ -82,8 +82,8 @@ impl Wants {
         self.wants.get_mut(name)
     }
 
-    /// Returns the broadcasts that should be requested at `now`, and the earliest time at which one
-    /// of the others should be.
+    /// Returns the missing broadcasts that are due to be requested at `now`. Also returns the time
+    /// at which the next of the remaining broadcasts is due.
     pub(super) fn due(&self, now: Time) -> (Vec<Name>, Option<Time>) {
         let due = self.wants.iter().filter(|(_, want)| want.due <= now);
         let later = self.wants.values().map(|want| want.due);

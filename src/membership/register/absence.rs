@@ -28,9 +28,10 @@ pub struct Absence {
 }
 
 impl Absence {
-    /// Builds the evidence against `member`. It groups the accusations by incarnation number, and
-    /// uses the latest group that has at least [`ACCUSERS_MIN`] accusers. One accuser is not
-    /// enough, because it could have invented the number.
+    /// Builds the evidence against `member` from `accusations`. Each accusation names an
+    /// incarnation number of the accused, as in SWIM. The evidence uses the highest number that at
+    /// least [`ACCUSERS_MIN`] accusers name, because a single accuser could have invented its
+    /// number.
     pub fn of(member: MemberId, accusations: &[Accusation]) -> Option<Self> {
         let mut by_incarnation: BTreeMap<u64, BTreeMap<MemberId, Signature>> = BTreeMap::new();
         let is_against = |one: &&Accusation| one.accused == member && one.accuser != member;

@@ -28,20 +28,23 @@ pub const MOVED_BYTES_MAX: usize = 16 << 10;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Act {
-    /// Registers a client key under the given name, as a client of the member that signs this
-    /// operation.
+    /// Registers a client's key under the given name. The client belongs to the member that signs
+    /// this operation.
     ListClient(String, Consent),
     /// Revokes the signer's client with the given name.
     StrikeClient(String),
-    /// Proposes that the application execute this operation on behalf of all members, and approves
-    /// the proposal. If the ballot is already open, this only approves it.
+    /// Proposes a vote on this application operation, and casts the signer's vote in favour. If the
+    /// vote passes, the application executes the operation on behalf of all members. If the ballot
+    /// is already open, this only casts the vote.
     MoveApplication(Bytes),
-    /// Proposes to exclude a member, with evidence that it is unresponsive, and approves the
-    /// proposal. If the ballot is already open, this only approves it.
+    /// Proposes to exclude an unresponsive member, and casts the signer's vote in favour. The field
+    /// is the evidence that the member does not respond. If the ballot is already open, this only
+    /// casts the vote.
     MoveAbsence(Absence),
 }
 
-/// A client's signed consent to be registered under a name by one particular member, on one chain.
+/// A client's signed consent to being registered. It is valid only for one client name, one
+/// registering member and one chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Consent {
     /// The client's public key.
@@ -51,14 +54,16 @@ pub struct Consent {
 }
 
 impl Consent {
-    /// Returns the bytes that a key signs to become the client `name` of `member`.
+    /// Returns the bytes that a client signs to consent to being registered by `member` under
+    /// `name`.
     pub fn statement(chain: &Digest, member: &str, name: &str) -> SignBytes {
         SignBytes::of_client(chain)
             .bytes(member.as_bytes())
             .bytes(name.as_bytes())
     }
 
-    /// Signs the agreement of `secret` to become the client `name` of `member`.
+    /// Signs, with the client's key `secret`, its consent to being registered by `member` under
+    /// `name`.
     pub fn make(chain: &Digest, member: &str, name: &str, secret: &SecretKey) -> Self {
         Self {
             key: secret.public(),

@@ -141,9 +141,9 @@ impl Register {
         Ok(self.standing_of(&ballot))
     }
 
-    /// Makes room for a request to join from `id`: if the table of pending requests is full,
-    /// returns the request to evict. Fails if the table is full and members have voted on every
-    /// request in it.
+    /// Returns the pending request to evict so that the applicant `id` can ask to join, or `None`
+    /// if there is room. Only a request that nobody has voted on can be evicted, so this fails if
+    /// the table is full and every request has votes.
     fn giving_way(&self, height: Height, id: &MemberId) -> Result<Option<MemberId>, Refusal> {
         let stays = |asked: &Asked| !asked.is_over(height);
         let standing = self.requests.iter().filter(|(_, asked)| stays(asked));
@@ -162,8 +162,8 @@ impl Register {
         oldest.map(|(id, _)| Some(*id)).ok_or(Refusal::Full)
     }
 
-    /// Removes a request to join. Also removes the ballot on it, unless a member opened that
-    /// ballot.
+    /// Removes an applicant's request to join. The ballot on admitting the applicant is removed
+    /// too, unless a member proposed the admission.
     pub(super) fn drop_request(&mut self, id: &MemberId) {
         if let Some(asked) = self.requests.remove(id) {
             let ballot = Motion::Invite(asked.identity).ballot();
@@ -242,9 +242,9 @@ impl Register {
         }
     }
 
-    /// Returns whether the current or the next view still depends on the member. That is the case
-    /// if the member is on the current committee, or was a candidate when that committee or the
-    /// next one was drawn.
+    /// Returns whether the current or the next view still depends on the member `id`. That is the
+    /// case if it is on the current committee, or was a candidate in the draw of the current or the
+    /// next committee.
     fn is_counted_on(&self, id: &MemberId) -> bool {
         let is_seated = self.members.get(id).is_some_and(|member| member.is_seated);
         let has = |footing: &super::Footing| footing.members.contains_key(id);
@@ -321,9 +321,9 @@ impl Register {
         Ok(Done::Effective)
     }
 
-    /// Changes the signer's identity key. The member gets a new entry, which keeps its serial
-    /// number and its eligibility for committees. The old entry is handled as if that member were
-    /// leaving.
+    /// Changes the signer's identity key. A member's id is derived from that key, so the member
+    /// gets a new entry. It keeps its serial number and stays eligible for committees. The old
+    /// entry is treated like a member that leaves.
     fn rename(
         &mut self,
         place: &Place<'_>,
@@ -431,9 +431,9 @@ impl Register {
         Ok(Done::Effective)
     }
 
-    /// Handles a committee member's request for a new consensus key. The request does not contain
-    /// the key, because each committee member generates one during the view change that follows.
-    /// The chain therefore never certifies a key whose secret nobody holds.
+    /// Handles a committee member's request for a new consensus key. The request triggers a view
+    /// change, during which each committee member generates a new key. The request itself contains
+    /// no key, so the chain never records a key whose secret nobody holds.
     fn renew(&mut self, place: &Place<'_>, signer: &PublicKey) -> Result<Done, Refusal> {
         let id = self.voter(signer)?;
         let member = &self.members[&id];

@@ -69,7 +69,8 @@ pub enum Deed {
     Identity(MemberId),
     /// The member's certified consensus key changed to this one.
     Key(PublicKey),
-    /// A client was added to (`true`) or removed from the list of clients that may submit.
+    /// A client was added to the list of clients that may submit transactions (`true`), or removed
+    /// from that list (`false`).
     Client(PublicKey, bool),
     /// The rules for the next view changed.
     Rules,

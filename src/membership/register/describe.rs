@@ -35,9 +35,9 @@ pub(crate) fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value)
     shown
 }
 
-/// Returns the keys that `operation` refers to. If it proposes another operation for a vote,
-/// returns the keys of that operation. The callback `keys` extracts the keys from an application
-/// operation.
+/// Returns the state keys that `operation` refers to. If `operation` proposes a vote on an
+/// application operation, returns the keys of the proposed operation. The callback `keys` extracts
+/// the keys from an application operation.
 pub(crate) fn operation_keys(operation: &[u8], keys: impl Fn(&[u8]) -> Vec<Bytes>) -> Vec<Bytes> {
     if !is_own(operation) {
         return keys(operation);

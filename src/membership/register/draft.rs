@@ -39,8 +39,8 @@ pub(crate) enum Course {
     Register,
 }
 
-/// The pending changes to member and client names, and to ballots on application operations, while
-/// a block is processed.
+/// The first pass over a block, which runs before the application. It collects changes to the names
+/// of members and clients, and to the ballots on application operations.
 pub(crate) struct Draft<'a> {
     register: &'a Register,
     verifier: &'a Verifier,

@@ -53,16 +53,17 @@ impl Status {
     }
 }
 
-/// A consensus key that the chain certifies, together with the view and block that its proofs refer
-/// to.
+/// A member's consensus key as recorded on the chain. It includes the view and the block digest
+/// that were signed together with the key, which are needed to verify its proofs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certified {
     /// The key and its proofs.
     pub proof: KeyProof,
     /// The view for which the key's proofs were signed. It is 0 for a key given at admission.
     pub view: ViewId,
-    /// The digest of the block that selected the key's committee, which the proofs also cover. It
-    /// is zero for a key given at admission.
+    /// The digest of the block that announced the committee for which this key was created. The
+    /// key's proofs sign this digest. It is zero for a key that the member supplied when it was
+    /// admitted.
     pub assemble: Digest,
 }
 

@@ -78,13 +78,14 @@ pub const LIST_BYTES_MAX: usize = 768 << 10;
 pub struct Place<'a> {
     /// The height of the operation's block.
     pub height: Height,
-    /// The digests of recent blocks, one of which a joining member must cite to show that it has
+    /// The digests of recent blocks. A joining member must cite one of them to show that it has
     /// caught up.
     pub marks: &'a Marks,
     /// The size limits of proposals, needed to check evidence.
     pub bounds: &'a Bounds,
-    /// The maximum distance between a proposal's height and the height of the block certificate
-    /// that it carries. It is needed to check evidence of faults.
+    /// Each proposal carries the certificate of an earlier block. This is the maximum number of
+    /// blocks by which the proposal may be ahead of that certificate. It is needed to check
+    /// evidence of faults.
     pub ahead_max: u32,
     /// The scheme used to verify signatures.
     pub verifier: &'a Verifier,
@@ -365,9 +366,9 @@ impl Register {
         Majority::of(voters.count())
     }
 
-    /// Returns whether `client` may submit application operations. On a version 2 ledger, a voting
-    /// member always may. A key does not get this permission just because a member has registered
-    /// it as its client.
+    /// Returns whether the key `client` may submit application operations. On a version 2 ledger, a
+    /// voting member's identity key always may. Giving a key a client name does not by itself allow
+    /// the key to submit.
     pub fn is_client(&self, client: &PublicKey) -> bool {
         let listed = self.clients.as_ref();
         listed.is_none_or(|keys| keys.contains(client))
@@ -379,9 +380,9 @@ impl Register {
         self.clients.as_ref()
     }
 
-    /// Returns whether `key` may submit ledger operations. It must be the identity key of someone
-    /// who has an entry in the register, who has a pending request to join, or whose admission is
-    /// being voted on.
+    /// Returns whether `key` may submit ledger operations. It must be the identity key of a member
+    /// or an applicant. Members include those that are invited, leaving or excluded. An applicant
+    /// has asked to join, or is the subject of an open ballot to admit it.
     pub fn knows(&self, key: &PublicKey) -> bool {
         let id = MemberId::of(key);
         let is_newcomer = |ballot: &Ballot| ballot.motion.newcomer() == Some(key);

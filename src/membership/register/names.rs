@@ -135,8 +135,8 @@ impl Names {
         };
         let clients = self.present.iter().filter(|(_, old)| old.client.is_some());
         let clients = clients.map(|(key, old)| (*key, holder(old.number, old.client.clone())));
-        // Process identity keys last, so that a client key that has become a member's identity key
-        // stops being a client.
+        // Process identity keys last. If a client's key has become a member's identity key, the
+        // member's name then replaces the client's name.
         let identities = voters
             .values()
             .map(|m| (m.identity, holder(m.number, None)));
@@ -171,8 +171,8 @@ impl Names {
             let give = || give(&mut self.taken, &voter.name, *number);
             called.entry(*number).or_insert_with(give);
         }
-        // Record the name that a replacement member will inherit right away, because the current
-        // holder may leave before the replacement has caught up.
+        // A member that replaces another one inherits its name. Record that name now, because the
+        // old member may leave before the new one has caught up.
         let mut before = std::mem::take(&mut self.heirs);
         let counts =
             |member: &&Member| member.status.has_vote() || member.status == Status::Invited;
@@ -258,13 +258,13 @@ fn numbered(number: u32) -> String {
     format!("member#{number}")
 }
 
-/// The founders' names, indexed by their serial numbers. A version 1 ledger needs them because it
-/// stores no names.
+/// The founders' names, indexed by their serial numbers. They are kept for version 1 ledgers, which
+/// do not store the names by which applications know members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Founders(Arc<[String]>);
 
-/// Any two values compare as equal. The chain id determines the founders, and a comparison of two
-/// registers already covers the chain id.
+/// Always returns true, so that this field is ignored when two membership registers are compared.
+/// The comparison already covers the chain id, which determines the founders.
 impl PartialEq for Founders {
     fn eq(&self, _: &Self) -> bool {
         true

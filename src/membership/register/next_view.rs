@@ -142,8 +142,8 @@ impl Register {
             let Some(member) = self.members.get_mut(&seat.member) else {
                 continue;
             };
-            // The member may have rejoined with a newer key after the list for this committee was
-            // fixed. It then keeps the newer key, because it does not have the secret for the key
+            // Do not overwrite a newer key. The member may have rejoined with a new key after this
+            // committee's candidates were fixed, and it then no longer has the secret for the key
             // in this block.
             let stake = self.base.members.get_mut(&seat.member);
             let before = stake.map(|stake| std::mem::replace(&mut stake.key, fresh.key));

@@ -36,9 +36,9 @@ pub struct Request {
     pub address: String,
     /// The applicant's tags, which must satisfy [`is_tags`].
     pub tags: Vec<String>,
-    /// The applicant's consensus key, certified by the identity key that signs the transaction. A
-    /// key's proofs cover a chain, a view and the digest of the block that selected the committee.
-    /// An applicant uses this chain, view 0 and an all-zero digest.
+    /// The applicant's consensus key, signed with the same identity key as the transaction. The
+    /// key's proofs normally sign the chain id, a view and the digest of the block that selected a
+    /// committee. An applicant is on no committee yet, so it signs view 0 and an all-zero digest.
     pub key: KeyProof,
 }
 
@@ -49,12 +49,13 @@ pub enum Motion {
     Invite(PublicKey),
     /// Removes a member.
     Exclude(MemberId),
-    /// Replaces the given member with the holder of the given identity key, who gets the same
-    /// weight. The old member leaves once the new one has caught up.
+    /// Replaces the given member with a new member that has the given identity key. The new member
+    /// gets the old one's weight, and the old member leaves once the new one has caught up.
     Replace(MemberId, PublicKey),
     /// Sets a member's weight in committee draws.
     Weight(MemberId, u32),
-    /// Adds a client to (`true`) or removes it from the list of clients that may submit.
+    /// Adds a client to the list of clients that may submit transactions (`true`), or removes it
+    /// from that list (`false`).
     Client(PublicKey, bool),
     /// Changes the rules for committees, starting with the next view.
     Rules(ViewRules),

@@ -26,9 +26,10 @@ pub const ROW_KEYS: [&[u8]; 5] = [
     b"register-threshold",
 ];
 
-/// The database keys for the second and later pieces of the row that stores the clients. On a
-/// version 2 ledger, that row can exceed the size limit of a database value, so it is split. Every
-/// key is written even if its piece is empty, so that no stale piece remains when the row shrinks.
+/// The database keys for the extra pieces of the client list. On a version 2 ledger, the row that
+/// stores the clients can exceed the size limit of a database value, so it is split into pieces.
+/// Every key is written even if its piece is empty, so that no stale piece remains when the row
+/// shrinks.
 pub(crate) const CONTINUED_KEYS: [&[u8]; 7] = [
     b"register-clients-1",
     b"register-clients-2",

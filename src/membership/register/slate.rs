@@ -50,7 +50,8 @@ pub enum CommitteeError {
     /// The candidates are not valid for a draw, for example because there are none.
     #[error("{0}")]
     Draw(#[from] DrawError),
-    /// No permitted committee size meets the configured risk.
+    /// No permitted committee size keeps the risk of drawing too many faulty members within the
+    /// configured limit.
     #[error("{0}")]
     Risk(#[from] RiskError),
 }

@@ -32,9 +32,10 @@ use crate::crypto::{Digest, Domain, Hasher, PublicKey, SecretKey, SignBytes};
 /// The maximum total size of the dealings in one generation. The largest committee needs less.
 pub const DEALINGS_BYTES_MAX: usize = 3 << 20;
 
-/// If a new committee must generate a threshold key, its deadline to respond is multiplied by this
-/// factor. The extra time is needed because each of the three stages needs a transaction from every
-/// member. If all members respond, key generation takes only a few blocks.
+/// A new committee has a limited number of blocks in which to send its keys. If it must also
+/// generate a threshold key, that limit is multiplied by this factor, because each of the three
+/// stages needs a transaction from every member. If all members respond, key generation takes only
+/// a few blocks.
 pub(super) const STEPS_TIMES: u32 = 16;
 
 /// The current stage of key generation.
@@ -126,7 +127,8 @@ impl Generation {
         self.sizes().n - self.sizes().f
     }
 
-    /// Returns how many dealings are accepted: up to 2f + 1, so that f + 1 remain if f are invalid.
+    /// Returns how many dealings (members' contributions to the key) are accepted. The limit is
+    /// 2f + 1, so that f + 1 valid dealings remain even if f are invalid.
     fn dealings_max(&self) -> usize {
         (2 * self.sizes().f + 1).min(self.keys.len())
     }
@@ -245,9 +247,10 @@ impl Generation {
         }
     }
 
-    /// Processes one member's complaints about the shares that it received. Processing stops at the
-    /// first invalid complaint, and that member then does not count as holding a share. Dealers
-    /// against which it had already made a valid complaint remain disqualified.
+    /// Processes one member's complaints about the secret shares that it received. Each valid
+    /// complaint disqualifies the share's sender (the dealer). Processing stops at the first
+    /// invalid complaint, and the complaining member then does not count as holding a share. Its
+    /// earlier valid complaints still apply.
     fn judge(&mut self, receivers: &[Receiver], seat: u16, complaints: &[Complaint]) -> Done {
         let place = receivers.iter().position(|receiver| receiver.seat == seat);
         let place = place.expect("a member that checks its shares must have published a key");
@@ -338,9 +341,9 @@ impl ThresholdKey {
         self.degree + 1
     }
 
-    /// Returns whether at least n − f of the members that hold a share appear in the committee
-    /// `seats` with their new consensus key. A member that keeps an older key does not count,
-    /// because it no longer has the secret from which its share is derived.
+    /// Returns whether at least n − f members of the committee `seats` can use their share of this
+    /// key. A share is derived from the member's new consensus key. A member that joins the
+    /// committee with an older key no longer has that secret, so it does not count.
     pub fn is_held(&self, seats: &[NextSeat]) -> bool {
         let sizes = Sizes::of(seats.len());
         let is_holder = |(seat, _): &(u16, &NextSeat)| self.holders.contains(seat);
@@ -406,8 +409,8 @@ impl Register {
         self.threshold.as_ref()
     }
 
-    /// Returns whether the ledger needs threshold keys. It does if a committee is a random sample
-    /// of the members, whether that is the current committee or a future one.
+    /// Returns whether the ledger needs threshold keys. It needs them if the current or a future
+    /// committee is a random sample of the members, rather than all of them.
     pub fn needs_threshold(&self) -> bool {
         let is_sample = |footing: &Footing| footing.is_everyone() == Ok(false);
         let frozen = self.frozen.as_ref();
@@ -423,8 +426,8 @@ impl Register {
         generation.is_some_and(|generation| generation.stage(height) != Stage::Over)
     }
 
-    /// Returns how many blocks the next committee has to send its new keys, counted from the block
-    /// that selected it.
+    /// Returns the deadline by which the next committee's members must send their new keys. It is a
+    /// number of blocks, counted from the block that selected the committee.
     pub fn answer_blocks(&self) -> u64 {
         let blocks = u64::from(self.base.rules.assemble_blocks);
         match self.generation {

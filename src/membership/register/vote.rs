@@ -69,8 +69,9 @@ impl Register {
             true => votes >= majority.needed,
             false => majority.is_blocked_by(votes),
         };
-        // When members leave, fewer votes are needed, so the votes already cast may now decide the
-        // ballot. A member may then repeat its vote to close the ballot.
+        // A member may repeat its vote if that closes the ballot. This can be necessary after
+        // members have left, because fewer votes are then needed, and the votes already cast may be
+        // enough.
         if ballot.has_vote_of(number) && !(is_repeat && is_over) {
             return Err(Refusal::AlreadyVoted);
         }

@@ -218,11 +218,11 @@ impl Sampled {
         post.attach(from);
     }
 
-    /// Removes the peers whose probes failed, and starts new probes of:
+    /// Removes the peers whose probes failed, and starts new probes of these peers:
     ///
     /// - the `silent` peers, which did not respond to a pull
     /// - the next peer in the sample
-    /// - one more peer, which is alternately the next neighbour and the next of all peers that the
+    /// - one more peer, which is a neighbour in every other round, and otherwise any peer that the
     ///   sampler stores
     fn validate(&mut self, silent: Vec<MemberId>, post: &mut Post) {
         let (sample, held) = (self.sampler.sample(), self.sampler.held());
@@ -308,8 +308,9 @@ impl Mesh for Sampled {
     }
 
     fn merge(&mut self, id: MemberId, post: &mut Post) {
-        // Do not count this peer among the neighbours that we chose ourselves. It may have withheld
-        // the broadcast on purpose, to make us connect to it.
+        // Do not count this peer among the neighbours that we chose ourselves. It had a broadcast
+        // that we missed, but a faulty peer could have withheld that broadcast on purpose to make
+        // us connect to it.
         Gossip::Attach.send(id, post);
         self.attached(id, post);
     }

@@ -24,8 +24,8 @@ use crate::consensus::{ChoiceError, EngineFault, EngineInput, JournalRecord, PAY
 use crate::crypto::SecretKey;
 use crate::machine::{Span, Time, To};
 
-/// How often a member announces the height of its list. Members that are further ahead reply with
-/// the agreed change that it is missing.
+/// How often a member announces the height of its list. A member with a newer list replies with the
+/// next change that the announcing member is missing.
 const TELL_EVERY: Span = Span::from_ms(500);
 /// The maximum size of a message or record. Larger messages are ignored.
 const ENTRY_BYTES_MAX: usize = 16 << 20;
@@ -132,7 +132,8 @@ impl SharedList {
         let Some((place, entry)) = Entry::decode(bytes) else {
             return Ok(());
         };
-        // Reply to unlisted senders too, because this is how a new member learns that it was added.
+        // Reply even if the sender is not on the membership list, because this is how a new member
+        // learns that it was added.
         if let (Entry::Open(_), Some(agreed)) = (&entry, self.history.get(&place)) {
             let bytes = Entry::Agreed(agreed.clone()).encode(place);
             out.push(ListOutput::Send { to: from, bytes });
@@ -217,7 +218,8 @@ pub struct SharedListSetup {
     pub rule: EditRule,
     /// The initial list, or a later one that this member trusts.
     pub list: List,
-    /// This member's identity key. A member that is not listed follows the list without voting.
+    /// This member's identity key. If the key is not on the membership list, this member follows
+    /// the list's changes without voting.
     pub identity: SecretKey,
     /// The seed for all randomness. Keep it secret, and generate a new one for each start.
     pub seed: [u8; 32],
@@ -227,8 +229,9 @@ pub struct SharedListSetup {
 /// relies on the updated membership list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListOutput {
-    /// Make this record durable before performing any later action. On restart, supply the records
-    /// whose `place` is above the height of the initial list.
+    /// Make this record durable before performing any later action. After a restart, pass the saved
+    /// records to [`SharedList::start`]. Only those whose `place` (a list height) is above the
+    /// height of the initial list are needed.
     Save(JournalRecord),
     /// Send a message. Delivery need not be reliable.
     Send {
@@ -248,7 +251,7 @@ pub enum SharedListError {
     /// A proposal is already in progress. Try again after the height has increased.
     #[error("another proposal is in progress")]
     Busy,
-    /// The proposer is not listed, or the [`EditRule`] rejects its edits.
+    /// The proposer is not on the membership list, or the [`EditRule`] rejects its edits.
     #[error("the proposer is not in the member list, or is not allowed to make these edits")]
     NotAllowed,
     /// The list would be empty or too large, or the proposal is too large.

@@ -101,8 +101,9 @@ impl Round {
         self.handle(now, EngineInput::Submit(self.basis.item(proposal)), out);
     }
 
-    /// Records a listed member's report that `proposal` was agreed. With f + 1 matching reports, at
-    /// least one comes from a correct member, so the result is accepted.
+    /// Records that the member `from` reports `proposal` as the agreed result. The result is
+    /// accepted after f + 1 matching reports, because at least one of them comes from a correct
+    /// member.
     pub(super) fn count_claim(&mut self, from: MemberId, proposal: Bytes) {
         let digest = sha256(&[&proposal]);
         self.claims.insert(from, digest);

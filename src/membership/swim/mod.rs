@@ -163,8 +163,8 @@ impl Swim {
         }
     }
 
-    /// Installs the certified list like [`OverlayInput::Members`], but shares it instead of copying
-    /// it.
+    /// Installs the certified membership list, as [`OverlayInput::Members`] does, but shares the
+    /// list instead of copying it.
     pub(crate) fn list(&mut self, now: Time, members: Arc<Directory>, out: &mut Out) {
         let is_new = self.group.members != members;
         self.group.is_member = members.place(&self.seal.me()).is_some();
@@ -221,9 +221,9 @@ impl Swim {
                 if is_member {
                     self.hear(now, id, &head, records, out);
                 } else if let Some(own) = records.into_iter().find(accuses) {
-                    // Ignore gossip from an observer, unless it is an accusation against us. The
-                    // accuser may have shown it only to this observer, and we still have to refute
-                    // it.
+                    // Ignore gossip from an observer, unless it is an accusation against us. We
+                    // must refute such an accusation, and its author may have sent it only to this
+                    // observer.
                     self.merge(now, id, own, true, out);
                 }
                 if offers.is_empty() || self.may_check(now, id, 0) {
@@ -237,8 +237,9 @@ impl Swim {
         }
     }
 
-    /// Handles the rest of a packet after its gossip about members has been processed: its body and
-    /// its offers of broadcasts. `is_accused` is true if that gossip accused this member.
+    /// Handles a packet's body and its offers of broadcasts. The packet's gossip about members must
+    /// already have been processed. `is_accused` is true if that gossip contained an accusation
+    /// against us.
     fn packet(
         &mut self,
         now: Time,

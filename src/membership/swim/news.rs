@@ -34,16 +34,18 @@ use crate::membership::{
 const RIDING_MAX: usize = 8;
 /// The maximum number of records in the response to a pull. Later pulls fetch the rest.
 const PULLED_MAX: usize = 1_024;
-/// The number of bytes that one pull counts against the requester's rate limit. It is high because
-/// serving a pull scans the whole table, however small the response is.
+/// Each pull (a peer's request for missed updates) counts as this many bytes against the peer's
+/// rate limit. The value is high because we scan the whole table to respond, however small the
+/// response is.
 const PULL_BYTES: usize = 8 << 20;
-/// While we have updates queued for gossip, we pull other members' tables this many times less
-/// often. Their tables are expected to differ from ours during that time.
+/// While we have updates queued for gossip, the interval between our requests for other members'
+/// tables is multiplied by this factor. Tables are expected to differ while updates are still
+/// spreading.
 const BUSY: u64 = 6;
 /// The number of members that are told directly when this member leaves.
 const FAREWELLS: usize = 16;
-/// The number of statements and accusations accepted per signer and period. This is twice as many
-/// as a correct member can produce with the highest `probes` setting.
+/// The number of signed statements and accusations that we accept from one signer in one period. It
+/// is twice the number that a correct member can produce with the highest `probes` setting.
 const SIGNED_MAX: u64 = 36;
 
 /// The gossip state of this member.
@@ -53,8 +55,8 @@ pub(super) struct News {
     /// Our own tags, encoded as in a [`Word`].
     pub(super) tags: Box<[u8]>,
     pub(super) has_left: bool,
-    /// If we still have to refute an accusation, the incarnation number that our new one must
-    /// exceed.
+    /// The incarnation number in an accusation against us that we have not refuted yet. To refute
+    /// it, we must sign a higher number.
     refuted: Option<u64>,
     refuted_at: Option<Time>,
     pulled_at: Option<Time>,
@@ -137,8 +139,9 @@ impl Swim {
             }
             entry.record.word.clone_from(&record.word);
         }
-        // Accusations that we fetched from a peer's table may be stale, so take only one. More
-        // would count as confirmations and shorten the suspicion timeout.
+        // Take only one accusation from a record that we fetched from a peer's table, because it
+        // may be stale. Further accusations would count as confirmations and shorten the suspicion
+        // timeout.
         let most = if is_news { self.accusers_max() } else { 1 };
         let known = entry.record.accusers.len();
         for by in &record.accusers {
@@ -317,7 +320,8 @@ impl Swim {
         }
     }
 
-    /// Signs a new statement if our tags or our intention to leave differ from the last one.
+    /// Signs a new statement about this member if its tags have changed or it has decided to leave
+    /// since its last statement.
     pub(super) fn say_what_changed(&mut self) {
         if self.group.is_member && !self.is_true(&self.table.entry(self.seal.me()).record) {
             self.say();
@@ -400,9 +404,10 @@ impl Swim {
         }
     }
 
-    /// Responds to a peer that asks for the updates that it has missed. The table is divided into
-    /// hash buckets, and we send the records in the buckets where our tables differ. The
-    /// requester's own record and those of members that are not alive come first.
+    /// Responds to a peer that asks for the updates that it has missed. The membership table is
+    /// divided into hash buckets, and we send our records from every bucket whose hash differs from
+    /// the peer's. The record about the peer itself, and records about members that are not alive,
+    /// are sent first.
     pub(super) fn serve_pull(
         &mut self,
         now: Time,

@@ -66,8 +66,8 @@ pub(super) enum Body {
 /// A statement that a member signed about itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Word {
-    /// The member's incarnation number. Of two statements, the greater one wins. Numbers start at
-    /// 1, because 0 means that a member has signed nothing.
+    /// The member's incarnation number. A statement with a higher number replaces one with a lower
+    /// number. Numbers start at 1, because 0 means that a member has signed nothing.
     pub(super) incarnation: u64,
     pub(super) has_left: bool,
     /// One `name=value` line per tag.
@@ -80,8 +80,8 @@ pub(super) struct Word {
 pub(super) struct Record {
     pub(super) member: MemberId,
     pub(super) word: Option<Word>,
-    /// The accusations against the incarnation in `word`. Because that incarnation is signed by the
-    /// member, an accuser cannot invent a higher one.
+    /// The accusations that the member did not respond. They refer to the incarnation number in
+    /// `word`, which the member itself signed, so an accuser cannot invent a higher number.
     pub(super) accusers: Vec<(MemberId, Signature)>,
 }
 
@@ -108,8 +108,8 @@ pub(super) struct Head {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Message<'a> {
     Packet(Head, Vec<Offer>, Vec<Record>),
-    /// A signed broadcast. If an id is given, the receiver must relay the broadcast to the members
-    /// that lie between itself and that id, in order of id.
+    /// A signed broadcast. If an id is given, the receiver must relay the broadcast to all members
+    /// whose ids lie between its own id and the given one.
     Payload(Option<MemberId>, &'a [u8]),
 }
 

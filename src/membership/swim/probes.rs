@@ -30,8 +30,8 @@ const ERRANDS_EACH_MAX: usize = 16;
 const ERRANDS_MAX: usize = 256;
 /// The maximum number of members waiting for an out-of-turn probe. Others wait for their turn.
 const URGENT_MAX: usize = 16;
-/// The maximum number of members examined per period while skipping those that are dead or have
-/// left.
+/// The maximum number of members that are considered in one period when choosing whom to probe. It
+/// bounds the work of skipping members that are dead or have left.
 const SKIPPED_MAX: usize = 256;
 
 /// The state of the failure detector.
@@ -61,8 +61,9 @@ struct Probe {
     /// we do not accuse the target when this probe fails.
     incarnation: u64,
     sent: Time,
-    /// The members that we asked to probe the target for us, each with whether it has sent a nack.
-    /// This is `None` until the direct probe times out.
+    /// The members that we asked to probe the target for us. Each has a flag that is set once that
+    /// member reports no response from the target (a nack). This is `None` until our direct probe
+    /// times out.
     helpers: Option<Vec<(MemberId, bool)>>,
 }
 
@@ -151,7 +152,7 @@ impl Swim {
             self.probes.feeder = None;
         }
         let Some(helpers) = &probe.helpers else {
-            return; // no fallback was tried, because we stalled or are an observer
+            return; // We tried no indirect probe, because we stalled or are an observer.
         };
         if !self.table.is_gone(&probe.target) {
             self.counts.probes_failed += 1;

@@ -233,8 +233,9 @@ impl Swim {
             let is_alive = |i: &usize| self.table.liveness(&id(*i)) == Liveness::Alive;
             let alive = (start..end).filter(is_alive).take(FAN_OUT);
             let head = alive.min_by_key(|i| !self.group.linked.contains(&id(*i)));
-            // The members before the chosen relay in this range are suspected or not connected, but
-            // may still be alive. The relay does not cover them, so send to them directly.
+            // Send directly to the members that precede the chosen relay in this range, because the
+            // relay forwards only to members after it. They were passed over as relays because they
+            // are suspected or not connected, but they may still be alive.
             for to in (start..head.unwrap_or(end)).map(id) {
                 if !self.table.is_gone(&to) {
                     self.send(to, bytes.clone(), out);
@@ -288,8 +289,8 @@ impl Swim {
         }
     }
 
-    /// Requests the offered broadcasts that we have not seen. Requests are not tracked, because the
-    /// next offer repeats any that went unanswered.
+    /// Requests the offered broadcasts that we have not seen. We do not track these requests. If
+    /// one gets no response, we simply request the broadcast again when it is next offered.
     pub(super) fn offered(&mut self, from: MemberId, offers: &[Offer], out: &mut Out) {
         let is_other = |o: &&Offer| o.origin != self.seal.me() && self.group.lists(&o.origin);
         let lacking = |offer: &Offer| {

@@ -55,8 +55,8 @@ impl Entry {
         }
     }
 
-    /// Returns this entry's contribution to the table's summary hash. It need not resist
-    /// collisions, because a collision only delays a pull.
+    /// Returns this entry's contribution to the table's summary hash. The hash need not resist
+    /// collisions, because a collision only delays the detection of a missed update.
     fn mark(&self) -> u64 {
         let number = |bytes: &[u8]| bytes.last_chunk().map_or(0, |b| u64::from_le_bytes(*b));
         let word = self.record.word.as_ref();
@@ -125,8 +125,8 @@ impl Table {
     }
 
     /// Removes the members that are no longer on the membership list, and the accusations that they
-    /// made. A member that was declared dead may then have no accuser left. Such members count as
-    /// alive again, because they have nothing to refute, and are returned.
+    /// made. This can leave a dead member without any accuser. Such a member has nothing to refute,
+    /// so it counts as alive again. Returns the members that were revived in this way.
     pub(super) fn retain(&mut self, is_listed: impl Fn(&MemberId) -> bool) -> Vec<MemberId> {
         let mut acquitted = Vec::new();
         let entries = std::mem::take(self).entries.into_iter();

@@ -85,7 +85,7 @@ pub(super) struct Stretch {
 pub(super) struct Cutter {
     chain: Digest,
     cut: Cut,
-    /// The height and digest of the last block that is archived together with all earlier blocks.
+    /// The height and digest of the block up to which the archive is complete.
     archived: (Height, Digest),
     /// The last block that was processed or skipped as already archived. It is initially genesis.
     last: (Height, Digest),
@@ -212,8 +212,8 @@ impl Cutter {
         }
     }
 
-    /// Returns the batches that `block` refers to and that the cutter does not know. The caller
-    /// must supply them before the block.
+    /// Returns the digests of the transaction batches that `block` refers to but that the cutter
+    /// has not seen. The caller must supply these batches before it supplies the block.
     pub(super) fn lacking(&self, block: &Block) -> Vec<Digest> {
         let (height, growing) = (block.header.height, &self.growing);
         let is_passed = growing.is_asleep() || height != self.last.0.next();
@@ -405,9 +405,9 @@ impl Cutter {
 }
 
 impl Stretch {
-    /// Marks this range of blocks as skipped, so that no blocks are added to it. We skip the part
-    /// of the log that is already archived, because the batches of those blocks may have been
-    /// pruned.
+    /// Marks this range of blocks as skipped, so that no blocks are added to it. Blocks that are
+    /// already archived are skipped, because their transaction batches may have been pruned from
+    /// the log.
     fn fall_asleep(&mut self) {
         self.bytes = 0;
     }
