@@ -55,8 +55,9 @@ pub struct Config {
     pub resources: Resources,
     /// The log level, from `error` to `trace`, or a filter by module.
     pub log_level: String,
-    /// Whether the member signs JSON operations with its own client key for anyone who can reach
-    /// its HTTP API. This is meant for `dev`.
+    /// Whether the member signs transactions on behalf of HTTP callers, using its own client key.
+    /// Anyone who can reach the HTTP API can then submit unsigned JSON operations. This is meant
+    /// for the `dev` command.
     pub signs_operations: bool,
     /// Whether this process starts outside the committee and follows the chain. It must be false
     /// for a founder (a member listed in the genesis file), and true for everyone else.
@@ -65,7 +66,8 @@ pub struct Config {
     /// that contains this block. In the file it is written as `VIEW:DIGEST`, or is empty.
     #[serde(with = "pin_text")]
     pub pin: Option<Pin>,
-    /// The overlay, the observers and the address overrides. In the file, these are top-level keys.
+    /// The settings for the gossip overlay, the observers and the overrides of peers' addresses. In
+    /// the file, these are top-level keys.
     #[serde(flatten)]
     pub neighbours: Neighbours,
 }
@@ -159,8 +161,9 @@ const MEANINGS: [(&str, &str); 5] = [
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Timing {
-    /// How long the leader may make no progress before it is replaced, in milliseconds. It applies
-    /// until block times have been measured, after which the timeout adapts to them.
+    /// The initial progress timeout in milliseconds: how long the leader may make no progress
+    /// before it is replaced. Once the member has measured how long blocks take, it adapts the
+    /// timeout to those measurements.
     pub progress_timeout_first_ms: u64,
     /// The lower bound of the progress timeout. A lower value replaces a crashed leader sooner, but
     /// may also replace a healthy one.
@@ -187,8 +190,9 @@ impl Default for Timing {
 }
 
 impl Timing {
-    /// Returns longer timeouts for `members` members that run on one machine. The work per block
-    /// grows with the square of their number, and resending too early would only add to it.
+    /// Returns longer timeouts for a ledger whose members all run on one machine. The work per
+    /// block grows with the square of the number of `members`, and resending messages too early
+    /// would add more work.
     pub(crate) fn sharing_a_machine(members: usize) -> Self {
         let usual = Self::default();
         let most = usual.progress_timeout_most_ms;
@@ -243,7 +247,8 @@ impl Timing {
                 (least..=most).contains(&first),
                 format!("between progress_timeout_least_ms and _most_ms ({least} to {most})"),
             ),
-            // A lost message must be resent before the leader is blamed for it.
+            // A lost message must be resent before the progress timeout expires, or the loss would
+            // cause a leader change.
             (
                 "resend_ms",
                 resend,

@@ -146,8 +146,8 @@ pub enum GenesisFile {
 /// The reason why a member cannot run from this directory. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum Unusable {
-    /// The identity key is not a founder's, and `observer` is not set. The directory may belong to
-    /// another chain.
+    /// The genesis file does not list this identity key as a founding member, and `observer` is not
+    /// set. The directory may belong to another chain.
     #[error(
         "{dir} belongs to member {member}, which is not a founder of chain {chain}. A member that \
          is not a founder must set 'observer = true'"
@@ -160,7 +160,7 @@ pub enum Unusable {
         /// The chain id of the genesis file.
         chain: Digest,
     },
-    /// `observer` is set, but the identity key is a founder's.
+    /// `observer` is set, but the genesis file lists this identity key as a founding member.
     #[error("{dir} belongs to founder {member}, so it must not set 'observer = true'")]
     Seated {
         /// The member's directory.
@@ -191,7 +191,7 @@ pub enum Unusable {
         /// The store id in the key file.
         expected: StoreId,
     },
-    /// The consensus key may have voted, but the log of its votes is missing.
+    /// The consensus key may have signed votes, but the log that recorded them is missing.
     #[error("{dir} has lost the log of its votes, so its consensus key must not vote again")]
     Wiped {
         /// The data directory.

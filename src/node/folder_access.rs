@@ -71,7 +71,8 @@ pub(crate) fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Resul
     })
 }
 
-/// Recursively checks that directories permit `entered` and that files permit `file`.
+/// Recursively checks permissions. This process needs the access `entered` to each directory, and
+/// the access `file` to each file.
 fn check_below(path: &Path, entered: Access, file: Access) -> Result<(), NodeError> {
     let Ok(found) = fs::metadata(path) else {
         return Ok(()); // The path may have just been deleted by a member that is running.

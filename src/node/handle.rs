@@ -109,14 +109,14 @@ impl Handle {
         self.parts.who.me
     }
 
-    /// Submits a client's signed group of transactions, and waits until each of its transactions
-    /// has reached the stage `promise` (ordered, executed or durable).
+    /// Submits a client's signed group of transactions. Waits until every transaction has reached
+    /// the stage that `promise` selects: ordered, executed or durable.
     ///
     /// Dropping the future does not cancel the submission.
     ///
     /// # Errors
     ///
-    /// Returns [`Refused`] if the group is invalid, or the member is busy or shutting down.
+    /// Returns [`Refused`] if the transactions are invalid, or the member is busy or shutting down.
     pub async fn submit(
         &self,
         group: SignedGroup,

@@ -1,9 +1,9 @@
 //! Creates the directories of a test ledger, with keys, a genesis file and settings for each
 //! member.
 //!
-//! Existing files are never overwritten. If the members sign operations for their callers, they all
-//! get the same client key, so that a transaction id means the same at each of them. Real
-//! organisations generate their own keys instead, with `key generate`.
+//! Existing files are never overwritten. If the members sign operations on behalf of HTTP callers,
+//! they all get the same client key, so that a caller can retry a transaction at any member. Real
+//! organisations do not use this module, and generate their own keys with `key generate`.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -40,8 +40,9 @@ pub struct Cluster {
 pub struct Founding {
     /// The format version of the genesis file.
     pub version: u8,
-    /// The names of the members and their directories, in order. Each must be a single path
-    /// component. The remaining members are named by their number, as in `member-0`.
+    /// The names of the members, in order. A name is also used for the member's directory, so it
+    /// must be a single path component. If the list is too short, the remaining members are named
+    /// by their number, as in `member-0`.
     pub names: Vec<String>,
 }
 

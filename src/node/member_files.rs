@@ -1,8 +1,8 @@
 //! Opens and checks a member's genesis file, keys and data directory.
 //!
-//! A consensus key is used only with the data directory (the *store*) for which it was created. A
-//! store that was swapped or emptied does not know what the key has signed, so the member could
-//! contradict its own votes.
+//! A consensus key is used only with the data directory (the *store*) for which it was created. If
+//! that directory was swapped or emptied, it has no record of what the key has signed, so the
+//! member could contradict its own votes.
 
 use std::fs;
 use std::path::Path;

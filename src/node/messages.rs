@@ -75,7 +75,7 @@ pub(crate) enum ToReplica {
     Durable(u64, Result<Vec<Position>, LogError>),
     /// The response to one of the replica's events, or a change in a peer's connection.
     Command(Command),
-    /// The `engine` thread has finished a job.
+    /// The `engine` thread has finished a slow computation for a consensus engine.
     Computed(Job),
     /// The local database no longer needs the log files below this number.
     Prune(u64),
@@ -137,7 +137,8 @@ pub(crate) enum News {
     Saved(Name, Position),
     /// An event from the replica.
     Event(Event),
-    /// The remembered outcomes of the transactions in the group with this digest.
+    /// The cached results of transactions that were submitted again after they had executed. The
+    /// digest identifies the submitted group of transactions.
     Recalled(Digest, Vec<Answer>),
 }
 
@@ -147,9 +148,9 @@ pub(crate) const NEWS_MAX: usize = 4096;
 /// Work for the `keys` thread.
 #[derive(Debug)]
 pub(crate) enum KeyWork {
-    /// We are on the next committee and must provide a key for it. The membership register is
-    /// passed along from the replica, because the copy in the shared status may not yet show that
-    /// we have caught up.
+    /// We are on the next committee and must provide a key for it. The message carries the
+    /// replica's own membership list, because the copy that other threads read may be too old to
+    /// show that we have caught up.
     Answer(Call, Arc<Register>),
     /// A view has started.
     Enter(Box<View>),
@@ -168,11 +169,11 @@ pub(crate) enum TableNote {
     Saved(Name, Position),
     /// A block has been applied, and its record is durable.
     Applied(Arc<Applied>, Arc<Vec<Kept>>),
-    /// The application's state changes up to one height. The committee signs the block header at
-    /// that height.
+    /// The application's state changes up to the given height. They are sent only at heights where
+    /// the committee signs the block header.
     Changes(Height, Vec<Change>),
     /// Delete the rows of blocks up to `floor`. The log files below `before` can also be deleted,
-    /// once the records in them that are still needed have been copied to a newer file.
+    /// but any record that is still needed must first be copied to a newer file.
     Prune {
         /// The last block to prune.
         floor: Height,
@@ -181,11 +182,11 @@ pub(crate) enum TableNote {
         /// The number of the first log file to retain.
         before: u64,
     },
-    /// The log files below this number contained records that are still needed, including the
-    /// listed batches. Those records have now been copied to a newer file.
+    /// The replica has copied all records that it still needs from the log files below this number
+    /// to a newer file. The digests identify the batches among those records.
     Resaved(u64, Vec<Digest>),
-    /// A restart no longer needs to read the log files below this number. What it needs from them
-    /// is in the local database or has been copied to a newer file.
+    /// A restart no longer needs to read the log files below this number. Everything that it needs
+    /// from those files is now in the local database or in a newer log file.
     Settled(u64),
 }
 
@@ -197,8 +198,9 @@ pub(crate) const TABLE_NOTES_MAX: usize = 1024;
 pub(crate) enum CheckpointWork {
     /// Write a snapshot, which consists of the ledger's part and the application's part.
     Take(Box<Base>, application::Snapshot),
-    /// A checkpoint block, or the block after it, has been certified. The later block matters
-    /// because new members find a checkpoint through its header.
+    /// A checkpoint block, or the block after it, has been certified. New members can use a
+    /// checkpoint only once the following block is certified, because they find the checkpoint
+    /// through that block's header.
     Certified,
     /// The records that are still needed from old log files have been durably copied to a newer
     /// file.
@@ -217,16 +219,16 @@ pub(crate) enum SyncRequest {
     /// Our signed vote for the chain's newest block. It is to be sent to the peer together with
     /// that block's header.
     Anchor(Box<Standing>),
-    /// A request for the newest certificate that a former member may receive.
+    /// A removed member's request for the newest certificate that it is allowed to see.
     LastCertificate,
 }
 
 /// The capacity of each sync queue.
 pub(crate) const SYNC_REQUESTS_MAX: usize = 512;
 
-/// The maximum number of requests that one member may have in a sync queue. It leaves room for all
-/// of a joining member's concurrent requests for snapshot segments, plus a few that it sends to
-/// keep the snapshot from being pruned.
+/// The maximum number of requests that one member may have in a sync queue. This is enough for a
+/// joining member, which requests several snapshot segments at once and also sends a few requests
+/// that keep the snapshot from being pruned.
 pub(crate) const SYNC_REQUESTS_OF_ONE_MAX: usize = ASKS_MAX + 4;
 
 /// A request for blocks, and the members to which the replica addressed it.
@@ -235,8 +237,8 @@ pub(crate) type BlockRequest = (Vec<MemberId>, Message);
 /// The capacity of the `prefetched` queue. Further requests go to the other members.
 pub(crate) const BLOCK_REQUESTS_MAX: usize = 16;
 
-/// The maximum number of changed keys with forgettable (erasable) values that can wait to be
-/// processed.
+/// The maximum number of changed keys in the queue of the `forgettable` thread, which manages
+/// erasable values.
 pub(crate) const FORGETTABLE_KEYS_MAX: usize = 65_536;
 
 /// The maximum number of queued requests and responses about forgettable values from one member.

@@ -14,7 +14,8 @@ use super::error::NodeError;
 const OWN: u64 = 96;
 /// The descriptors for each peer: two connections in each direction, and connection attempts.
 const PER_MEMBER: u64 = 8;
-/// The descriptors for clients, which match the number of connections that are served at once.
+/// The number of file descriptors for clients. It equals the number of client connections that are
+/// served at once.
 const CLIENTS: u64 = 256;
 
 /// Whether a limit is high enough.

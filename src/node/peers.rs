@@ -1,15 +1,17 @@
-//! Decides which peers the network connects to, and for how long a removed member stays one.
+//! Decides which peers the network connects to, and how long a removed member may stay connected.
 //!
-//! The peers are the members in the register and the observers in the settings. A member that is
-//! removed from the register goes through three stages (see `removal`):
+//! The peers are the members in the ledger's membership list (the *register*) and the observers in
+//! the settings. A member that is removed from the register goes through three stages (see
+//! `removal`):
 //!
 //! 1. It is a full peer until we have a certificate for the block that removed it.
 //! 2. It is a former member, which may only fetch the blocks up to that certificate. If it is
 //!    offline, it stays in this stage until it returns.
-//! 3. Its link is closed when it acknowledges the removal, stops asking, or runs out of time.
+//! 3. Its link is closed when it acknowledges the removal, stops requesting blocks, or runs out of
+//!    time.
 //!
 //! The stages are not stored. After a restart, the removed members and their addresses are
-//! recovered from the audit trail and the history of views.
+//! recovered from the register's audit trail and the history of views.
 
 use std::collections::BTreeMap;
 
@@ -88,7 +90,8 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Returns the peers of `me` according to `register`, without any dropped members.
+    /// Creates the peer list of the member `me` from the membership list `register`. Removed
+    /// members are not included.
     pub(crate) fn new(me: MemberId, neighbours: Neighbours, register: &Register) -> Self {
         let mut peers = Self {
             me,
@@ -100,8 +103,8 @@ impl Peers {
         peers
     }
 
-    /// Adds the members that were dropped before this process started. Blocks are certified up to
-    /// `certified`.
+    /// Adds the members that were removed before this process started. `certified` is the height of
+    /// the newest certified block.
     pub(crate) fn restore(
         &mut self,
         genesis: &Genesis,
@@ -188,8 +191,9 @@ impl Peers {
         self.current = current;
     }
 
-    /// Advances each removed member from full peer to restricted peer, and from there to
-    /// disconnected, when its time has come. Blocks are certified up to `certified`.
+    /// Reduces each removed member's access when that is due. A removed member is first restricted
+    /// to fetching old blocks, and is later disconnected. `certified` is the height of the newest
+    /// certified block.
     pub(crate) fn advance(
         &mut self,
         now: Time,
@@ -296,7 +300,8 @@ impl Peers {
         peers
     }
 
-    /// Returns a member as a peer, at the address in the settings if they override it.
+    /// Builds the peer entry for a member. If the settings override the member's address, the entry
+    /// uses the address from the settings.
     fn peer(&self, key: PublicKey, name: &str, address: &str) -> Peer {
         let id = MemberId::of(&key);
         let address = self.neighbours.address_of(&id, name, address).to_owned();

@@ -3,10 +3,10 @@
 //! The time for one decision is estimated as the batch delay plus one round trip and one sync. The
 //! test takes at most two seconds, and writes only a temporary file.
 //!
-//! `config check` judges by the 99th percentile, because that is when an operator chooses the
-//! timeouts. A starting member is more lenient: it fails only if even the fastest samples are too
-//! slow, and otherwise warns. A temporarily slow disk should not keep a member down, and the
-//! timeout adapts at run time anyway.
+//! `config check` is strict and uses the 99th percentile of the samples, because operators run it
+//! when they choose the timeouts. A starting member is more lenient: it fails only if even the
+//! fastest samples are too slow, and otherwise warns. A temporarily slow disk should not keep a
+//! member down, and the timeout adapts at run time anyway.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -260,8 +260,8 @@ fn time_syncs(file: &mut File) -> io::Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// Returns the round trips to the slowest of the `needed` fastest peers, and the number of peers
-/// that responded.
+/// Measures the round trips to `peers`. Returns the samples of the peer that ranks number `needed`
+/// by speed, and the number of peers that responded.
 fn round_trips(peers: &[String], needed: usize) -> io::Result<(Samples, usize)> {
     let (tell, told) = sync_channel(PEERS_MAX);
     for peer in peers.iter().filter(|peer| !peer.is_empty()).take(PEERS_MAX) {

@@ -219,9 +219,10 @@ fn catch_up(
         if options.config.pin.is_none() || !is_new {
             return Ok(None);
         }
-        // A new member with a trusted block in its `pin` setting must first verify the chain of
-        // views up to that block. If it fetched blocks in order instead, it would trust them
-        // unchecked until it reached that view.
+        // A new member with a trusted block in its `pin` setting must bootstrap, which first
+        // verifies the committee changes from genesis up to that block. If the member simply
+        // fetched blocks in order, it could follow a forged chain and notice only when it reached
+        // the pinned view.
         state_sync::want(data, Height(0))?;
     }
     let listen = match &options.p2p {
@@ -268,7 +269,7 @@ fn is_bare(folder: &Path) -> bool {
 
 /// Creates the replica and the shared status from the recovered state.
 ///
-/// Fails if a plug-in is unavailable, or if the operating system's random number generator is.
+/// Fails if a plug-in or the operating system's random number generator is unavailable.
 pub(super) fn resume(
     files: &MemberFiles,
     options: &Options,

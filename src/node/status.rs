@@ -352,8 +352,8 @@ impl SharedStatus {
         }
     }
 
-    /// Adds a reason for halting. There can be two, because a member that executed the losing block
-    /// of a fork has also diverged.
+    /// Adds a reason why this member has stopped voting. Two reasons can apply at once: if the
+    /// chain forked and we executed the losing block, our state has also diverged.
     fn halt(&self, why: String) {
         let halted = &mut self.state().halted;
         *halted = Some(match halted.take() {
@@ -520,7 +520,8 @@ fn of_fork(height: Height, culprits: &[crate::committee::MemberId]) -> String {
 /// Explains to the operator that one of our blocks differs from the certified one.
 fn of_block(height: Height, ours: &Header, certified: &Digest) -> String {
     let mut what = format!("our state diverged from the ledger at height {height}");
-    // `ours` may be a later block by now, and the certified digest is not always known.
+    // Show the two digests only if they are comparable. `ours` may already be the header of a later
+    // block, and the certified digest is zero if it is unknown.
     if ours.height == height && *certified != Digest::ZERO {
         what += &format!(
             ": our block is {}, but the certified one is {certified}",

@@ -50,8 +50,8 @@ use crate::consortium::{Command, PrefetchedBlocks};
 use crate::net::{self, Net};
 use crate::storage::{GroupCommit, GroupOptions};
 
-/// The maximum number of network threads. There is one for every two processors, because more would
-/// spend their time waking each other.
+/// The maximum number of network threads. A member starts one thread for every two processors,
+/// because more threads would spend their time waking each other.
 const NET_THREADS_MAX: usize = 4;
 
 /// Starts all threads of a member. `prefetched` contains the blocks that were fetched with a
@@ -337,8 +337,8 @@ impl Hearers {
         if let Some(holdings) = &self.holdings
             && frame.payload.starts_with(&forgettable::MARK)
         {
-            // A removed member no longer learns which values have been erased on request, so it
-            // must not pass erasable values on to others.
+            // A removed member must not send erasable (forgettable) values to other members. It no
+            // longer receives new blocks, so it cannot know whether a value has since been erased.
             let is_removed = self.shared_status.removal().is_some();
             if is_removed || holdings.inbox.hear(frame.from, &frame.payload) {
                 return;

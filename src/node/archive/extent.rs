@@ -52,7 +52,8 @@ pub(crate) struct Opening {
 pub(crate) struct Extent {
     /// The description of its contents.
     pub(crate) opening: Opening,
-    /// The blocks in order, each with its header's digest. They refer to all batches by digest.
+    /// The blocks in order, each with its header's digest. A block's body lists only the digests of
+    /// its batches. The batches themselves are in `batches`.
     pub(crate) blocks: Vec<(Block, Digest)>,
     /// The batches that the blocks refer to.
     pub(crate) batches: BTreeMap<Digest, Bytes>,
@@ -118,9 +119,9 @@ impl Writer {
     }
 }
 
-/// Returns the encoded size of a block. Each batch is stored only once per archive object, so
-/// `batches` must give only the lengths of the batches that no earlier block in the object
-/// contains.
+/// Returns the encoded size of a block with its batches. An archive object stores each batch only
+/// once, so the caller must leave a batch's length out of `batches` if an earlier block in the
+/// object already has that batch.
 pub(super) fn block_bytes(header: usize, body: usize, batches: impl Iterator<Item = u64>) -> u64 {
     let batches: u64 = batches.map(|length| 4 + length).sum();
     12 + header as u64 + body as u64 + batches

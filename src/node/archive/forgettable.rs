@@ -25,7 +25,7 @@ use crate::storage::{Objects, ObjectsError};
 /// The pause after scanning all values, as a multiple of the time that the scan took.
 const REST_FACTOR: u32 = 10;
 
-/// Keeps an archive's forgettable values in step with a member's.
+/// Keeps an archive's forgettable (erasable) values in step with the values that a member stores.
 pub(crate) struct Mirror {
     files: Files,
     rests_until: Instant,
@@ -37,8 +37,8 @@ impl Mirror {
         Self { files, rests_until }
     }
 
-    /// Deletes forgotten values and uploads new ones, unless it is pausing. Returns the number of
-    /// bytes written.
+    /// Deletes erased values from the archive and uploads new values. Does nothing during the pause
+    /// after a scan. Returns the number of bytes written.
     pub(crate) fn round(&mut self, objects: &Objects, chain: &Digest) -> Result<u64, ArchiveError> {
         let start = Instant::now();
         if start < self.rests_until || !self.files.0.exists() {
@@ -90,7 +90,8 @@ impl Mirror {
                 let bytes = match self.files.read(place, (number, digest)) {
                     Ok(Some(salted)) => salted.to_bytes(),
                     Ok(None) => continue,
-                    // A damaged file must not prevent other erasures. `verify --dir` reports it.
+                    // Skip a damaged file, so that other values are still erased. `verify --dir`
+                    // reports the damage.
                     Err(error) if error.kind() == io::ErrorKind::InvalidData => continue,
                     Err(source) => return Err(self.unreadable(source)),
                 };

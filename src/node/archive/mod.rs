@@ -88,7 +88,7 @@ pub enum ArchiveError {
         /// The height of the certificate.
         height: Height,
     },
-    /// The log lacks the last certificate of a view that has ended.
+    /// A view (committee epoch) has ended, but the log lacks the certificate of its last block.
     #[error("the log has no certificate of view {view} that covers height {height}")]
     Uncovered {
         /// The last height of the range of blocks that has no certificate.
@@ -122,8 +122,8 @@ pub enum ArchiveError {
 }
 
 impl ArchiveError {
-    /// Returns whether the object store rejected a request. Retrying is useless until the store's
-    /// configuration or ours changes.
+    /// Returns whether the object store rejected a request. Retrying is useless until someone
+    /// changes the store's configuration or our settings.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Objects(ObjectsError::Refused { .. }))
     }

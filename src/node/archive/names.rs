@@ -102,8 +102,8 @@ impl Listing {
         extents.sum::<u64>() + self.tail.unwrap_or_default()
     }
 
-    /// Follows the archived ranges of blocks from block 1 up to the first gap, and returns the
-    /// first and last height of the last range.
+    /// Finds the last archived range of blocks that is connected to block 1 without a gap. Returns
+    /// the first and last height of that range.
     pub(crate) fn end(&self) -> Option<(Height, Height)> {
         let (mut next, mut end) = (Height(1), None);
         for ((first, last), known) in &self.extents {

@@ -32,7 +32,8 @@ pub(crate) const PROOF_BYTES_MAX: u64 =
 /// extent's last block to the certified one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Proof {
-    /// PERSIST votes for the last of `headers`, or for the extent's last block if there are none.
+    /// A quorum of PERSIST votes, which confirm that a block is durable. They sign the last of
+    /// `headers`, or the extent's last block if `headers` is empty.
     pub(crate) certificate: Certificate,
     /// The headers after the extent's last block, up to the certified one.
     pub(crate) headers: Vec<Header>,
@@ -84,8 +85,8 @@ impl Proof {
         }
     }
 
-    /// Checks that the certificate is for `last`, whose digest is `digest`, or for a descendant in
-    /// the same view. It does not verify the signatures.
+    /// Checks that the certificate is for the header `last` or for a later block of the same chain
+    /// and view. `digest` is the digest of `last`. The signatures are not verified.
     pub(crate) fn covers(&self, last: &Header, digest: Digest) -> Result<(), String> {
         let (mut tip, mut named) = (last, digest);
         for header in &self.headers {

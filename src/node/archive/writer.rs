@@ -1,13 +1,15 @@
-//! Uploads the blocks in a member's log that the archive does not have yet.
+//! Uploads blocks from a member's log to an archive that does not have them yet.
 //!
-//! Several members may write to one archive concurrently, so objects are created only if they do
-//! not exist, and an existing one is checked against ours.
+//! The archive stores full ranges of blocks (*extents*), a proof for each extent, and one *tail*
+//! object with the newest blocks. Several members may write to one archive concurrently. We
+//! therefore create an object only if it does not exist, and otherwise check the existing object
+//! against our data.
 //!
 //! Invariants:
 //! - A proof is written before its extent, so every extent in the archive can be verified.
 //! - Extents and proofs are never overwritten.
-//! - The tail is replaced only if it is invalid or ends lower than ours, and only if it has not
-//!   changed since we read it.
+//! - We replace the tail only if it is invalid or our tail has newer blocks. The replacement fails
+//!   if another member has changed the tail since we read it.
 
 use std::path::{Path, PathBuf};
 
@@ -57,8 +59,8 @@ pub struct Archiver {
 struct TailReading {
     /// The maximum size of the tail object.
     bytes_max: u64,
-    /// The first bytes of the tail object (the archive's newest blocks) when we last read and
-    /// checked all of it. While these bytes are unchanged, we do not download the object again.
+    /// The first bytes of the tail object, which holds the archive's newest blocks. We saved them
+    /// when we last checked the whole object, and we download it again only if they change.
     checked: Bytes,
 }
 
@@ -67,7 +69,8 @@ struct TailReading {
 pub struct Round {
     /// The number of extents (ranges of blocks) that were written.
     pub written: u64,
-    /// The number of extents (ranges of blocks) in this log that the archive already had.
+    /// The number of extents (ranges of blocks) that were not uploaded because the archive already
+    /// had them.
     pub present: u64,
     /// The number of bytes written, including proofs and the object with the newest blocks.
     pub bytes: u64,
@@ -153,9 +156,9 @@ impl Archiver {
     /// new archiver to continue.
     pub fn round(&mut self, progress: &mut dyn FnMut(u64, u64)) -> Result<Round, ArchiveError> {
         let mut round = Round::default();
-        // If copying or deleting forgettable values fails, report that only at the end, so that
-        // neither task blocks the other. Erased values must be deleted even if the chain has a gap,
-        // and blocks must be archived even if the store forbids deletions.
+        // Mirror the forgettable (erasable) values now, but report a failure only after archiving
+        // the blocks, so that neither task blocks the other. Erased values must be deleted even if
+        // the chain has a gap. Blocks must be archived even if the store forbids deletions.
         let mirrored = self.mirror.round(&self.objects, &self.chain);
         let mut ready = Vec::new();
         loop {
@@ -417,8 +420,9 @@ fn take(
     cutter.take(decoded, record.position)
 }
 
-/// Searches the whole log for a batch, and passes it to the cutter. This is needed only in the rare
-/// case that a block reuses a batch of an already archived block, which the cutter has forgotten.
+/// Searches the whole log for a batch, and passes it to the cutter, which splits the chain into
+/// archive objects. The cutter drops a batch once its block is archived, so this search is needed
+/// in the rare case that a later block uses the same batch.
 fn take_again(
     cutter: &mut Cutter,
     (folder, store): &(PathBuf, StoreId),

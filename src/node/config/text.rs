@@ -99,8 +99,9 @@ fn at(text: &str, error: &toml::de::Error) -> String {
     format!("line {}, '{line}': {}{hint}", number + 1, error.message())
 }
 
-/// Describes a deserialisation error. The parser does not name the key, so we find it by trying
-/// each value on its own with the defaults.
+/// Describes a deserialisation error, and names the key that caused it. The parser does not report
+/// that key. We find it by deserialising the default settings repeatedly, each time with one of the
+/// user's values.
 fn blamed<T: DeserializeOwned>(table: &Table, error: &toml::de::Error) -> String {
     let alone = table.iter().find_map(|(key, value)| {
         let mut others = defaults();

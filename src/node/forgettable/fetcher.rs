@@ -12,8 +12,8 @@ use bytes::Bytes;
 use crate::crypto::Digest;
 use crate::net::PeerId;
 
-/// The maximum number of values that are being fetched. Further ones are found again by a later
-/// sweep of all keys.
+/// The maximum number of values that are being fetched at once. A value that does not fit is
+/// dropped from the schedule, and a later scan of all keys finds it again.
 pub(super) const SOUGHT_MAX: usize = 8192;
 /// The maximum number of outstanding requests. The responses total at most 2 MiB, which leaves room
 /// for batches in the send queue for bulk data.
@@ -78,9 +78,9 @@ impl Fetcher {
         self.sought.len()
     }
 
-    /// Handles a peer's response, and returns whether we had asked `from` for the value with this
-    /// `digest`. If we had, the caller should call `found` if the response contained the value.
-    /// Otherwise the next peer is asked without delay.
+    /// Handles a response from the peer `from`, and returns whether we had asked that peer for the
+    /// value with this `digest`. If so, the next peer is asked without delay, unless the caller
+    /// reports with `found` that the response contained the value.
     pub(super) fn answered(&mut self, now: Instant, from: &PeerId, digest: &Digest) -> bool {
         let is_asked = self.open.get(digest).is_some_and(|(peer, _)| peer == from);
         if is_asked {

@@ -29,7 +29,8 @@ pub(crate) const FOLDER: &str = "forgettable";
 /// The maximum size of a file.
 pub(crate) const FILE_BYTES_MAX: usize = 2 + KEY_BYTES_MAX + 32 + VALUE_BYTES_MAX;
 
-/// The most files of one key that are erased before other keys get their turn. Each needs a sync.
+/// The maximum number of one key's files that are erased before other keys get their turn. The
+/// limit is needed because erasing a file takes a disk sync.
 pub(super) const ERASED_AT_ONCE: usize = if cfg!(test) { 8 } else { 256 };
 
 /// A value with its key and salt. The ledger stores only a digest of the three.
@@ -160,8 +161,8 @@ impl fmt::Display for Name {
 pub(crate) struct Files(pub(crate) PathBuf);
 
 impl Files {
-    /// Lazily lists the directories of all keys. The inner error is a name that we do not
-    /// recognise.
+    /// Lazily lists the directories of all keys. An entry whose name we do not recognise is
+    /// returned as the inner `Err`.
     pub(crate) fn places(&self) -> impl Iterator<Item = io::Result<Result<Place, String>>> {
         let below = |shard: String| match listed(&self.0.join(&shard)) {
             Ok(names) => {

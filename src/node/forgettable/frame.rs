@@ -1,7 +1,8 @@
-//! The messages with which members fetch forgettable values from each other.
+//! The messages with which members fetch forgettable (erasable) values from each other.
 //!
-//! They start with [`MARK`], which no replica message does, so they can be routed past the replica.
-//! Decoding enforces the size limits of keys and values.
+//! Each message starts with [`MARK`]. No consensus message starts with these bytes, so the receiver
+//! can tell the two apart and handle these messages outside the replica. Decoding enforces the size
+//! limits of keys and values.
 
 use bytes::Bytes;
 

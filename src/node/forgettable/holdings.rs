@@ -1,12 +1,13 @@
-//! Keeps the stored forgettable values in step with the application's state.
+//! Keeps the stored forgettable (erasable) values in step with the application's state.
 //!
-//! A value is stored only while a version of its key refers to it, and that version is still
-//! retained and has not been erased with `forget`. To *settle* a key is to erase its obsolete
-//! values and to report the missing ones.
+//! A value is stored only while a retained version of its key refers to it, and only until the
+//! `forget` operation erases that version. To *settle* a key is to erase its obsolete values and to
+//! report the missing ones.
 //!
-//! A write could race with a `forget`. To prevent that, a key's files are changed only under its
-//! lock, and the state is read after the lock is taken. Every key is settled after each change to
-//! it, so a late write is either rejected or erased by that step.
+//! Storing a value could race with a `forget`. To prevent that, a thread locks the key before it
+//! reads the state and changes the key's files. Every key is also settled after each change. A
+//! value that arrives after the `forget` is therefore rejected, and a value that arrives just
+//! before it is erased when the key is settled.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,7 +40,7 @@ pub(crate) enum Found<T> {
     Held(T),
     /// The state has the value's digest, but the value has not arrived yet.
     Lacking,
-    /// The state has the value's digest, but the owner has had the value erased.
+    /// The state has the value's digest, but the value was erased at its owner's request.
     Forgotten,
     /// No retained version of the key has this digest.
     Absent,
@@ -70,8 +71,8 @@ impl Holdings {
         (self.state)()
     }
 
-    /// Stores `salted` if the state refers to it. If the result is [`Found::Held`], the value is
-    /// durable.
+    /// Stores the value `salted` if the application's state contains its digest. If the result is
+    /// [`Found::Held`], the value is durable.
     pub(crate) fn take(&self, salted: &Salted) -> io::Result<Found<()>> {
         let (place, digest) = (Place::of(&salted.key), salted.digest());
         let (number, _lock) = match self.lock_wanted(&place, &salted.key, &digest) {
@@ -197,9 +198,9 @@ impl Holdings {
     /// Locks `key`, and returns the number of the version whose value has the salted digest
     /// `digest`.
     ///
-    /// Finding that version may mean reading all versions, and any caller can trigger this. The
-    /// search therefore runs before the lock is taken, so that it cannot delay erasing. Under the
-    /// lock, we check only what has changed since the search.
+    /// Finding that version may mean reading all versions, and any caller can trigger this search.
+    /// The search therefore runs before the lock is taken, so that it cannot delay the erasure of
+    /// values. Under the lock, we check only what has changed since the search.
     fn lock_wanted<T>(
         &self,
         place: &Place,

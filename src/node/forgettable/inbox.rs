@@ -1,7 +1,8 @@
-//! The queue of the `forgettable` thread, which receives changed keys and peers' frames.
+//! The queue of the `forgettable` thread, which manages erasable values. The queue holds the keys
+//! that have changed and the frames that peers have sent.
 //!
-//! Senders never block. If the queue of keys overflows, the worker sweeps all keys instead. Each
-//! peer has its own limit on queued frames, so it cannot crowd out the others.
+//! Senders never block. If too many keys are queued, the thread scans all keys instead. Each peer
+//! has its own limit on queued frames, so one peer cannot crowd out the others.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -119,8 +120,8 @@ impl Watch {
         Self { prefixes, holdings }
     }
 
-    /// Queues the forgettable keys in `changes`, which must already be visible to readers of the
-    /// state.
+    /// Queues the changed keys whose values are forgettable (erasable). Call this only after
+    /// `changes` have become visible to readers of the state.
     pub(crate) fn changed(&mut self, changes: &[Change]) {
         let keys = self.prefixes.touched(changes);
         if !keys.is_empty() {

@@ -1,8 +1,10 @@
-//! Carries forgettable values over to a successor ledger.
+//! Carries forgettable (erasable) values over to a successor, which is a new ledger that continues
+//! an earlier one.
 //!
-//! `restore` copies the values that the inherited state refers to into a directory next to the new
-//! genesis file. At its first start, a member moves them into its own data directory and erases
-//! that directory, so that no copy remains out of reach of a later `forget`.
+//! The `restore` command copies the values that the successor inherits into a directory next to the
+//! new genesis file. At its first start, a member moves the values into its own data directory and
+//! erases the directory that `restore` created. Otherwise a later `forget` operation would leave
+//! that copy behind.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -40,7 +42,8 @@ pub(crate) fn folder(document: &Path) -> PathBuf {
     document.with_extension(FOLDER)
 }
 
-/// Copies the values that `legacy` refers to into the directory next to `document`.
+/// Copies the erasable values that a new ledger inherits with the state `legacy`. They are written
+/// to a directory next to the genesis file `document`.
 pub(crate) fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Result<Carried> {
     if legacy.parameters.application != records::PLUGIN.name {
         return Ok(Carried::default());
@@ -88,8 +91,8 @@ fn copy(
                 continue;
             };
             let place = Place::of(key);
-            // The source may know of an erasure that was requested after the last block that the
-            // source contains.
+            // Also respect the erasure markers in the source (a member's directory or an archive).
+            // They may record an erasure that is newer than the source's last block.
             let floor = stand_ins.floor().max(Name::floor(&names(&place)?));
             for number in floor..=stand_ins.newest() {
                 let Some(digest) = stand_ins.digest(number) else {

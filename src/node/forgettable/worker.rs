@@ -37,8 +37,8 @@ const TICK: Duration = Duration::from_millis(100);
 const SWEEP_EVERY: Duration = Duration::from_secs(300);
 /// The number of bytes per second that one peer is served. Further requests are ignored.
 const SERVED_BYTES_MAX: usize = 16 << 20;
-/// The minimum overhead, in bytes, that is added to the size of each response when it is counted
-/// against the peer's rate limit. This limits small responses too.
+/// Each response counts against the peer's rate limit with its size plus at least this many bytes.
+/// Without this overhead, a peer could request a very large number of small responses.
 const ANSWER_CHARGE_BYTES: usize = 8 << 10;
 /// Time spent on a peer's request also counts against its rate limit, at this many bytes per
 /// microsecond. A quarter of a second of work therefore uses up the peer's allowance for one

@@ -21,9 +21,9 @@ use crate::node::intake::pending_replies::{Settled, Settlement};
 use crate::node::store::long_results::{is_long, is_truncated};
 use crate::node::store::proofs::{self, LookError};
 
-/// Like [`answers`], but adds a proof that the certificate covers the results. `group` is the
-/// digest of the submitted group of transactions. Long results are loaded only when the response
-/// needs them.
+/// Like [`answers`], but adds a proof that links the results to the block certificate. `group` is
+/// the digest of the submitted group of transactions. Long results are loaded only when the
+/// response needs them.
 pub(crate) fn proved(
     handle: &Handle,
     group: &Digest,
@@ -76,8 +76,8 @@ fn defer_long_results(
     results
 }
 
-/// Signs a reply for each result that `proof` does not cover. Returns each reply with its
-/// transaction's index in the submitted group.
+/// Signs a reply for each result that `proof` does not cover. Returns each reply together with the
+/// position of its transaction in the submission.
 fn words(
     parts: &Parts,
     settlement: &Settlement,
@@ -105,7 +105,7 @@ pub(crate) fn is_old(settlement: &Settlement) -> bool {
     all.any(|(_, settled)| matches!(settled, Settled::Answered(Verdict::Repeated(_), _)))
 }
 
-/// Returns one response for each transaction in a submitted group.
+/// Returns one response for each transaction of a submission.
 pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answers {
     let Settlement {
         transactions,

@@ -1,8 +1,9 @@
 //! The `api_hosts` setting: the host names under which clients may reach a member.
 //!
-//! Unlike other settings, its absence has a meaning. New directories get `api_hosts = []`, so a
-//! `member.toml` without the key was written by an earlier release. Such a member may be behind a
-//! proxy that nobody has listed, so it only warns about requests for unlisted host names.
+//! Omitting this setting is not the same as giving an empty list. New member directories get
+//! `api_hosts = []`, so a `member.toml` without the key was written by an earlier release. Such a
+//! member may be behind a proxy whose host name is not in any list. It therefore serves requests
+//! for unlisted host names, and only logs a warning.
 
 use std::net::Ipv6Addr;
 use std::path::Path;
@@ -16,7 +17,7 @@ const KEY: &str = "api_hosts";
 /// The environment variable that overrides the setting. It contains host names separated by commas.
 const VARIABLE: &str = "CONSORTIUM_API_HOSTS";
 
-/// The `api_hosts` setting. The default is that of a new directory.
+/// The `api_hosts` setting. The default is the value that a new member directory gets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ApiHosts {
     api_hosts: Option<Vec<String>>,
@@ -68,7 +69,8 @@ impl ApiHosts {
         })
     }
 
-    /// Returns the text of a `member.toml` with this setting, followed by `others`.
+    /// Returns the text of a `member.toml` that contains this setting, followed by the text in
+    /// `others`.
     pub(crate) fn and(&self, others: &str) -> String {
         let Some(names) = &self.api_hosts else {
             return format!(

@@ -7,7 +7,8 @@ use crate::application::Application;
 use crate::committee::Height;
 use crate::membership::register::Register;
 
-/// Returns the ballots on operations of `application` that are open at `height`.
+/// Returns the application operations that members are still voting on at `height`. Each open
+/// proposal is called a ballot.
 pub(super) fn of_application(
     application: &dyn Application,
     register: &Register,

@@ -1,14 +1,15 @@
-//! Limits how many requests decode a whole block at once.
+//! Limits how many HTTP requests decode a whole block at once.
 //!
-//! A request of a few bytes can need tens of megabytes for that, and a server has hundreds of
-//! connections. Each kind of request has its own queue, so that a flood of one kind does not delay
-//! the others. The limits apply to the process, like the memory that they protect.
+//! Decoding a block can take tens of megabytes even if the request is tiny, and a server has
+//! hundreds of connections. Each kind of request has its own queue, so that a flood of one kind
+//! does not delay the others. The limits protect the process's memory, so all members in one
+//! process share them.
 
 use tokio::sync::Semaphore;
 use tokio::task::{JoinError, JoinSet, spawn_blocking};
 
-/// The number of blocks that one queue decodes at once. With two, one large block does not hold up
-/// the whole queue.
+/// The number of blocks that one queue decodes at once. It is 2 so that one large block does not
+/// hold up the whole queue.
 const READERS_MAX: usize = 2;
 
 /// The queue for pages of blocks.
@@ -32,9 +33,10 @@ impl BlockReaders {
         &'static self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, JoinError> {
-        // Wait for the permit in a separate task. The server stops polling a response stream if its
-        // client does not read. Such a stream would still be granted a permit, and would hold it
-        // without making progress.
+        // Wait for the semaphore's permit in a separate task, which keeps running even if the
+        // caller is not polled. The server stops polling a response stream when the client stops
+        // reading. If that stream waited for the permit itself, it would receive the permit and
+        // never release it.
         let mut task = JoinSet::new();
         task.spawn(async move {
             let permit = self.0.acquire().await;

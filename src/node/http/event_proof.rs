@@ -22,17 +22,19 @@ use crate::node::store::proofs::{self, LookError};
 /// How long to wait for the certificate of an executed event. It is shorter than the HTTP server's
 /// timeout for reads.
 const CERTIFICATE_WAIT: Duration = Duration::from_secs(5);
-/// The initial pause between checks for whether an event is certified. The next constant is the
-/// longest pause.
+/// The initial pause between checks for whether an event is certified.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
+/// The longest pause between checks for whether an event is certified.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 /// The most blocks between the first and the last event of a proof. Each of them adds a header to
 /// the proof.
 const SPAN_BLOCKS_MAX: u64 = 128;
-/// The most headers in a proof, including those that lead on to the next certificate.
+/// The maximum number of headers in a proof, including the headers between the last event and the
+/// next certified block.
 const HEADERS_MAX: u64 = 4096;
-/// The most gaps between the sequence numbers that one proof covers. Each gap lengthens the Merkle
-/// path, which is computed while the receipt log is locked.
+/// The maximum number of gaps in the list of sequence numbers that one proof covers. For example,
+/// the list 1, 2, 5 has one gap. Each gap lengthens the Merkle path, and the receipt log is locked
+/// while that path is computed.
 const GAPS_MAX: usize = 32;
 /// No further block is read for a proof once this many bytes of transactions have been read.
 const READ_BYTES_MAX: usize = 2 << 20;
@@ -107,8 +109,8 @@ fn build(parts: &Parts, sequences: &[u64]) -> Result<EventProof, LookError> {
     ))
 }
 
-/// The receipts of the events that will be proved, and the signed groups of transactions that these
-/// receipts refer to.
+/// The receipts of the events to prove, and the transactions that produced them. The transactions
+/// are kept in the groups in which their clients signed them.
 #[derive(Default)]
 struct Collected {
     receipts: Vec<Receipt>,

@@ -1,12 +1,13 @@
-//! Proves the results of a submitted group of transactions against the certificate in the response.
+//! Proves to a client that the results of its transactions are covered by a block certificate.
 //!
-//! The client rebuilds the receipt of each transaction from its own group and the results. A
-//! [`GroupProof`] then shows that these receipts are in the receipt log of a certified header.
-//! Receipts are described in `docs/reference/formats.md`.
+//! A client signs and submits several transactions together, as a *group*. From this group and the
+//! results, it rebuilds the receipt of each transaction (see `docs/reference/formats.md`). A
+//! [`GroupProof`] then shows that these receipts are in the receipt log, a Merkle tree whose root
+//! is in a certified header.
 //!
-//! The proof covers a transaction only if the client can rebuild its exact leaf in the receipt
-//! log's Merkle tree. For example, a transaction that executed earlier as part of another group has
-//! a different leaf. The proof lists such transactions in `others`.
+//! The proof covers a transaction only if the client can rebuild its exact leaf in that tree. For
+//! example, a transaction that executed earlier as part of another group has a different leaf. The
+//! proof lists such transactions in `others`.
 
 use std::collections::BTreeSet;
 
@@ -22,14 +23,14 @@ use crate::node::store::proofs::LookError;
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::binding";
 
-/// The largest distance in blocks between the results that one proof covers. It is half of the
-/// number of headers that a proof may contain. The other half is reserved for the headers that lead
-/// on to a certified block.
+/// The results that one proof covers may be at most this many blocks apart. This is half the number
+/// of headers that a proof may contain. The other half is reserved for the headers between the last
+/// result and the next certified block.
 const NEAR: u64 = GROUP_HEADERS_MAX as u64 / 2;
 
 /// A leaf of the receipt log, as the client will rebuild it.
 struct Leaf {
-    /// The transaction's index in the group.
+    /// The transaction's position in the client's submission.
     at: u32,
     height: Height,
     sequence: u64,
@@ -64,7 +65,8 @@ pub(crate) fn bind(
                 path,
             })
         }
-        // The client can request a proof for each transaction, or ask other members.
+        // Respond without a proof. The client can then request a separate proof for each
+        // transaction, or ask other members.
         Err(error) => {
             tracing::debug!(target: LOG_TARGET, %error, "responding without a group proof");
             None
@@ -118,8 +120,8 @@ fn near(parts: &Parts, held: &Certificate, height: Height) -> Option<Certificate
     parts.index.certificate_from(height).ok().flatten()
 }
 
-/// The indexes of the proved transactions in the group, the headers that lead to the certified
-/// root, and the Merkle path.
+/// The parts of a proof: the positions of the proved transactions in the submission, the headers up
+/// to the certified block, and the Merkle path.
 type Proved = (BTreeSet<u32>, Vec<Header>, Vec<Digest>);
 
 fn prove(

@@ -1,7 +1,8 @@
-//! Serves the overlay's status and its user events over HTTP.
+//! Serves the gossip overlay's status and its user events over HTTP. A user event is a message that
+//! an operator broadcasts to the other members.
 //!
-//! A request to broadcast a user event (an *order*) must be signed with this member's identity key.
-//! Repeating an order does not send the event again.
+//! A request to broadcast a user event is called an *order*, and must be signed with this member's
+//! identity key. Repeating an order does not send the event again.
 
 use std::collections::BTreeMap;
 
@@ -129,8 +130,8 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
     ) {
         return Err(Refusal::BadSignature);
     }
-    // If the overlay supports only broadcast, some peers may run an older release. They would treat
-    // a user event as a protocol violation.
+    // Reject the event if the overlay is plain broadcast. Some peers may then be running an older
+    // release, which treats a user event as a protocol violation.
     if look.offers.is_plain() {
         return Err(invalid(format!(
             "the overlay {} does not support user events: set overlay = \"swim\" in member.toml",

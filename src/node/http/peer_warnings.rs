@@ -19,8 +19,8 @@ const LOG_TARGET: &str = "consortium::node::surroundings";
 
 /// The interval between checks for new problems.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
-/// The clock offset that causes a warning. It is far below [`SKEW_MAX`], at which proposals are
-/// rejected, so that the operator has time to react.
+/// The clock offset at which we log a warning. Proposals are rejected only at the much larger
+/// offset [`SKEW_MAX`], so the operator has time to react.
 const OFF_MS: i64 = 60_000;
 
 /// A problem that the operator should fix.
@@ -96,8 +96,9 @@ pub(crate) fn remarks(net: &Net) -> Vec<Remark> {
     twin.into_iter().chain(clock).collect()
 }
 
-/// Returns our clock's offset in milliseconds if it is at least [`OFF_MS`]. Both the median of the
-/// peers' clocks and more than a third of the peers must show such an offset.
+/// Returns how far our clock differs from the peers' clocks, in milliseconds. Returns `None` unless
+/// our clock is at least [`OFF_MS`] away from the median of their clocks, and also from the clocks
+/// of more than a third of the peers.
 fn is_off(others_us: &[i64], others: usize) -> Option<i64> {
     let ahead_ms = compare(others_us.to_vec())?.ahead_ms;
     let agrees = |us: &&i64| us.saturating_neg() / 1_000 * ahead_ms.signum() >= OFF_MS;

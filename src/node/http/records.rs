@@ -25,9 +25,10 @@ use crate::node::handle::{Handle, Parts};
 use crate::node::status::Certified;
 use crate::node::store::proofs;
 
-/// The maximum number of old states that are kept for paginated queries. Each one uses memory for
-/// all data that has changed since. At the limit, a new query's state is not kept, so that new
-/// readers cannot evict the states that others are still reading.
+/// The maximum number of old states that are kept for paginated queries. An old state costs memory,
+/// because it keeps the old version of every entry that has changed since. At the limit, a new
+/// query's state is not kept, so that new readers cannot evict the states that others are still
+/// reading.
 const HELD_MAX: usize = 8;
 /// How long a state is held after a page was last read from it.
 const HELD_FOR: Duration = Duration::from_secs(30);

@@ -1,4 +1,5 @@
-//! Builds the responses about blocks, values, views, members and faults from what a member stores.
+//! Builds the HTTP responses about blocks, values, views, members and faults. All of them are read
+//! from the member's stored data.
 
 use std::collections::HashMap;
 
@@ -113,9 +114,9 @@ pub(crate) fn detailed_block(
     let places: HashMap<_, _> = results.iter().map(place).collect();
     let (_, register) = parts.shared_status.register();
     Ok(api::DetailedBlock::new(block, |transaction| {
-        // A signing key can gain or lose its name within a block, so the name depends on the
-        // transaction's index in the block. A transaction that did not execute has no index, so use
-        // 0 for it.
+        // A block can assign a name to a signing key or remove the name, so look up the name as of
+        // this transaction's index in the block. A transaction that did not execute has no index,
+        // so use 0 for it.
         let index = places.get(&(transaction.client, transaction.sequence));
         let index = index.copied().unwrap_or_default();
         register

@@ -98,7 +98,9 @@ fn next(parts: &Parts) -> NextSnapshot {
 
 /// Measures the retained data and caches the result for [`recent`].
 pub(crate) fn retained(parts: &Parts) -> Result<Retained, IndexError> {
-    // Read the tip first, so that any block applied in the meantime is above it.
+    // Read the tip before the index. If the index has no blocks, we report the height after the tip
+    // as the first retained block. A tip that was read later could skip a block that has just been
+    // applied.
     let tip = parts.shared_status.tip().header;
     let snapshot_store = parts.index.snapshot_store();
     let newest = snapshot_store.newest();
@@ -158,7 +160,8 @@ fn lowest_block(parts: &Parts) -> Option<Height> {
 
 /// Returns a `Pruned` error if the block that contains event `from` was pruned.
 pub(crate) fn pruned_event(parts: &Parts, from: u64) -> Option<Refusal> {
-    // Read the tip first, so that any event executed in the meantime is above it.
+    // Read the tip before the index, so that an event that executes between the two reads is not
+    // reported as pruned.
     let size = parts.shared_status.tip().header.receipts.size;
     let first = parts.index.first_sequence().ok()?;
     let lowest = first.unwrap_or(size);

@@ -1,8 +1,8 @@
 //! The settings of the HTTP server.
 //!
 //! They come from the same `member.toml` and environment variables as
-//! [`Config`](crate::node::Config). Both loaders know the same keys, so neither rejects the other's
-//! settings as unknown.
+//! [`Config`](crate::node::Config), but are loaded separately. Each of the two loaders knows all
+//! keys, so neither rejects the other's settings as unknown.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,10 +1,11 @@
 //! Signs JSON operations on behalf of HTTP callers that have no key of their own.
 //!
 //! Invariants:
-//! - The same `id` and client key give the same sequence number at every member. A caller can
-//!   therefore retry at any member that shares the key without executing the operation twice.
-//! - An operation is never signed if it would put a value that must stay erasable (one in a
-//!   forgettable space) into a block.
+//! - The transaction's sequence number is derived from the caller's `id` and the member's client
+//!   key. If several members share that key, a caller can retry at any of them without executing
+//!   the operation twice.
+//! - A value that must stay erasable (a forgettable value) never gets into a block, because an
+//!   operation that contains such a value is not signed.
 
 use std::path::Path;
 
@@ -47,9 +48,9 @@ pub(crate) fn sign(parts: &Parts, operation: &api::Operation) -> Result<SignedGr
     Ok(SignedGroup::sign(&chain, secret, &[transaction]))
 }
 
-/// Rejects an operation that contains the actual value, instead of its salted digest, for a key
-/// whose values must stay erasable. The ledger would reject it too, but only after storing the
-/// value permanently in a block.
+/// Rejects an operation that would write an erasable (forgettable) value into a block. Such an
+/// operation must contain only the value's salted digest. The ledger would reject the operation
+/// too, but by then the value would be in a block permanently.
 fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
     if parts.forgettable.is_none() {
         return Ok(());
@@ -70,9 +71,9 @@ fn check_forgettable(parts: &Parts, operation: &[u8]) -> Result<(), Refusal> {
 /// Returns the expiry height for an operation that is signed at `height` and may wait for up to
 /// `ahead` blocks.
 ///
-/// The height is rounded down, so that members that are a few blocks apart usually sign identical
-/// bytes for the same id. A submission that is sent to several of them is then recognised as one
-/// submission.
+/// The expiry is rounded down, so that members whose heights differ by a few blocks usually choose
+/// the same expiry. If a caller sends the same request to several members, they then sign identical
+/// bytes, and the copies are recognised as one submission.
 fn expiry(height: Height, ahead: u64) -> Height {
     let step = (ahead / EXPIRY_STEPS).max(1);
     let last = height.plus(ahead).0;

@@ -29,8 +29,8 @@ use crate::node::store::proofs;
 const BLOCK_LIMIT: Duration = Duration::from_secs(5);
 /// The number of blocks for which the no-op transaction stays valid.
 const EXPIRY_BLOCKS: u64 = 64;
-/// The base of the no-op transactions' sequence numbers. A member's other transactions use random
-/// ones, so a collision is unlikely.
+/// A no-op transaction's sequence number is this constant plus the current height. The member's
+/// other transactions use random sequence numbers, so a collision is unlikely.
 const NOTHING: u64 = u64::from_le_bytes(*b"nothing ");
 
 /// Once the Merkle paths in a response exceed this size, the remaining keys are left out of it.
@@ -61,8 +61,8 @@ pub(crate) async fn state_proofs(
     certified(handle, move |parts| proved_keys(parts, &keys)).await
 }
 
-/// Runs `read`, which needs a certified state. If there is none, this causes a block to be
-/// certified and tries again.
+/// Runs `read`, which needs a certified state. If no state is certified yet, submits a no-op
+/// transaction to get a block certified, and then runs `read` again.
 pub(super) async fn certified<T: Send + 'static>(
     handle: &Handle,
     read: impl Fn(&Parts) -> Result<T, Refusal> + Send + Sync + 'static,
@@ -102,7 +102,7 @@ pub(super) async fn certified<T: Send + 'static>(
 }
 
 /// Returns a no-op transaction whose only purpose is to produce a certified block. Concurrent
-/// readers at the same height build the same transaction and so share the block.
+/// readers at the same height build the same transaction, so one block serves all of them.
 fn nothing(handle: &Handle) -> SignedGroup {
     let who = &handle.parts.who;
     let height = handle.parts.shared_status.tip().header.height;

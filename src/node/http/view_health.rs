@@ -1,12 +1,12 @@
-//! Classifies the current view as live, stalled or dead.
+//! Classifies the current view (committee epoch) as live, stalled or dead.
 //!
-//! A view is *dead* only if that is certain: too many committee members have lost their keys to
-//! form a quorum, or evidence proves that more than f of them are faulty. Unreachable members may
-//! return, so a view without a reachable quorum is only *stalled*, and only after
-//! [`STALLED_AFTER`].
+//! A view is *dead* only if it certainly cannot continue. Either so many committee members have
+//! lost their keys that the rest cannot form a quorum, or evidence proves that more than f members
+//! are faulty. If no quorum has been reachable for [`STALLED_AFTER`], the view is only *stalled*,
+//! because the unreachable members may return.
 //!
-//! A member that reaches nobody cannot tell whether the fault is its own. The `status` command
-//! decides that by asking all members.
+//! A member that reaches no peer cannot tell whether it is cut off or the others are down. The
+//! `status` command finds out by asking all members.
 
 use std::time::{Duration, Instant};
 
@@ -143,8 +143,8 @@ pub(crate) fn status(parts: &Parts) -> ViewStatus {
 /// Returns a note for the operator if this member is on the committee but does not have the key
 /// with which it must vote.
 pub(crate) fn vacancy(overview: &Overview, register: &Register, me: &MemberId) -> Option<String> {
-    // These states have their own notes: `wiped` for a log that was rolled back, and `failed` for a
-    // state that has diverged.
+    // Return no note if the log was rolled back or the state has diverged. These two cases are
+    // reported separately, as `wiped` and `failed`.
     if !overview.losses.is_vacant || matches!(overview.state, "wiped" | "failed") {
         return None;
     }

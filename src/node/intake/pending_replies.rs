@@ -1,7 +1,8 @@
 //! Tracks the submissions that are waiting for a result, and responds to them.
 //!
-//! A client chooses the [`Promise`] that it waits for. The notifier reports the replica's events
-//! here, and a submission is answered when all of its transactions have reached that stage.
+//! A client chooses the stage that it waits for ([`Promise`]): ordered, executed or durable. The
+//! notifier thread reports the replica's progress to this module. A submission is answered when all
+//! of its transactions have reached the chosen stage.
 //!
 //! Invariants:
 //! - A submission is answered at most once.
@@ -23,11 +24,11 @@ pub(crate) const PENDING_REPLIES_MAX: usize = 65_536;
 /// The stage that a submission must reach before it is answered. Each implies the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
-    /// A quorum has accepted its block and all earlier blocks.
+    /// A quorum has accepted the transaction's block and all earlier blocks.
     Ordered,
-    /// This member has executed it.
+    /// This member has executed the transaction.
     Executed,
-    /// A block certificate covers it.
+    /// A block certificate covers the transaction.
     Durable,
 }
 
@@ -75,7 +76,8 @@ pub enum Settled {
 /// The response to a submission.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settlement {
-    /// The sequence number and outcome of each transaction, in the order of the group.
+    /// The sequence number and outcome of each transaction, in the order in which they were
+    /// submitted.
     pub transactions: Vec<(u64, Settled)>,
     /// A certificate that covers all of the transactions, if the client waited for durability.
     pub certificate: Option<Certificate>,
@@ -95,8 +97,8 @@ struct Asked {
 }
 
 impl Asked {
-    /// Returns the outcome to report. It is a conflict if another operation of the same client used
-    /// this sequence number.
+    /// Returns the outcome to report to the client. The outcome is a conflict if the client has
+    /// already used this sequence number for a different operation.
     fn told(&self, settled: &Settled) -> Settled {
         match settled {
             Settled::Answered(Verdict::Executed(e) | Verdict::Repeated(e), block)
@@ -170,8 +172,8 @@ struct State {
 pub(crate) struct PendingReplies(Mutex<State>);
 
 impl PendingReplies {
-    /// Registers a client that waits for `group`. If there is no room, responds as busy and returns
-    /// false.
+    /// Registers a client that waits for the results of the transactions in `group`. If too many
+    /// clients are waiting, responds that the member is busy and returns false.
     pub(crate) fn wait(&self, group: &Group, promise: Promise, reply: Reply) -> bool {
         let asked = group.transactions.iter().map(|one| Asked {
             sequence: one.sequence,
@@ -230,8 +232,8 @@ impl PendingReplies {
                 continue;
             };
             for (asked, answer) in pending_reply.transactions.iter_mut().zip(answers) {
-                // The block's digest is left as zero. It is looked up when the HTTP response is
-                // built, as for any repeated transaction.
+                // Leave the block's digest as zero. The code that builds the HTTP response looks it
+                // up, as it does for every resubmitted transaction.
                 asked.settled = Some(Settled::Answered(answer.verdict.clone(), Digest::ZERO));
             }
             state.settled(id);

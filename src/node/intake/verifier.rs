@@ -1,14 +1,15 @@
-//! Validates peers' frames and clients' groups of transactions, and verifies their signatures.
+//! Validates the frames that peers send and the transactions that clients submit, and verifies
+//! their signatures.
 //!
-//! The work is spread over several threads, which verify signatures in batches. A short frame on
-//! the connection for votes is checked directly on the network's thread, because a handoff would
-//! cost more.
+//! The work is spread over several threads, which verify signatures in batches. There is one
+//! exception: a short frame that arrives on a peer's connection for votes is checked directly on
+//! the network's thread. Passing it to another thread would cost more than checking it.
 //!
 //! Invariants:
 //! - Only verified inputs reach the replica.
 //! - One peer's frames on one connection stay in order.
-//! - Every queue is bounded. If one is full, a peer has to wait and a client is told that we are
-//!   busy.
+//! - Every queue is bounded. If a queue is full, a peer has to wait and a client is told that we
+//!   are busy.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -46,8 +47,8 @@ const SHORT_BYTES_MAX: usize = 2048;
 /// The maximum number of clients' signatures that are verified together.
 const SIGNATURES_AT_ONCE: usize = 256;
 
-/// The number of invalid frames from each peer. Only listed peers can connect, which bounds its
-/// size.
+/// The number of invalid frames from each peer. The map is bounded, because only known members and
+/// observers can connect.
 #[derive(Debug, Default)]
 pub(crate) struct DroppedFrames(Mutex<BTreeMap<MemberId, u64>>);
 
@@ -107,8 +108,8 @@ impl Checks {
         Self { knows_acts, ..self }
     }
 
-    /// Supplies the newest state. It is used to estimate how many bytes submitted transactions will
-    /// read, which counts towards the limits for admitting them.
+    /// Supplies the newest state, from which we estimate how many bytes a submitted transaction
+    /// will read. Those bytes count towards the limits on admitting transactions.
     pub(crate) fn with_state(self, state: Arc<Latest>) -> Self {
         let state = Some(state);
         Self { state, ..self }
@@ -327,8 +328,9 @@ pub(crate) struct IntakeThreads {
 }
 
 impl IntakeThreads {
-    /// Starts `threads` threads each for urgent frames, for bulk frames and for clients'
-    /// submissions. They stop when their senders are dropped or the replica has stopped.
+    /// Starts three sets of `threads` threads: one set for urgent frames, one for bulk frames and
+    /// one for clients' submissions. A thread stops when its queue's senders are dropped or the
+    /// replica has stopped.
     pub(crate) fn start(
         checks: &Arc<Checks>,
         pending_replies: &Arc<PendingReplies>,

@@ -31,8 +31,8 @@ pub(crate) struct KeyWorker {
     checks: Arc<Checks>,
     /// Submits our contributions to a threshold key.
     own_transaction: OwnTransaction,
-    /// Identifies our last contribution to a threshold key, by the key generation and the stage
-    /// that it was for.
+    /// Identifies our last contribution to a threshold key. The pair contains the run of the key
+    /// generation protocol and the stage within that run.
     said: Option<(Call, Stage)>,
     /// Whether a `KeyWork::Generate` message is already in the queue.
     pub(crate) is_woken: Arc<AtomicBool>,
@@ -51,7 +51,8 @@ impl KeyWorker {
             identity: who.identity.clone(),
             chain: who.genesis.chain(),
             checks,
-            // A late contribution is simply rejected, so a long expiry is harmless.
+            // A long expiry is harmless, because the ledger simply rejects a contribution that
+            // arrives too late.
             own_transaction: OwnTransaction::new(who, submission_queue, 512, 1),
             said: None,
             is_woken: Arc::default(),
@@ -90,8 +91,9 @@ impl KeyWorker {
         }
     }
 
-    /// Submits our contribution to the threshold key that is being generated, if the current stage
-    /// needs one. Its secrets are derived from our fresh consensus key.
+    /// Submits our contribution to the threshold key that is being generated, if the protocol's
+    /// current stage needs one. The secrets for the contribution are derived from our consensus key
+    /// for the next view.
     fn generate(&mut self, height: Height, register: &Register) {
         let Some(generation) = register.generation() else {
             return;

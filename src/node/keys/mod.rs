@@ -1,14 +1,14 @@
 //! Creates, reads and erases a member's key files.
 //!
 //! A member has a permanent identity key, and a consensus key that is replaced in each view. A
-//! consensus key file contains the id of the *store* (data directory) whose log records its votes.
-//! Before its first vote, the key is marked as *bound*, after which the member does not start
-//! without that log.
+//! consensus key file contains the id of the *store* (data directory) whose log records the key's
+//! votes. Before the key signs its first vote, it is marked as *bound*. From then on, the member
+//! does not start without that log.
 //!
 //! Invariants:
 //! - Key files are created with mode 0600, in a directory with mode 0700.
-//! - A key that other users could read or replace is rejected. `CONSORTIUM_KEYS_OF_GROUP=true`
-//!   exempts the files' group.
+//! - A key that other users could read or replace is rejected. With
+//!   `CONSORTIUM_KEYS_OF_GROUP=true`, users in the file's Unix group may have such access.
 //! - An erased key has been overwritten, synced and unlinked, and its directory has been synced.
 
 pub(super) mod key_worker;
@@ -36,7 +36,8 @@ pub const IDENTITY_FILE: &str = "identity.key";
 pub const CONSENSUS_FILE: &str = "consensus.key";
 /// The file of the key for the next view. It replaces the consensus key when that view starts.
 pub const NEXT_FILE: &str = "next.key";
-/// The file of the shared client key with which members sign their callers' operations.
+/// The file of the client key that members share in order to sign operations on behalf of HTTP
+/// callers.
 const CLIENT_FILE: &str = "client.key";
 
 /// If this environment variable is `true`, key files are accepted even if their Unix group can read
@@ -45,7 +46,8 @@ const GROUP_VARIABLE: &str = "CONSORTIUM_KEYS_OF_GROUP";
 
 const IDENTITY_HEAD: &str = "consortium identity key 1";
 const CONSENSUS_HEAD: &str = "consortium consensus key 1";
-/// The header is the same as in a client's own key file, so that such a file can be copied here.
+/// The first line of the shared client key's file. A client's own key file starts with the same
+/// line, so it can be copied into a member's directory.
 const CLIENT_HEAD: &str = "consortium client key 1";
 /// The maximum size of a key file.
 const FILE_BYTES_MAX: u64 = 512;
@@ -106,10 +108,11 @@ pub struct Consensus {
     pub secret: SecretKey,
     /// The id of the data directory that contains the log.
     pub store: StoreId,
-    /// Whether the key may have voted. If so, it must not be used without that log.
+    /// Whether the key may have signed a vote. If so, the key must not be used without the log that
+    /// records its votes.
     pub is_bound: bool,
-    /// The attempt to form a view for which this key was generated, or `None` for the key with
-    /// which the member was admitted.
+    /// Identifies the attempt to form a new committee that this key was generated for. It is `None`
+    /// for the member's first key, with which it joined.
     pub call: Option<Call>,
 }
 
@@ -166,7 +169,8 @@ pub fn rotate(dir: &Path, store: Option<StoreId>) -> Result<Consensus, KeyError>
 /// Generates this member's key for the next view. `call` identifies the attempt to form that view,
 /// and `store` is the data directory whose log will record the key's votes.
 ///
-/// A key from an earlier attempt is erased, because that committee will never take office.
+/// If an earlier attempt left a key, that key is erased, because the committee of that attempt will
+/// never take office.
 ///
 /// # Errors
 ///
@@ -196,8 +200,8 @@ pub fn take_next(dir: &Path) -> Result<(), KeyError> {
 }
 
 fn founder(identity: &SecretKey, consensus: &SecretKey, name: &str, address: &str) -> Founder {
-    // A founder's proof cannot include the chain id, because the chain id is a digest over these
-    // proofs.
+    // A founding member signs its key proof with a zero chain id. The real chain id cannot be used,
+    // because it is a digest of the genesis file, which contains these proofs.
     let proof = KeyProof::make(&Digest::ZERO, ViewId(0), &Digest::ZERO, identity, consensus);
     Founder {
         name: name.into(),
@@ -325,7 +329,8 @@ fn read_consensus(path: PathBuf) -> Result<Consensus, KeyError> {
     let is_bound = match fields.get("bound")? {
         "yes" => true,
         "no " => false,
-        // The trailing space is needed, because `bind` overwrites three bytes in place.
+        // The file must contain "no " with a trailing space, because `bind` overwrites these three
+        // bytes in place with "yes".
         "no" => {
             let what = "the line 'bound no' must end with a space. Add it back";
             return Err(KeyError::Damaged { path, what });
@@ -415,8 +420,9 @@ fn write_identity(dir: &Path, secret: &SecretKey) -> Result<(), KeyError> {
     write_secret(&dir.join(IDENTITY_FILE), text)
 }
 
-/// Writes a consensus key file. If `call` is set, a running member has created the key for the next
-/// view, and the file immediately records that the key must not be used without that member's log.
+/// Writes a consensus key file. `call` is set if a running member created the key for the next
+/// view. Such a key is marked as bound from the start, which means that it must not be used without
+/// the member's log.
 fn write_consensus(
     path: &Path,
     secret: &SecretKey,

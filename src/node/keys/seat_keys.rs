@@ -59,8 +59,8 @@ impl SeatKeys {
         secrets.find(|secret| secret.public() == key).cloned()
     }
 
-    /// Returns the public keys of our consensus keys that are tied to this data directory, whose
-    /// log records their votes.
+    /// Returns the public halves of our consensus keys. A key is included only if it was created
+    /// for this data directory, because only then does our log record its votes.
     pub(crate) fn publics(&self) -> BTreeSet<PublicKey> {
         let held = self.present.iter().chain(&self.next);
         let ours = held.filter(|key| key.is_bound && key.store == self.store);
@@ -105,8 +105,8 @@ impl SeatKeys {
     /// `register`.
     ///
     /// If we have applied to join with a new key, we must wait until the ledger lists that key and
-    /// shows that we have caught up. Until then, any committee that includes us was drawn from our
-    /// earlier membership. A key that we generated for that committee would differ from the key
+    /// shows that we have caught up. Until then, a committee can include us only because we were a
+    /// member once before. A key that we generated for such a committee would differ from the key
     /// that the ledger certifies later.
     pub(crate) fn may_answer(&self, register: &Register) -> bool {
         let waits = self.present.as_ref().filter(|key| !key.is_bound);
@@ -150,11 +150,12 @@ impl SeatKeys {
         Ok(self.entered(view))
     }
 
-    /// Completes any key handover that a crash interrupted, when the member starts in `view`. A key
-    /// for a future view is kept, because others may already have its public key.
+    /// Prepares the keys for a member that starts in `view`, and completes any key replacement that
+    /// a crash interrupted. A key for a future view is kept, because other members may already have
+    /// its public key.
     ///
-    /// Fails with [`KeyError::Missing`] if our voting key for this view is gone and `rejoin` has
-    /// not created a replacement. The member must not vote after an error.
+    /// Fails with [`KeyError::Missing`] if our voting key for this view is gone and the `rejoin`
+    /// command has not created a replacement. The member must not vote after an error.
     pub(crate) fn resume(&mut self, view: &View) -> Result<(), KeyError> {
         let is_fresh = self.present.as_ref().is_some_and(|key| !key.is_bound);
         if self.wanted(view).is_some() && self.secret(view).is_none() && !is_fresh {
@@ -167,7 +168,8 @@ impl SeatKeys {
         } else if !is_present {
             self.erase_used()?;
         }
-        // A snapshot may have taken us past the view for which the next key was created.
+        // The next key may be obsolete, because restoring a snapshot can skip the view that the key
+        // was created for.
         let is_past = |key: &Consensus| key.call.is_some_and(|call| call.next <= view.id());
         if self.next.take_if(|key| is_past(key)).is_some() {
             keys::erase(&self.dir.join(keys::NEXT_FILE))?;

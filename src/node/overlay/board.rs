@@ -70,7 +70,8 @@ impl Look {
     }
 }
 
-/// A received user event, with its number since startup and its sender.
+/// A received user event (an operator's broadcast message), with its sender and a number that
+/// counts the events since startup.
 pub(crate) type Heard = (u64, MemberId, UserEvent);
 
 /// The outcome of an operator's command whose signature is valid.
@@ -149,8 +150,8 @@ impl Board {
         carry_out: impl FnOnce() -> bool,
     ) -> Order {
         let (earliest, orders) = &mut *lock(&self.orders);
-        // This limit never moves back, even if the clock does, so a command that we no longer
-        // remember cannot be replayed.
+        // The earliest acceptable timestamp never decreases, even if the clock is set back.
+        // Otherwise an old command that we no longer remember could be replayed.
         *earliest = Time(now.0.saturating_sub(ORDER_LASTS.0)).max(*earliest);
         orders.retain(|(time, _)| time >= earliest);
         if time < *earliest || time > now + ORDER_LASTS {

@@ -17,7 +17,8 @@ use crate::storage::replace_file;
 
 /// The file of tags, which contains one JSON object.
 const TAGS_FILE: &str = "tags.json";
-/// The maximum size of that file. It is enough for the largest tags in any escaping and encoding.
+/// The maximum size of the tags file. The largest permitted set of tags fits, however its JSON is
+/// escaped or encoded.
 const TAGS_FILE_BYTES_MAX: usize = 16 << 10;
 /// The file of the overlay's persistent state.
 const KEPT_FILE: &str = "overlay.kept";

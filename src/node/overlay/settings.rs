@@ -1,7 +1,8 @@
-//! The overlay's settings in `member.toml`, in addition to those of
+//! The gossip overlay's settings in `member.toml` that are not part of
 //! [`Config`](crate::node::Config).
 //!
-//! Both are parsed from the same merged table, so they accept and reject the same files.
+//! These settings and `Config` are parsed from the same TOML table, so both parsers accept and
+//! reject the same files.
 
 use std::path::Path;
 

@@ -15,9 +15,11 @@ pub(super) enum Beginning {
     Snapshot,
 }
 
-/// Chooses the starting point from three heights. `tables` is that of the database, or `None` if it
-/// is empty. `snapshot` is that of the newest certified snapshot. `log` is that of the last block
-/// in the log, or `None` if the log has not been read yet.
+/// Chooses where recovery starts, given three heights:
+///
+/// - `tables` is the height of the local database, or `None` if the database is empty.
+/// - `snapshot` is the height of the newest certified snapshot.
+/// - `log` is the height of the log's last block, or `None` if the log has not been read yet.
 pub(super) fn beginning(
     tables: Option<Height>,
     snapshot: Option<Height>,

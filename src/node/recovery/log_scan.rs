@@ -1,12 +1,12 @@
 //! Scans the log at startup for everything that the local database does not contain.
 //!
 //! The database records the log file at which the scan starts. Earlier files can be skipped,
-//! because every record in them that still matters was first copied to that file or a later one.
-//! Those records are our votes, proposals, decisions, faults, and the certificates that establish
-//! the current view.
+//! because the records that are still needed were copied from them to newer files. Those records
+//! are our votes, proposals, decisions, faults, and the certificates that establish the current
+//! view.
 //!
-//! Blocks and batches that the database has already indexed are skipped. Any other record that
-//! cannot be decoded makes the start fail.
+//! The scan skips blocks and batches that the database has already indexed. If any other record
+//! cannot be decoded, the start fails.
 
 use std::collections::BTreeSet;
 
@@ -76,11 +76,11 @@ impl LogScan {
         Ok(())
     }
 
-    /// Returns the records that are still relevant above the snapshot at `base`.
+    /// Returns the log records that are still needed after restoring the snapshot at height `base`.
     ///
-    /// If only blocks up to `base` use a batch, that batch is no longer treated as waiting to be
-    /// ordered. The log files that contain those blocks stay marked as needed until they are
-    /// pruned, because a member may keep all of its blocks.
+    /// A batch no longer counts as waiting to be ordered if the only blocks that use it are at or
+    /// below `base`. The log files with those blocks stay marked as needed until they are pruned,
+    /// because a member may be configured to keep all blocks.
     pub(crate) fn above(
         &mut self,
         base: Height,
@@ -184,9 +184,9 @@ impl LogScan {
     }
 }
 
-/// Checks that all log files that are needed at startup exist. `first` is the lowest file number on
-/// disk. Pruning never deletes a needed file, and without one the member would forget votes that it
-/// has cast.
+/// Checks that every log file that startup needs still exists. `first` is the lowest file number on
+/// disk. Pruning never deletes a needed file, so a missing file means lost data. If the member
+/// started anyway, it would forget votes that it has cast.
 pub(crate) fn reaches_back(files: &Files, first: u64) -> Result<(), LogError> {
     // A database that was just restored from a snapshot does not yet record which log file startup
     // must read first.

@@ -161,8 +161,9 @@ fn recover_as_opened(
         let steps = (&*snapshot_store, opening.progress);
         scan.feed(steps, scan.top, start.ledger.height())?;
     }
-    // Everything that is needed from earlier log files has been copied to later ones. Record the
-    // first remaining file, so that a later start notices if one is missing.
+    // Record the number of the first log file on disk, so that a later start notices if that file
+    // goes missing. Earlier files are not needed, because their needed records have been copied to
+    // later files.
     start.files.settled = start.files.settled.max(found.first_file);
     let base = start.ledger.height();
     let index = Index::new(
@@ -184,7 +185,8 @@ fn recover_as_opened(
         ledger: start.ledger,
         application: start.application,
         open,
-        // A snapshot above the end of the log may have been unreadable, so ignore it here.
+        // Ignore the snapshot here if it is newer than the log's last block, because it may have
+        // been unreadable.
         base: { snapshot }
             .filter(|height| *height <= scan.top)
             .map_or(base, |height| height.max(base)),
@@ -225,8 +227,9 @@ fn read_log(
     Ok((log, found))
 }
 
-/// Restores the newest readable certified snapshot above our own height `local`. If none is
-/// readable, it fails and arranges for the next start to fetch one.
+/// Restores the newest certified snapshot that is readable and is above our own height `local`. If
+/// there is no such snapshot, fails and arranges for the next start to fetch one from other
+/// members.
 fn from_snapshot(
     opening: &Opening<'_>,
     tables: &dyn Tables,
@@ -249,9 +252,9 @@ fn from_snapshot(
     Err(anew(opening.store.dir(), local, failure))
 }
 
-/// Converts a failed restore into an error. If the snapshot is damaged, it also marks the data
-/// directory so that the next start fetches it again. A cancelled restore or a full disk does not
-/// need that.
+/// Converts the failure to restore a snapshot into a startup error. If the snapshot is damaged,
+/// also marks the data directory so that the next start fetches the snapshot again. The directory
+/// is not marked if the restore was cancelled or the disk was full.
 fn anew(data: &Path, local: Height, why: RestoreSnapshotError) -> NodeError {
     let is_whole = match &why {
         RestoreSnapshotError::Ended => true,
@@ -269,8 +272,9 @@ fn anew(data: &Path, local: Height, why: RestoreSnapshotError) -> NodeError {
     }
 }
 
-/// Prepends to `names` the log records of the batches that are not in any block yet. They must be
-/// indexed again, because restoring a snapshot has deleted their database rows.
+/// Finds the batches that are not in any block yet, and prepends their log records to `names`.
+/// These batches must be indexed again, because restoring a snapshot has deleted their database
+/// rows.
 fn opened_again(start: &Start, names: Vec<(Name, Position)>) -> Vec<(Name, Position)> {
     let open = start.files.open.iter();
     let open = open.filter(|(_, position)| **position > start.saved);

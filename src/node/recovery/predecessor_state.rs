@@ -1,11 +1,13 @@
 //! The state file from which a successor ledger (a new ledger that continues an earlier one)
 //! starts.
 //!
-//! It contains the application's entries and the *names* (client key and sequence number) of the
-//! predecessor's unexpired transactions. The successor does not execute a transaction with such a
-//! name for as long as the original would have stayed valid, so nothing executes twice. The genesis
-//! file contains the digest of this state, which is checked whenever the file is loaded.
-//! `docs/reference/formats.md` specifies the format.
+//! The file contains the application's entries. It also contains the *name* (client key and
+//! sequence number) of each transaction that the earlier ledger executed and that has not expired.
+//! Until such a transaction would have expired, the successor executes no transaction with the same
+//! name, so nothing executes twice.
+//!
+//! The genesis file contains the digest of this state, which is checked whenever the state file is
+//! loaded. `docs/reference/formats.md` specifies the format.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

@@ -25,9 +25,9 @@ use crate::storage::{Batch, Position, Range, TableError, Tables};
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::rebase";
 
-/// The maximum number of rows in one database commit. `BYTES_AT_ONCE` limits the commit's size in
-/// bytes.
+/// The maximum number of rows in one database commit.
 const ROWS_AT_ONCE: usize = 8192;
+/// The maximum size of one database commit, in bytes.
 const BYTES_AT_ONCE: usize = 16 << 20;
 /// The memory overhead of one application entry.
 const ENTRY_BYTES: usize = 128;
@@ -158,9 +158,10 @@ fn fill(
     let span = u64::from(opening.genesis.parameters.expiry_blocks_max);
     let mut results: BTreeMap<Height, Vec<Kept>> = BTreeMap::new();
     for ((client, client_sequence), executed) in &content.memory {
-        // At startup, only the results from the last `span` blocks are read. If this transaction
-        // was resubmitted with a later expiry, it may stay valid for longer than that. Store its
-        // result under a height that startup will still read until the transaction expires.
+        // Choose the height under which this result is stored. Startup reads only the results of
+        // the last `span` blocks, but a transaction that was resubmitted with a later expiry may
+        // stay valid for longer. Its result is therefore stored at most `span` blocks before its
+        // expiry.
         let at = executed.height.max(executed.expiry.minus(span));
         results.entry(at).or_default().push(Kept {
             client: *client,

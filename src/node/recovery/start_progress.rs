@@ -58,9 +58,9 @@ impl Default for Now {
 /// Measures the rate at which a counter grows.
 #[derive(Clone, Copy, Debug)]
 struct Pace {
-    /// The time and the counter's value at the start of the previous measuring window. The next
-    /// field, `later`, holds them for the current window.
+    /// The time and the counter's value at the start of the previous measuring window.
     earlier: (Instant, u64),
+    /// The time and the counter's value at the start of the current measuring window.
     later: (Instant, u64),
 }
 

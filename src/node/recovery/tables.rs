@@ -180,8 +180,8 @@ fn register(
     Ok(register.map(Some))
 }
 
-/// Loads the transactions that are unexpired at `tip`, and returns them with their highest expiry.
-/// Stops if `go_on` returns false.
+/// Loads the executed transactions that have not expired at height `tip`. Also returns the highest
+/// expiry among them. Stops if `go_on` returns false.
 pub(crate) fn remembered(
     tables: &dyn Tables,
     (tip, parameters): (&Height, &Parameters),

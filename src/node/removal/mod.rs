@@ -61,10 +61,10 @@ impl Removal {
         let entries = register.audit().entries().map(|(_, entry)| entry);
         let entries: Vec<&Entry> = entries.collect();
         let is_about = |entry: &Entry| entry.member == Some(*member);
-        // Find the member's latest admission, which is the last audit entry that certifies its key,
-        // and take the first removal after that. A later removal can only be a withdrawn
-        // invitation. Using it would let the former member read blocks from after its membership
-        // ended.
+        // Find the member's latest admission, which is the last audit entry that certifies its key.
+        // The membership ended at the first removal after that entry. Any later removal only
+        // withdrew an invitation to rejoin. If we used its height, the former member could read
+        // blocks from after its membership ended.
         let admits = |entry: &&Entry| is_about(entry) && matches!(entry.deed, Deed::Key(_));
         let since = &entries[entries.iter().rposition(admits).unwrap_or(0)..];
         let drops = |entry: &&Entry| is_about(entry) && entry.deed == Deed::Dropped;
@@ -76,8 +76,9 @@ impl Removal {
     }
 }
 
-/// Returns whether `member` has joined and has not been dropped. A member that is leaving or
-/// excluded still counts, because the current view or the next one depends on it.
+/// Returns whether `member` has joined and is still in the membership list. A member that is
+/// leaving or has been excluded counts until it is dropped from the list, because the current view
+/// or the next view still needs that member.
 pub(crate) fn is_member(register: &Register, member: &MemberId) -> bool {
     let entry = register.get(member);
     entry.is_some_and(|entry| entry.status != Status::Invited)
@@ -108,8 +109,8 @@ fn cause(entries: &[&Entry], member: &MemberId) -> Option<Cause> {
         return earlier.iter().rev().find_map(vote);
     }
     if entry.by != Some(*member) {
-        // The member is leaving because its replacement has caught up. The audit trail lists the
-        // ballot under the replacement's id.
+        // The member is leaving because the member that replaces it has caught up. The audit trail
+        // records the vote for this replacement under the new member's id.
         let about_replacement = earlier.iter().filter(|other| other.member == entry.by);
         return about_replacement.rev().find_map(vote);
     }

@@ -1,10 +1,10 @@
 //! Detects that this member itself was removed.
 //!
-//! Usually the member applies the block that drops it and reads the cause from its own register. If
-//! it was offline for so long that the others have pruned that block, it believes the removal
-//! notices that it receives from f + 1 committee members instead, because at least one of them is
-//! correct. The others close their links soon afterwards, so such a notice is kept in a file for
-//! later starts.
+//! Usually the member applies the block that removes it, and reads the cause from its own
+//! membership list. After a long time offline, however, the others may have pruned that block. The
+//! member then relies on removal notices from f + 1 committee members, of which at least one is
+//! correct. It saves the notice in a file for later starts, because the others close their
+//! connections soon afterwards.
 //!
 //! A member that is still catching up knows only an old committee, whose members may since have
 //! turned hostile and could send false notices. It therefore discards all notices whenever it
@@ -122,8 +122,9 @@ impl OwnRemoval {
     /// Returns the details of this member's removal. Returns `None` if it was not removed, or if
     /// the other members still serve it as an observer.
     pub(crate) fn current(&self) -> Option<Removal> {
-        // A removed member receives fewer than `seal_every` blocks after its removal. If we have
-        // more, the others must be serving us as an observer.
+        // Peers send a removed member fewer than `seal_every` blocks beyond the block that removed
+        // it. If we have received more blocks than that, the peers must be serving us as an
+        // observer.
         let is_cut_off = |it: &Removal| self.height < it.height.plus(self.seal_every.into());
         let reported = self.reported.map(|report| report.removal);
         self.applied.or(reported).filter(is_cut_off)

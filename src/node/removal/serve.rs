@@ -22,9 +22,9 @@ pub(crate) struct Truncated<'a> {
 impl<'a> Truncated<'a> {
     /// Truncates `index` for a member whose membership ended with the block at `removed_at`.
     pub(crate) fn new(index: &'a Index, removed_at: Height, seal_every: u32) -> Self {
-        // If we fetched this block while catching up, the next certificate that we hold may be for
-        // a much later block. Serving the chain up to there would reveal blocks that the removed
-        // member may not read.
+        // The next certificate that we have may be for a much later block, if we fetched this part
+        // of the chain while catching up. Do not serve the chain up to such a certificate, because
+        // the removed member may not read those blocks.
         let last = index
             .certificate_at_or_after(removed_at)
             .map(|certificate| certificate.ballot.height)
@@ -45,7 +45,8 @@ impl<'a> Truncated<'a> {
         }
     }
 
-    /// Returns the certificate of the last block, from which the member learns that it is behind.
+    /// Returns the certificate of the last block that the removed member may read. This certificate
+    /// shows the member that it has blocks left to fetch.
     pub(crate) fn last_certificate(&self) -> Option<Message> {
         self.certificate_at_or_after(self.last)
             .map(Message::Certificate)

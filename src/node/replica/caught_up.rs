@@ -1,8 +1,8 @@
 //! Tells the ledger that this member has caught up, so that it can be selected for the committee.
 //!
-//! A member that joins or rejoins has the status `joining` until it submits the digest of a recent
-//! block. Attempts are driven by time and not by new blocks, because an idle ledger produces no
-//! block until this transaction arrives.
+//! A member that joins or rejoins has the status `joining` until it submits a transaction with the
+//! digest of a recent block. The member retries on a timer. It cannot wait for a new block before
+//! retrying, because an idle ledger produces no block until this transaction arrives.
 
 use super::own_transaction::OwnTransaction;
 use crate::committee::{Height, MemberId};
@@ -50,8 +50,8 @@ impl CaughtUpNotice {
     /// pending. The transaction quotes one of the recent block digests in `marks` as proof. Both
     /// `marks` and the membership list `register` come from the state at `height`.
     pub(crate) fn tend(&mut self, now: Time, height: Height, register: &Register, marks: &Marks) {
-        // While we replay old blocks, the membership list may show an earlier time that we joined,
-        // with a different key. Ignore that entry.
+        // While we replay old blocks, the membership list may still describe an earlier membership
+        // of ours, which had a different key. Ignore that entry.
         let is_awaited = register.get(&self.me).is_some_and(|own| {
             let has_our_key = self.admission.is_none() || own.consensus() == self.admission;
             own.status == Status::Joining && has_our_key

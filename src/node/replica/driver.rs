@@ -39,8 +39,8 @@ use crate::storage::LogError;
 const TURN_INPUTS_MAX: usize = 512;
 /// The longest time for which the thread sleeps.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
-/// How long records are held back if no output waits for them, so that they can share a sync with
-/// later ones.
+/// How long log records may stay buffered if no output is waiting for them. The delay lets one disk
+/// sync cover these records and later ones.
 const LINGER: Span = Span::from_ms(10);
 /// The notifier thread is not woken for each saved log record that needs no indexing, such as a
 /// vote. It is woken once this many notifications have accumulated.
@@ -181,7 +181,8 @@ impl<P: Ports> Driver<P> {
         self.barrier.has_room() && self.lingers_until.is_some_and(is_over)
     }
 
-    /// Submits the gathered records to the log if an output waits for them or `is_late` is true.
+    /// Submits the buffered records to the log if an output is waiting for them, or if `is_late`
+    /// says that they have been buffered for long enough.
     fn save(&mut self, is_late: bool) {
         if let Some(group) = self.barrier.take_group(is_late) {
             self.lingers_until = None;

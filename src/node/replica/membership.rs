@@ -82,8 +82,8 @@ impl Membership {
             requests.offer(member, SyncRequest::LastCertificate);
         }
         for (member, wanted) in mail.requests {
-            // A removed member that has all of its blocks keeps polling for the next one. Such
-            // polls must not keep its connection open.
+            // A removed member keeps polling for the next block even after it has received every
+            // block that it may read. Such polls must not keep its connection open.
             let last = self.mailbox.removed_at(&member).unwrap_or_default();
             let is_poll = |it: &Wanted| matches!(it, Wanted::Blocks(from) if *from > last);
             if !wanted.iter().all(is_poll) {

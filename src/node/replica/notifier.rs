@@ -52,9 +52,9 @@ impl Notifier {
     /// Processes the replica's events until it has stopped.
     pub(crate) fn run(mut self, news: &Receiver<Vec<News>>) {
         let mut told = self.shared_status.tip().header.height;
-        // Pass on the newest certificate at startup, because it covers the transactions from before
-        // the restart. Otherwise a client that resubmits one of them to an idle ledger would wait
-        // forever for a certificate.
+        // At startup, give the newest certificate to the code that responds to waiting clients. It
+        // covers the transactions from before the restart. Without it, a client that resubmits such
+        // a transaction to an idle ledger would wait forever for a certificate.
         if let Some(newest) = self.shared_status.newest_certified() {
             self.pending_replies.certified(&newest.certificate);
         }
@@ -107,8 +107,8 @@ impl Notifier {
         state_sync::forget_anchor(&self.data);
     }
 
-    /// If the tip has advanced beyond the height `told`, checks whether we must contribute to
-    /// generating a threshold key.
+    /// Checks whether we must contribute to generating a threshold key. `told` is the height at the
+    /// last check, and nothing is done unless a newer block has been applied.
     fn look(&mut self, told: &mut Height) {
         let (height, register) = self.shared_status.register();
         if height > *told {

@@ -1,13 +1,14 @@
-//! Holds back the replica's outputs until the saves that precede them are durable.
+//! Holds back the replica's outputs until all earlier log records are durable.
 //!
 //! This implements the rule in `machine` that puts every vote on disk before it reaches the
-//! network. Saves are gathered into numbered groups for the log. When a group is reported durable,
-//! the outputs that were waiting for it are released.
+//! network. Records are written to the log in numbered groups. When the log reports that a group of
+//! records is durable, the outputs that were waiting for it are released.
 //!
 //! Invariants:
-//! - Messages and events are released in their original order, after all earlier saves.
-//! - Only bulk messages may overtake.
-//! - Groups become durable in the order in which they were taken.
+//! - Messages and events are released in their original order, after all earlier records are
+//!   durable.
+//! - Only messages with bulk data may be sent ahead of waiting outputs.
+//! - Groups of records become durable in the order in which they were passed to the log.
 
 use std::collections::VecDeque;
 
@@ -24,7 +25,7 @@ use crate::storage::Position;
 /// buffered.
 pub(crate) const GROUPS_MAX: usize = 8;
 
-/// The number of buffered records at which they are passed to the log, even if no output waits for
+/// Once this many records are buffered, they are passed to the log even if no output is waiting for
 /// them.
 const GATHERED_MAX: usize = 256;
 
@@ -39,8 +40,8 @@ pub(crate) enum Leaving {
     Send(To<MemberId>, Message),
     /// An event for the other threads.
     Emit(Event),
-    /// The cached results for a client's resubmitted transactions. The digest identifies the signed
-    /// group that contained them.
+    /// The cached results for a client's resubmitted transactions. The digest identifies the
+    /// submitted group of transactions.
     Recalled(Digest, Vec<Answer>),
     /// The log record with this identifier is durable at this position.
     Saved(Name, Position),
@@ -49,7 +50,7 @@ pub(crate) enum Leaving {
 /// A group of records for the log. Its number must later be passed to [`SaveBarrier::durable`].
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Group {
-    /// The group's number, starting at 1.
+    /// The number of this group of log records. The first group has number 1.
     pub(crate) number: u64,
     /// The kind and payload of each record.
     pub(crate) records: Vec<(u8, Bytes)>,
@@ -103,9 +104,9 @@ impl SaveBarrier {
         self.pass(Leaving::Emit(event), false, out);
     }
 
-    /// Adds the cached results for a client's resubmitted transactions. They wait for earlier log
-    /// records as events do, so that the client does not receive a result before its block is
-    /// durable.
+    /// Adds the cached results for a client's resubmitted transactions. Like events, the results
+    /// are held until earlier log records are durable, so that the client does not receive a result
+    /// before its block is on disk.
     pub(crate) fn recall(&mut self, group: Digest, answers: Vec<Answer>, out: &mut Vec<Leaving>) {
         self.pass(Leaving::Recalled(group, answers), false, out);
     }
@@ -150,8 +151,8 @@ impl SaveBarrier {
         Some(Group { number, records })
     }
 
-    /// Records that group `number` is durable at `positions`, and releases the outputs that waited
-    /// for it.
+    /// Records that the log has durably written the group of records with this `number`, at
+    /// `positions`. Releases the outputs that were waiting for these records.
     pub(crate) fn durable(
         &mut self,
         number: u64,

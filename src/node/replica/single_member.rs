@@ -27,7 +27,7 @@ use crate::node::store::index::{Index, kept};
 use crate::node::store::table_writer::TableWriter;
 use crate::storage::Log;
 
-/// How many blocks ahead each transaction expires.
+/// Each transaction expires this many blocks after it is submitted.
 const EXPIRY_BLOCKS: u64 = 5_000;
 /// The virtual time between two submissions.
 const PAUSE: Span = Span::from_ms(1);
@@ -200,8 +200,8 @@ impl SingleMember {
             Event::Ordered(..) | Event::Serve(..) | Event::Changed(_) | Event::Snapshot(_) => None,
             Event::Settled(file) => {
                 self.table_writer.settle(file);
-                // The copied records may fill new log files themselves. That must not trigger
-                // another request to copy them.
+                // Copying needed records out of old log files may itself start new log files. Those
+                // new files must not trigger another round of copying.
                 self.asked = self.asked.max(self.log.end().file);
                 None
             }

@@ -144,8 +144,8 @@ pub(crate) fn fits_checkpoints(index: &Index, tip: &Header) -> Result<(), NodeEr
 }
 
 /// Returns the checkpoint blocks that could certify one of our uncertified snapshots, newest first.
-/// Older checkpoint blocks are included because writing a snapshot can take longer than the
-/// interval between checkpoints.
+/// The newest checkpoint block is not enough: writing a snapshot can be so slow that further
+/// checkpoint blocks are ordered in the meantime.
 fn unproved(index: &Index, tip: &Header) -> impl Iterator<Item = (Height, Checkpoint)> {
     let held = index.snapshot_store().held();
     let lowest = held.iter().find(|held| held.proof.is_none());
@@ -158,8 +158,9 @@ fn unproved(index: &Index, tip: &Header) -> impl Iterator<Item = (Height, Checkp
     })
 }
 
-/// Returns the height of the newest checkpoint block. `tip` itself must be checked, because a
-/// checkpoint block's header refers to the previous checkpoint.
+/// Returns the height of the newest checkpoint block. A header normally gives that height, but the
+/// header of a checkpoint block refers to the previous checkpoint. We must therefore also check
+/// whether `tip` itself is a checkpoint block.
 fn last_checkpoint(index: &Index, tip: &Header) -> Height {
     match checkpoint_at(index, tip.height) {
         Some(_) => tip.height,
@@ -357,9 +358,9 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Returns the heights of the snapshots to retain, and the oldest of these snapshots that a new
-    /// member may start from. The second value is `None` if new members cannot use any snapshot
-    /// yet, in which case they need all blocks.
+    /// Returns two values: the heights of the snapshots to retain, and the oldest retained snapshot
+    /// that a new member may start from. The second value is `None` if no snapshot is usable yet,
+    /// in which case new members need all blocks.
     fn kept(&self) -> (BTreeSet<Height>, Option<Taken>) {
         let held = self.snapshot_store().held();
         let shared_leases = self.shared_leases.floor(self.clock.now());
@@ -385,7 +386,7 @@ impl Checkpointer {
     }
 
     /// Returns the height of the checkpoint block that a new member would start from, or 0 if there
-    /// is none. A new member finds it through a reference in the newest certified header. A
+    /// is none. A new member uses the checkpoint that the newest certified header refers to. A
     /// checkpoint therefore becomes usable only after a later block is certified.
     fn named(&self) -> Height {
         let newest = self.shared_status.newest_certified();

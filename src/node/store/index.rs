@@ -43,7 +43,7 @@ pub(crate) const CERTIFICATES: &str = "certificates";
 pub(crate) const BATCHES: &str = "batches";
 /// The table that maps a height and a row number to transaction results (see `result_rows`).
 pub(crate) const RESULTS: &str = "results";
-/// The table with the full bytes of the results that are stored truncated in [`RESULTS`] (see
+/// The table that stores long results in full. [`RESULTS`] contains only their first bytes (see
 /// `long_results`).
 pub(crate) const LONG_RESULTS: &str = "long_results";
 /// The table that maps the sequence number of a block's first transaction to the block's height.
@@ -68,8 +68,8 @@ pub(crate) struct Kept {
     /// Where the transaction executed, and its result. If the result is truncated,
     /// [`Index::whole_result`] returns all of it.
     pub(crate) executed: Executed,
-    /// The digest of the signed group that contained the transaction, and its index in that group.
-    /// It is `None` for a duplicate of an earlier transaction.
+    /// The digest of the group of transactions that the client signed, and this transaction's index
+    /// in that group. It is `None` for a duplicate of an earlier transaction.
     pub(crate) place: Option<(Digest, u32)>,
 }
 
@@ -213,7 +213,7 @@ impl Index {
         Ok([stored, recent].into_iter().flatten().min())
     }
 
-    /// Returns the lowest sequence number whose block is still in the log.
+    /// Returns the sequence number of the oldest transaction whose block is still in the log.
     pub(crate) fn first_sequence(&self) -> Result<Option<u64>, IndexError> {
         let recent = self.read().sequences.keys().next().copied(); // memory first, as above
         let stored = self.first_row(SEQUENCES)?;
@@ -367,8 +367,9 @@ impl Index {
             ))
         });
         let first = [stored, recent].into_iter().flatten().min();
-        // The snapshot store keeps the certificates of reconfiguration blocks even after pruning,
-        // so it may have a lower one than the log.
+        // Also look in the snapshot store, which keeps the certificates of reconfiguration blocks
+        // after the log has been pruned. It may have a certificate that is closer to `height` than
+        // any in the log.
         let steps = self.snapshot_store.steps();
         let step = steps.iter().map(|(at, _)| *at).find(|at| *at >= height);
         if let Some(at) = step.filter(|at| first.is_none_or(|(first, _)| *at <= first)) {
@@ -438,9 +439,9 @@ impl Index {
         }
     }
 
-    /// Returns the whole result of `executed`, or `None` if this member has only its first bytes.
-    /// That happens if the block was pruned, or was below the snapshot that the member started
-    /// from.
+    /// Returns the whole result of the transaction `executed`, or `None` if this member has only
+    /// the result's first bytes. That happens if the transaction's block was pruned, or is older
+    /// than the snapshot that the member started from.
     pub(crate) fn whole_result(&self, executed: &Executed) -> Result<Option<Outcome>, IndexError> {
         if !is_truncated(executed) {
             return Ok(Some(executed.outcome.clone()));

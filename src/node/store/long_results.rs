@@ -27,7 +27,8 @@ const HEIGHT: u8 = b'h';
 const VALUE: u8 = b'v';
 /// Results are committed in batches of about this size, because a commit copies them in memory.
 const COMMIT_BYTES: usize = 4 << 20;
-/// The number of height rows that pruning reads at once.
+/// The number of rows that pruning reads at once. Each of these rows gives the last height at which
+/// one result was returned.
 const ROWS_AT_ONCE: usize = 1024;
 
 /// A long transaction result, and the height of the last block in which a transaction returned it.

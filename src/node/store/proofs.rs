@@ -34,7 +34,8 @@ impl LookError {
     }
 }
 
-/// Returns the signed groups of transactions in a block, in order.
+/// Returns the transactions of a block in order. They are returned in the groups in which their
+/// clients signed them.
 pub(crate) fn groups(index: &Index, block: &Block) -> Result<Vec<SignedGroup>, LookError> {
     let mut groups = Vec::new();
     for batch in block.body.batches() {
@@ -56,7 +57,7 @@ pub(crate) fn groups(index: &Index, block: &Block) -> Result<Vec<SignedGroup>, L
     Ok(groups)
 }
 
-/// Decodes the transactions of a group from a stored block.
+/// Decodes one client-signed group of transactions from a stored block.
 pub(crate) fn transactions(
     group: &SignedGroup,
     bounds: &Bounds,
@@ -75,8 +76,8 @@ pub(crate) fn whole_result(index: &Index, executed: &Executed) -> Result<Outcome
     outcome.ok_or_else(|| LookError::absent("its whole result"))
 }
 
-/// Builds a proof that a transaction of `client` executed at the position and with the result given
-/// in `executed`.
+/// Builds a proof that a transaction of `client` has executed. `executed` gives the transaction's
+/// position and its result.
 pub(crate) fn transaction(
     index: &Index,
     certified: &Certified,

@@ -171,7 +171,8 @@ impl RecentNodes {
         }
     }
 
-    /// Drops old nodes that cover only the first `stored` leaves, which are in the database.
+    /// Drops old Merkle tree nodes from memory. The database has the first `stored` leaves, so a
+    /// node may be dropped only if all leaves of its subtree are among them.
     fn thin(&mut self, stored: u64) {
         for (shift, level) in self.levels.iter_mut().enumerate() {
             // The paths of the newest leaves can need one more node on each side.

@@ -1,11 +1,12 @@
-//! Stores the nodes of the receipt log in the local database, in *tiles* of 256 hashes.
+//! Stores the nodes of the receipt log, a Merkle tree over transaction receipts, in the local
+//! database. Each row is a *tile* of 256 hashes.
 //!
-//! As in tiled transparency logs, only every eighth level of the Merkle tree is stored, and the
-//! levels in between are recomputed from it.
+//! As in tiled transparency logs, only every eighth level of the tree is stored, and the levels in
+//! between are recomputed from the stored level below them.
 //!
-//! Pruning deletes the leaf tiles of pruned transactions, and keeps the higher levels. That is
-//! enough for every retained leaf, because its path needs only the roots of other leaf tiles. A
-//! proof that needs a deleted node fails.
+//! Pruning deletes the tiles of leaves that belong to pruned transactions, and keeps the higher
+//! levels. A retained leaf can still be proved, because its Merkle path needs only its own tile and
+//! the higher levels. A proof that needs a deleted node fails.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -60,8 +61,9 @@ impl ReceiptTiles {
         Ok(())
     }
 
-    /// Returns the key range of the lowest-level tiles (rows of hashes) that contain only the first
-    /// `size` leaves. These can be pruned, because their roots remain in the level above.
+    /// Returns the key range of the tiles (rows of hashes) that can be deleted when the first
+    /// `size` leaves are pruned. These are the lowest-level tiles that contain no later leaf. Their
+    /// Merkle roots remain in the level above.
     pub(crate) fn forgotten(size: u64) -> Range {
         Range::between(&key(0, 0), &key(0, size / TILE_HASHES))
     }
@@ -123,7 +125,8 @@ impl Nodes for ReceiptTiles {
             Some(hole) if *hole == Digest::ZERO => *hole = node,
             Some(before) => assert_eq!(*before, node, "a complete Merkle node must not change"),
             None => {
-                // We do not know the nodes to the left of a snapshot's frontier, so they stay zero.
+                // If we started from a snapshot, we never had the Merkle tree nodes for the
+                // receipts before it. Fill their places with zeros.
                 tile.resize(at, Digest::ZERO);
                 tile.push(node);
             }
@@ -143,8 +146,8 @@ pub(crate) fn pin_key(level: u8, index: u64) -> Vec<u8> {
     key(PIN | level, index)
 }
 
-/// The bit in a key's level that marks a single node from a snapshot's Merkle frontier, as opposed
-/// to a tile of hashes.
+/// This bit is set in the level field of a database key if the row holds a single node of a
+/// snapshot's Merkle frontier. Other rows hold a tile of up to 256 hashes.
 pub(crate) const PIN: u8 = 0x80;
 
 fn pins(tables: &dyn Tables) -> Result<BTreeMap<(u8, u64), Digest>, TableError> {

@@ -1,8 +1,9 @@
 //! Encodes the results of a block's transactions as rows of the local database.
 //!
-//! Consecutive transactions usually have the same client, group and result, so each is encoded
-//! relative to the previous one. It then takes about 41 bytes. Every row can be decoded on its own,
-//! and rows in the first format can still be read.
+//! Consecutive transactions usually come from the same client, were signed together as one group,
+//! and have the same result. Each transaction is therefore encoded relative to the previous one,
+//! and then takes about 41 bytes. Every row can be decoded on its own, and rows in the old format
+//! can still be read.
 //!
 //! Numbers are little-endian. A row starts with [`SECOND`], the height and the highest expiry in
 //! the row, each in 8 bytes. A transaction consists of a byte of flags, the client's sequence
@@ -31,17 +32,18 @@ const HEAD_BYTES: usize = 24;
 const CLIENT: u8 = 1;
 /// Flag: the transaction executed in this block, directly after the previous one.
 const NEXT: u8 = 2;
-/// Flag: the transaction is not a duplicate, so the row records its signed group and its index in
-/// that group.
+/// Flag: the transaction is not a duplicate. The row then records which client-signed group of
+/// transactions it came from, and its index in that group.
 const PLACED: u8 = 4;
-/// Flag: the transaction directly follows the previous one in the same signed group.
+/// Flag: the client signed this transaction and the previous one together, and this transaction has
+/// the next index in that group of transactions.
 const GROUP: u8 = 8;
 /// Flag: the expiry is the same as in the previous transaction.
 const EXPIRY: u8 = 16;
 /// Flag: the result and its digest are the same as in the previous transaction.
 const OUTCOME: u8 = 32;
-/// Flag: the result's digest is omitted because it can be computed. That is not so if the result
-/// was truncated.
+/// Flag: the result's digest is omitted, because it can be computed from the result. This flag is
+/// not set if the stored result is truncated.
 const WHOLE: u8 = 64;
 
 /// Encodes the results of the block at `height` as database rows, including the results of

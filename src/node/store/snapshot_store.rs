@@ -49,8 +49,9 @@ pub(crate) const VIEWS: &str = "views";
 const SLICE_BYTES: usize = 4 << 20;
 /// The pause after a slice, as a multiple of the time that the slice took.
 const RESTS: u32 = 4;
-/// The longest pause after one slice. `RESTS_MAX` limits the total for a snapshot.
+/// The longest pause after writing one slice of a snapshot.
 const REST_MAX: Duration = Duration::from_millis(200);
+/// The maximum total duration of the pauses while one snapshot is written.
 const RESTS_MAX: Duration = Duration::from_secs(300);
 
 /// The proof that a quorum certified a snapshot.
@@ -316,8 +317,8 @@ impl SnapshotStore {
         Ok(taken)
     }
 
-    /// Syncs the segments of a snapshot that has been stored completely, and then writes its
-    /// manifest, which makes the snapshot available.
+    /// Makes a snapshot available once all of its segments have been stored. Syncs the segments
+    /// first, and then writes the snapshot's manifest.
     pub(crate) fn list(&self, taken: Taken, manifest: Manifest) -> Result<(), SnapshotStoreError> {
         self.packs.sync()?;
         let bytes = write_snapshot(&taken, &manifest);
@@ -347,8 +348,8 @@ impl SnapshotStore {
         Ok(true)
     }
 
-    /// Deletes the snapshots whose heights are not in `keep`, and the segments that only they use.
-    /// Returns the number of bytes freed.
+    /// Deletes the snapshots whose heights are not in `keep`, and the segments that no remaining
+    /// snapshot uses. Returns the number of bytes freed.
     pub(crate) fn keep(&self, keep: &BTreeSet<Height>) -> Result<u64, SnapshotStoreError> {
         let gone: Vec<Height> = {
             let known = self.read();

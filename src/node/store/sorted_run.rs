@@ -25,12 +25,12 @@ const ROW_BYTES: usize = (64 << 10) - 64;
 const HEAD_BYTES: usize = 8;
 /// The value length that marks a tombstone.
 const GONE: u32 = u32::MAX;
-/// The number of rows of [`STATE`] that are converted at once. It is lower in tests, so that their
-/// small states also need several rounds.
+/// The number of rows that are converted at once from [`STATE`], the table of the old database
+/// format. The number is lower in tests, so that even a small test state needs several rounds.
 const OLD_ROWS_AT_ONCE: usize = if cfg!(test) { 20 } else { 256 };
-/// The number of rows of [`STATE`] that one scan reads. Rows may be long, so the conversion also
-/// pauses after `OLD_BYTES_AT_ONCE` bytes.
+/// The number of rows that one scan reads from [`STATE`], the table of the old database format.
 const OLD_ROWS_TOGETHER: usize = 16;
+/// Rows in the old database format may be long, so converting them pauses after this many bytes.
 const OLD_BYTES_AT_ONCE: usize = 4 << 20;
 
 /// A key and its value, or `None` for a tombstone.

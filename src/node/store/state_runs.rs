@@ -23,19 +23,21 @@ pub(crate) const NAMED: &[u8] = b"runs";
 /// A run is merged with all newer runs once their total size is this many times its own size. A
 /// higher value writes less but leaves more runs.
 const SPREAD: u64 = 8;
-/// Like [`SPREAD`], but for the oldest run, which contains most of the entries.
+/// The oldest sorted run is merged with all newer runs once their total size is this many times its
+/// own size. It has a lower threshold than the other runs ([`SPREAD`]) and contains most of the
+/// entries.
 const SPREAD_LOWEST: u64 = 1;
-/// The weight of a tombstone when we decide whether to merge, measured in average entries of the
-/// oldest run. The weight is 2 because a tombstone both makes an old entry obsolete and shrinks the
-/// live state by one entry. This keeps the runs below about twice the size of the state, unless
-/// values become much shorter.
+/// When we decide whether to merge, a tombstone counts as this many average-sized entries of the
+/// oldest sorted run. The weight is 2 because a tombstone has two effects: it adds one obsolete
+/// entry, and it removes one live entry. This weight keeps the total size of the runs below about
+/// twice the size of the live state, unless values become much shorter.
 const REMOVED_WEIGHT: u64 = 2;
 
 /// The number of bytes that one step of a merge reads.
 const MERGED_AT_ONCE: u64 = 4 << 20;
-/// The number of rows of a sorted run that one cleanup step deletes. The next constant sets the
-/// same limit for the old [`STATE`] table.
+/// The number of rows of a sorted run that one cleanup step deletes.
 const ROWS_REMOVED_AT_ONCE: u32 = 64;
+/// The number of rows that one cleanup step deletes from [`STATE`], the table of the old format.
 const OLD_ROWS_REMOVED_AT_ONCE: usize = 4096;
 /// The number of merge or deletion steps between two flushes of the database.
 const UNFLUSHED_MAX: u32 = 8;
@@ -44,8 +46,9 @@ const UNFLUSHED_MAX: u32 = 8;
 /// this is free, no large merge starts or continues, even if the database has unused space inside
 /// its file.
 const ROOM_LEFT_BYTES: u64 = 256 << 20;
-/// A merge of up to this many bytes runs even if disk space is low. Every commit adds a sorted run,
-/// so their number would otherwise grow without limit on a full disk.
+/// A merge of up to this many bytes is performed even if disk space is low. Every commit adds a
+/// sorted run, so without these small merges the number of runs would grow without limit on a full
+/// disk.
 const SHORT_BYTES: u64 = if cfg!(test) { 100_000 } else { 16 << 20 };
 
 /// The list of the sorted runs that make up the current state.
@@ -72,7 +75,8 @@ impl Named {
             what,
         };
         let Some(row) = tables.get(META, NAMED)? else {
-            // This row is written before any row of a run, so runs without it mean damage.
+            // The list of sorted runs is missing. It is always written before any run, so the
+            // database is damaged if it contains a run.
             let runs = tables.scan(RUNS, &Range::all(), Direction::Forward, 1)?;
             return match runs.is_empty() {
                 true => Ok(Self {
@@ -104,8 +108,9 @@ impl Named {
         self.runs_bytes() + if self.rows { rows_bytes } else { 0 }
     }
 
-    /// Converts an index into the inputs of a merge to an index into `runs`. If rows in the old
-    /// database format are still in use, they are input 0, so the two indexes differ by one.
+    /// Converts an index into the inputs of a merge to an index into `runs`. The two indexes differ
+    /// by one while rows in the old database format are still in use, because those rows are
+    /// input 0.
     fn run_from(&self, source: usize) -> usize {
         source.saturating_sub(usize::from(self.rows))
     }
@@ -224,8 +229,9 @@ impl StateRuns {
         })
     }
 
-    /// Records that startup read `bytes` of entries in total. Whatever did not come from sorted
-    /// runs is counted as rows in the old database format.
+    /// Records that startup read `bytes` bytes of application entries. The amount by which this
+    /// exceeds the size of the sorted runs is taken as the size of the rows in the old database
+    /// format.
     pub(crate) fn having_read(mut self, bytes: u64) -> Self {
         self.rows_bytes = bytes.saturating_sub(self.named.runs_bytes());
         self
@@ -253,8 +259,8 @@ impl StateRuns {
         self.is_put_off = false;
     }
 
-    /// Updates the recorded peak size of the stored state, given that `more` bytes are in use
-    /// beyond the current state.
+    /// Updates the recorded peak size of the stored state. The current size is the size of the live
+    /// data plus `more` bytes.
     fn note_bytes(&mut self, more: u64) {
         let bytes = self.named.bytes(self.rows_bytes) + more;
         self.named.most_bytes = self.named.most_bytes.max(bytes);
@@ -336,8 +342,8 @@ impl StateRuns {
             writer: self.writer(),
         });
         if self.named.runs.is_empty() {
-            // After an upgrade from the old database format, the list must exist before any run's
-            // rows.
+            // Write the list of sorted runs before writing any run. The list does not exist yet if
+            // the database was just upgraded from the old format.
             batch.put(META, NAMED, codec::encode(&self.named));
         }
         Ok(())

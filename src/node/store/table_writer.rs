@@ -35,15 +35,16 @@ use crate::storage::{Batch, Direction, Position, Range, TableError, Tables};
 
 /// The number of buffered changes that forces a commit.
 const PENDING_MAX: usize = 100_000;
-/// A commit is forced once the state changes of this many signed (sealed) headers are buffered.
+/// The application's state changes arrive in one set for each block header that the committee
+/// signs. A commit is forced once this many sets are buffered.
 const SEALS_MAX: usize = 64;
 /// Long transaction results are committed immediately once this many bytes of them are buffered.
 const LONG_RESULT_BYTES_MAX: usize = 16 << 20;
 
-/// The number of rows that one commit deletes. It is small because a row of results can have 128
-/// KiB.
+/// The number of rows that one commit deletes. It is small because a row of results can take up to
+/// 128 KiB.
 const THINNED_AT_ONCE: usize = 256;
-/// The number of commits of deletions between two flushes of the database.
+/// While pruned rows are being deleted, the database is flushed after this many commits.
 const PIECES_UNFLUSHED_MAX: u64 = 64;
 /// The number of rows of the `batches` table that one scan reads.
 const BATCHES_AT_ONCE: usize = 4096;
@@ -51,12 +52,15 @@ const BATCHES_AT_ONCE: usize = 4096;
 /// The key of the row in [`META`] that contains the [`Standing`].
 pub(crate) const STANDING: &[u8] = b"standing";
 
-/// The key of the row in [`META`] that gives the lowest height whose [`RESULTS`] may contain an
-/// unexpired transaction. Startup reads results only from that height on.
+/// The key of a row in [`META`] that stores a height. All transactions in [`RESULTS`] below that
+/// height have expired, so startup does not read them.
 pub(crate) const REMEMBERED: &[u8] = b"remembered";
 
-/// Returns the lowest height whose results may be unexpired at `tip`. This is the height stored in
-/// [`REMEMBERED`], but never more than `span` blocks below `tip`.
+/// Returns the first height that startup must read to find all transactions that have not expired
+/// at `tip`.
+///
+/// This is the height stored in [`REMEMBERED`] or `tip - span`, whichever is higher. `span` is the
+/// maximum lifetime of a transaction, in blocks.
 pub(crate) fn remembered_from(
     tables: &dyn Tables,
     tip: Height,
@@ -151,9 +155,10 @@ pub(crate) struct TableWriter {
     blocks: VecDeque<Waiting>,
     changes: VecDeque<(Height, Vec<application::Change>)>,
     pending: usize,
-    /// The long transaction results of the buffered blocks that are not stored yet. The next field
-    /// is their total size.
+    /// The long transaction results that belong to buffered blocks and have not been written to the
+    /// database yet.
     long_results: LongResults,
+    /// The total size of `long_results`, in bytes.
     long_result_bytes: usize,
     /// The maximum lifetime of a transaction, in blocks.
     span: u64,
@@ -224,9 +229,9 @@ impl TableWriter {
         }
     }
 
-    /// Records that startup may skip the log files below `file`, but never the file of the newest
-    /// record. Before this call, every record that was copied out of the skipped files must have
-    /// been passed to `saved`.
+    /// Records that startup may skip the log files below `file`. The file with the newest record is
+    /// never skipped. If records were copied out of the skipped files, the caller must first report
+    /// each copy to `saved`.
     pub(crate) fn settle(&mut self, file: u64) {
         self.settled = self.settled.max(file.min(self.saved.file));
     }
@@ -312,8 +317,8 @@ impl TableWriter {
             || self.long_result_bytes >= LONG_RESULT_BYTES_MAX
     }
 
-    /// Commits everything up to the highest applied block for which the application's changes have
-    /// arrived, and returns its height. Returns `None` if there is no such block. After an error,
+    /// Commits the buffered blocks to the database, as far as the application's state changes for
+    /// them have arrived. Returns the new height, or `None` if no block is ready. After an error,
     /// the database is unchanged.
     pub(crate) fn commit(&mut self) -> Result<Option<Height>, TableError> {
         let Some(top) = self.blocks.back().map(|block| block.header.height) else {
@@ -533,8 +538,8 @@ impl TableWriter {
             "receipts must be committed before they are pruned"
         );
         batch.delete_range(TILES, ReceiptTiles::forgotten(pruning.receipts));
-        // Keep the results that may still be unexpired after the last pruned block, because future
-        // snapshots include them.
+        // Keep the results of the last `span` pruned blocks. Their transactions may not have
+        // expired yet, and future snapshots must include the results of all unexpired transactions.
         let remembered = pruning.floor.minus(self.span);
         let results = remembered.0.to_be_bytes();
         batch.delete_range(RESULTS, Range::between(&[], &results));

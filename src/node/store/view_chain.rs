@@ -36,7 +36,7 @@ impl Opened {
         }
     }
 
-    /// Returns the newest view whose existence the certified block proves. This is the block's own
+    /// Returns the newest view that the block `certified` proves to exist. This is the block's own
     /// view, or the next view if the block is a reconfiguration.
     pub(crate) fn newest(index: &Index, certified: &Certified) -> Result<Self, LookError> {
         let header = &certified.header;
@@ -52,8 +52,8 @@ impl Opened {
 }
 
 /// Returns the reconfiguration blocks that start the views from `first` to `last`, in order and
-/// with their certificates. `most` limits their number and their total size, but the first one is
-/// returned whatever its size.
+/// with their certificates. `most` limits the number of blocks and their total size. The first
+/// block is returned even if it exceeds the size limit.
 pub(crate) fn steps(
     index: &Index,
     first: ViewId,

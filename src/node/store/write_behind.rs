@@ -33,8 +33,8 @@ const LOG_TARGET: &str = "consortium::node::scribe";
 /// The maximum time for which an update is buffered before it is committed.
 const COMMIT_AFTER: Duration = Duration::from_millis(1_000);
 
-/// The pause that lets updates accumulate. Nothing waits for them, and waking up for each update
-/// would cost more than processing it.
+/// How long the thread pauses to let updates accumulate. The pause is harmless because no other
+/// thread waits for these updates. Waking up for each update would cost more than processing it.
 const GATHER: Duration = Duration::from_millis(20);
 
 /// A request to prune, which is carried out when [`TableNote::Resaved`] arrives.
@@ -152,8 +152,8 @@ impl WriteBehind {
             }
             TableNote::Settled(before) => {
                 self.table_writer.settle(before);
-                // The copied records may fill new log files themselves. That must not trigger
-                // another request to copy them.
+                // Copying needed records out of old log files may itself start new log files. Those
+                // new files must not trigger another round of copying.
                 self.asked = self.asked.max(self.table_writer.newest_file());
                 self.is_asking = false;
             }

@@ -23,9 +23,9 @@ use crate::machine::Input;
 const GRACE: Duration = Duration::from_secs(1);
 /// How long a newly connected peer must be silent before we assume that it has no certificate.
 const SILENCE: Duration = Duration::from_secs(1);
-/// On a running ledger, consecutive certificates are fewer than this many blocks apart. A larger
-/// jump means that we missed an unknown amount of time, so we count as behind at once, without a
-/// grace period.
+/// On a running ledger, consecutive certificates are fewer than this many blocks apart. If the
+/// newest known height jumps further, we have been out of touch for an unknown time. We then stop
+/// serving reads at once, without the usual grace period.
 const NEAR: u64 = 90;
 /// If the replica's thread does not run for this long, we assume that the process was suspended.
 const STILL: Duration = Duration::from_secs(2);
@@ -34,8 +34,9 @@ const LISTEN: Duration = Duration::from_millis(500);
 /// If the committee cannot order blocks and we have applied none for this long, we stop waiting for
 /// the missing blocks and serve reads again.
 const STUCK: Duration = Duration::from_secs(10);
-/// After we hear of a new block, we have a grace period in which to apply it. This is the maximum
-/// number of such periods that are tracked. Beyond it, the oldest ends early.
+/// The maximum number of grace periods that are tracked at once. Each time we hear of a new block,
+/// we get a grace period in which to apply it before we count as lagging. If there are too many,
+/// the oldest period ends early.
 const FRESH_MAX: usize = 1024;
 
 /// This member's position in the ledger.
@@ -56,8 +57,8 @@ pub(crate) struct Lag(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
-    /// The connected peers, and when each connected. This and the next two maps are bounded by the
-    /// peer list.
+    /// The connected peers, and when each connected. Only known peers can connect, so the map is
+    /// bounded.
     linked: BTreeMap<MemberId, Instant>,
     /// The height that each peer last claimed.
     said: BTreeMap<MemberId, Height>,
@@ -67,8 +68,8 @@ struct State {
     top: Height,
     /// We count as behind unless we have all blocks up to this height.
     due: Height,
-    /// The heights that we have heard of too recently to count as lag, each with the time at which
-    /// we heard of it.
+    /// The new block heights that are still within their grace period, each with the time at which
+    /// we learned of it. Lacking these blocks does not count as lagging yet.
     fresh: VecDeque<(Instant, Height)>,
     /// Whether we have heard from a quorum and caught up with it.
     is_settled: bool,
@@ -226,8 +227,9 @@ impl State {
             Duration::ZERO
         };
         let is_old = |since: &Instant| now.duration_since(*since) >= grace;
-        // At most f committee members are faulty, but any number of other peers may be. Count the
-        // other peers only if too few committee members are reachable.
+        // Count peers outside the committee only if too few committee members are reachable. Those
+        // peers are less trustworthy: any number of them may be faulty, whereas at most f committee
+        // members are.
         let counts = |member: &MemberId| !place.is_live || place.view.seat_of(member).is_some();
         let later = self.later.iter();
         let later = later.filter(|(member, (_, since))| counts(member) && is_old(since));
@@ -235,9 +237,10 @@ impl State {
         is_behind.then(|| format!("the other members have moved on to a view after view {view}"))
     }
 
-    /// Returns the number of committee members whose height we know, and the number that we need
-    /// before we serve reads. We need enough to form a quorum together with us, because such a
-    /// quorum shares a correct member with every quorum that has certified a block.
+    /// Returns two counts: how many committee members' heights we know, and how many we must know
+    /// before we serve reads. Those members must form a quorum together with us. Any two quorums
+    /// share a correct member, so at least one member of that quorum then knows of every certified
+    /// block.
     fn heard(&self, now: Instant, place: &Place<'_>) -> (usize, usize) {
         let (seats, me) = (place.view.seats(), place.me);
         let is_silent = |since: &Instant| now.duration_since(*since) >= SILENCE;

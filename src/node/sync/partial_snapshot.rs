@@ -1,6 +1,6 @@
-//! Lets a new member serve the part of a snapshot that it has already fetched to other new members.
+//! Lets a new member share a partly downloaded snapshot with other new members.
 //!
-//! Everything that it offers was verified when it arrived.
+//! The member offers only data that it verified on arrival.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -21,7 +21,7 @@ use crate::node::status::SharedStatus;
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::deferred";
 
-/// The interval for checking whether the replica has passed the prefetched blocks.
+/// How often the thread checks whether the replica has applied all prefetched blocks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The number of frames that are verified together. It is small so that the replica can start
 /// early.
@@ -37,8 +37,9 @@ pub(crate) struct PrefetchedServer {
 }
 
 impl PrefetchedServer {
-    /// Serves requests until no blocks are left or the replica has stopped. The replica repeats any
-    /// request that is still queued then.
+    /// Serves the replica's requests until no prefetched blocks are left or the replica has
+    /// stopped. Requests that are still queued at that point are dropped, and the replica sends
+    /// them again.
     pub(crate) fn run(mut self, requests: &Receiver<BlockRequest>) {
         let mut bytes = 0;
         while !self.deferred.is_empty() {

@@ -155,7 +155,7 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
 
 /// Creates the bootstrap state machine from the data on disk. The stored reconfiguration blocks are
 /// discarded if they conflict with the trusted block in the `pin` setting. Snapshot segments are
-/// kept, because they are verified by their digests.
+/// always kept, because each segment is checked against its digest before it is used.
 fn machine(
     options: Options,
     (snapshot_store, folder): (&SnapshotStore, &Path),
@@ -208,7 +208,7 @@ struct StateSync<'a> {
     before: u64,
     /// The connected peers from which we may prefetch blocks.
     linked: BTreeSet<MemberId>,
-    /// Members that have said that this one was removed.
+    /// The peers that have told us that we were removed from the ledger.
     refusing: BTreeSet<MemberId>,
     /// The blocks above the snapshot, once the snapshot has been chosen.
     deferred: Option<PrefetchedBlocks>,
@@ -328,7 +328,8 @@ impl StateSync<'_> {
     fn save(&mut self, record: Record) -> Result<(), NodeError> {
         match record {
             Record::Step(bytes) => {
-                // The state machine has verified this reconfiguration block, so it decodes.
+                // Decoding cannot fail, because the state machine has already verified this
+                // reconfiguration block.
                 if let Ok(step) = Step::from_bytes(&bytes) {
                     self.add_step(&step)?;
                 }
@@ -346,8 +347,8 @@ impl StateSync<'_> {
     }
 
     /// Stores a reconfiguration block with its certificate. A different block may already be stored
-    /// for the same view, from a chain that conflicts with the `pin` setting. That block is
-    /// discarded. It is an error if our own log belongs to that chain.
+    /// for the same view. That block comes from a chain that conflicts with the `pin` setting, so
+    /// it is discarded. Fails if our own log belongs to the conflicting chain.
     fn add_step(&self, step: &Step) -> Result<(), NodeError> {
         let view = step.body.next;
         let held = self.snapshot_store.steps().into_iter();

@@ -186,8 +186,8 @@ struct Walk<'a> {
     replay: Replay,
     /// The last block read, with its header's digest.
     last: (Header, Digest),
-    /// A block that we have not read yet, but that a proof which we have read certifies. The pair
-    /// contains the block's height and digest, and the name of the proof.
+    /// A block that we have not reached yet, but whose certificate we have already seen in a proof.
+    /// The pair contains the block's height and digest, and the name of that proof.
     ahead: Option<(Ballot, String)>,
     /// The names of the objects read so far. Each queued signature refers to its object by an index
     /// into this list.
@@ -337,8 +337,8 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Returns whether blocks are missing between the last one that we read and the tail object,
-    /// which holds the newest blocks.
+    /// Returns whether there is a gap between the last block that we read and the first block of
+    /// the tail object. The tail object holds the archive's newest blocks.
     fn is_ahead(&self, tail: &Result<Bytes, ObjectsError>) -> bool {
         let opening = tail.as_ref().ok().and_then(archive::tail_opening);
         opening.is_some_and(|opening| opening.first > self.last.0.height.next())
@@ -402,8 +402,8 @@ impl<'a> Walk<'a> {
         self.last.0.height = self.last.0.height.max(last);
     }
 
-    /// Checks that a range of blocks ends at the block where the archive format requires a new
-    /// object to start.
+    /// Checks that an archive object ends at the right block. The archive format fixes where each
+    /// object ends, so that all members write identical objects.
     fn ends(&mut self, name: &str, extent: &Extent) {
         let blocks = extent.blocks.iter().zip(&extent.sizes).enumerate();
         let is_end = |(index, ((block, _), bytes)): (usize, (&(Block, Digest), &u64))| {

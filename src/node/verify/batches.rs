@@ -1,7 +1,7 @@
 //! Caches the log's batches until a block refers to them.
 //!
-//! At most `HELD_BYTES_MAX` bytes are cached. Only the position of any other batch is kept, so that
-//! it can be read again.
+//! At most `HELD_BYTES_MAX` bytes are cached. For a batch that does not fit, only its position in
+//! the log is kept, so that it can be read again.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -57,8 +57,8 @@ impl Batches {
         self.places.contains_key(digest)
     }
 
-    /// Returns a batch for the block that refers to it, or `None` if it was not logged or cannot be
-    /// read again.
+    /// Returns the batch with this digest when a block needs it. Returns `None` if the batch is not
+    /// in the log or cannot be read again.
     pub(super) fn give(&mut self, digest: &Digest) -> Option<Bytes> {
         if let Some(bytes) = self.release(digest) {
             return Some(bytes);

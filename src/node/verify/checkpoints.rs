@@ -134,7 +134,8 @@ impl Kept {
         Some(chain)
     }
 
-    /// Returns the oldest snapshot from which the blocks from `first` on can be replayed.
+    /// Returns the oldest snapshot from which replay can start if the log's first block is at
+    /// height `first`.
     pub(super) fn base_for(&self, first: Height) -> Option<Arc<Held>> {
         let mut bases = self.bases.iter();
         bases

@@ -125,8 +125,8 @@ pub(super) struct Compare {
     sequences: Cursor,
     batches: Batches,
     found: Vec<Difference>,
-    /// The height up to which blocks are not replayed. Rows that result from executing them are not
-    /// compared.
+    /// The blocks up to this height are not replayed. The database rows that their execution
+    /// produced therefore cannot be compared.
     base: Option<Height>,
     /// Maps each log file to the height of the last block that needs a record in that file.
     needed: BTreeMap<u64, Height>,
@@ -139,13 +139,13 @@ pub(super) struct Compare {
 #[derive(Default)]
 struct Batches {
     logged: BTreeMap<Digest, Position>,
-    /// The batches that were logged twice, or that were logged after a block had already included
-    /// them. The database may or may not list such a batch as waiting for a block, depending on
-    /// timing, so we do not check that.
+    /// The batches that were logged twice, or were logged after a block had already included them.
+    /// We do not check whether the database lists such a batch as waiting for a block, because that
+    /// depends on timing.
     late: BTreeSet<Digest>,
     /// The batches that were included inline in a block before they got a log record of their own.
     inlined: BTreeSet<Digest>,
-    /// The logged batches that no block up to the database's height refers to.
+    /// The logged batches that were still waiting for a block at the database's height.
     open: BTreeSet<Digest>,
     /// The batches of retained blocks.
     needed: BTreeSet<Digest>,
@@ -292,7 +292,8 @@ impl Compare {
         self.tell(height, findings);
     }
 
-    /// Compares the state if `height` is the database's height.
+    /// Compares the database's state with the replayed state, if the replay's `height` equals the
+    /// database's height.
     fn stand(&mut self, height: Height, replay: &Replay, findings: &mut Findings) {
         if height != self.height {
             return;
@@ -371,8 +372,8 @@ impl Compare {
         }
     }
 
-    /// Compares the unexpired transactions that startup would load from the database with those of
-    /// the replay.
+    /// Checks that the database and the replay agree on which executed transactions have not
+    /// expired yet. The database is read in the same way as at startup.
     fn memory(&self, ledger: &Ledger, findings: &mut Findings) {
         let place = Place::Height(self.height);
         let mut add = |what: String| {
@@ -416,8 +417,9 @@ impl Compare {
         }
     }
 
-    /// Checks the metadata about snapshots, pruning and the first log file that startup reads. The
-    /// newest trusted snapshot is at `newest`.
+    /// Checks the database's metadata: the snapshot that it was restored from, the pruning
+    /// boundary, and the first log file that startup reads. `newest` is the height of the newest
+    /// trusted snapshot.
     fn beginnings(&self, newest: Height, findings: &mut Findings) {
         let (base, receipts) = self.standing.as_ref().map_or((Height(0), 0), |s| s.base);
         if base > newest || (base == Height(0) && receipts != 0) {
@@ -603,8 +605,8 @@ impl Compare {
         let open: BTreeMap<Digest, (u64, u32)> = standing.open.iter().copied().collect();
         let Batches { logged, late, .. } = &self.batches;
         let missing = { self.batches.open.iter() }
-            // Pruning drops unordered batches that will never be in a block, so they may be
-            // missing.
+            // A batch that is not in any block may be missing from the database, because pruning
+            // drops batches that will never be ordered.
             .filter(|digest| is_whole && !open.contains_key(digest));
         let extra = open.iter().filter(|(digest, (file, offset))| {
             let (file, offset) = (*file, *offset);
@@ -621,8 +623,9 @@ impl Compare {
         }
     }
 
-    /// Returns the first log file whose batches must all have rows. Pruning may have deleted the
-    /// rows of earlier files that still exist.
+    /// Returns the number of a log file. Every batch in this file or a later file must have a
+    /// database row. Earlier log files may still exist although pruning has already deleted the
+    /// rows of their batches.
     fn kept_from(&self) -> u64 {
         let Some(standing) = self.standing.as_ref().filter(|s| s.pruned.0 > Height(0)) else {
             return 0;

@@ -1,8 +1,8 @@
-//! Verifies the log records of the group engine, the protocol by which all members agree that a
-//! block is final.
+//! Verifies the log records of the group engine. This is the protocol by which all members,
+//! including those outside the committee, agree that a block is final.
 //!
-//! A finished round of `quorum-broadcast` must be signed by a quorum of the members that its view
-//! lists. The records of other engines are opaque, and are not checked.
+//! With the `quorum-broadcast` engine, the record of a finished round must be signed by a quorum of
+//! all members in that round's view. The records of other engines are opaque, and are not checked.
 
 use bytes::Bytes;
 

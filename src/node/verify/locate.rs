@@ -70,8 +70,8 @@ pub(super) fn places(log: &Log, findings: &mut Findings) -> Result<(), LogError>
     Ok(())
 }
 
-/// Returns whether the record at `offset`, whose checksum failed, looks like a torn write. It does
-/// if the file contains only zeros from a sector boundary inside the record to its end.
+/// Returns whether the record at `offset`, whose checksum failed, looks like a torn write. A record
+/// looks torn if the file contains only zeros from some sector boundary inside the record onwards.
 ///
 /// `offset` is the start of the record's frame, whose first four bytes are its length.
 pub(super) fn is_torn(file: &Path, offset: u64) -> bool {

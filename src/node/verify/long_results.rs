@@ -31,8 +31,9 @@ impl Expected {
         kept(applied)
     }
 
-    /// Reports missing, wrong and superfluous results. If the last block that returned a result was
-    /// not replayed, the result is only checked against its digest.
+    /// Reports missing, wrong and superfluous long results. Each result is stored with the last
+    /// block in which a transaction returned it. If the replay skipped that block, the result is
+    /// only checked against its digest.
     pub(super) fn compare(
         &self,
         tables: &dyn Tables,

@@ -101,9 +101,9 @@ pub struct Verdict {
 pub struct Fault {
     /// The path of the file, relative to the member's directory.
     pub file: String,
-    /// The height of the block that contains the fault. If the fault is in a log record that is not
-    /// a block, this is the next block in the log. If it is in a file that belongs to no block,
-    /// this is the last valid block.
+    /// The height of the block that contains the fault. For a fault in any other log record, this
+    /// is the height of the next block in the log. For a fault in a file that belongs to no block,
+    /// it is the height of the last valid block.
     pub height: u64,
     /// What is wrong, and where in the file.
     pub what: String,

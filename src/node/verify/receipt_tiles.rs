@@ -43,8 +43,8 @@ pub(super) struct Span<'a> {
     pub(super) pruned: u64,
 }
 
-/// Checks every row. Returns whether some hashes could not be checked because a row above them
-/// differs.
+/// Checks every stored row of Merkle tree hashes. Returns true if some hashes could not be checked
+/// because a row closer to the root was wrong.
 pub(super) fn compare(
     tables: &dyn Tables,
     span: &Span<'_>,
@@ -87,9 +87,11 @@ struct Look<'a> {
     size: u64,
     /// The nodes of the frontier, by level and index.
     edge: BTreeMap<(u8, u64), Digest>,
-    /// This field and the next two are as in [`Span`].
+    /// The number of receipts in the snapshot that the database was restored from.
     base: u64,
+    /// Whether the database has any blocks above the snapshot that it was restored from.
     has_grown: bool,
+    /// The number of pruned receipts.
     pruned: u64,
     /// The nodes of the snapshot's frontier.
     pins: BTreeMap<(u8, u64), Digest>,
@@ -143,8 +145,9 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// Loads the pins, which are the nodes of the Merkle frontier of the snapshot that the database
-    /// was restored from. There is one for each set bit in the snapshot's number of receipts.
+    /// Loads the *pins*. If the database was restored from a snapshot, the pins are the Merkle
+    /// roots of that snapshot's complete subtrees. There is one pin for each set bit in the
+    /// snapshot's number of receipts.
     fn pins(&mut self) -> Result<(), TableError> {
         let base = self.base;
         let levels = (0..64u8).filter(|level| base >> level & 1 == 1);
@@ -270,8 +273,9 @@ impl Look<'_> {
         Ok(())
     }
 
-    /// Reports a mismatch at the Merkle tree nodes `places`. The report names the row if `is_row`
-    /// is set. It also names each node from the snapshot that is in a mismatching subtree.
+    /// Reports that the hashes at the Merkle tree positions `places` do not match. If `is_row` is
+    /// set, the report names the database row. The report also names every node that came from the
+    /// snapshot and lies in a mismatching subtree.
     fn differs(&mut self, (level, index): (u8, u64), is_row: bool, places: &[(u8, u64)]) {
         let is_under = |&&(at, index): &&(u8, u64)| {
             let mut places = places.iter();

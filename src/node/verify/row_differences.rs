@@ -11,8 +11,9 @@ use crate::node::store::result_rows;
 use crate::node::store::sorted_run::Merged;
 use crate::storage::{Direction, Range, Row, TableError, Tables};
 
-/// The number of rows that are read at once. `BYTES_AT_ONCE` also limits the application's entries.
+/// The number of rows that are read at once.
 const ROWS_AT_ONCE: usize = 1024;
+/// The maximum number of bytes of the application's entries that are read at once.
 const BYTES_AT_ONCE: usize = 4 << 20;
 /// The number of bytes of a key that a message shows.
 const KEY_SHOWN: usize = 16;

@@ -29,8 +29,8 @@ pub(crate) struct OverlayPorts {
     to_keeper: SyncSender<Bytes>,
     /// State that could not be queued for saving yet.
     unkept: Option<Bytes>,
-    /// This sender is dropped once the message that announces our shutdown has been queued. That
-    /// signals that the network may shut down.
+    /// Dropping this sender signals that the network may shut down. It is dropped once we have
+    /// queued the message that tells our peers about the shutdown.
     farewell: Option<SyncSender<()>>,
     shown: Time,
     kept: Time,

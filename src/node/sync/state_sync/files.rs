@@ -42,8 +42,8 @@ pub(crate) fn wanted(data: &Path) -> Result<Option<Height>, SealedError> {
     Ok(local.map(|bytes| Height(u64::from_le_bytes(bytes))))
 }
 
-/// Returns the recent block that a quorum signed during our bootstrap, which our chain must
-/// contain. Returns `None` if there is none or our chain has reached it.
+/// Returns the anchor, a recent block that a quorum signed during our bootstrap. Our chain must
+/// contain this block. Returns `None` if there is no anchor or our chain has already reached it.
 pub(crate) fn anchor(data: &Path) -> Result<Option<Link>, SealedError> {
     let bytes = read_sealed(&data.join(FOLDER), ANCHOR)?;
     Ok(bytes.and_then(|bytes| codec::decode(&bytes, ENCODED_BYTES_MAX).ok()))
