@@ -19,8 +19,8 @@ use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
 use crate::client::{Members, Page, Rules};
 use crate::tables::{Row, Schema};
 
-/// There is a short delay between a member reporting a block and being able to prove that block's
-/// state. A query is therefore retried at this interval for up to `CERTIFIED_WITHIN`.
+/// The interval at which a query is retried, for up to `CERTIFIED_WITHIN`. Retrying helps because a
+/// member reports a block slightly before it can prove the state after that block.
 const AGAIN: Duration = Duration::from_millis(10);
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(10);
 

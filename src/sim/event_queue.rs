@@ -15,9 +15,9 @@ use super::transport::Frame;
 use crate::committee::Taken;
 use crate::consortium::{Command, Execution, Timer};
 
-/// A simulation event. In the variants, a `usize` is a member's index. A `u64` directly after it is
-/// usually that member's start count (`Member::life`), which lets the simulator discard events that
-/// were scheduled before a restart.
+/// A simulation event. In the variants, a `usize` is a member's index. A `u64` that follows the
+/// index is usually that member's start count (`Member::life`). The simulator uses the count to
+/// discard events that were scheduled before a restart.
 pub(crate) enum Happening {
     /// A member starts.
     Start(usize),
@@ -68,8 +68,8 @@ pub(crate) enum Happening {
     NewcomerGroup,
     /// The Byzantine member that submits malformed and expensive operations sends its next batch.
     Abuse,
-    /// The two clients that test the lying member make a request: one reads a value, and the other
-    /// fetches events.
+    /// Two clients each send a request, to test that a lying member cannot deceive them. One client
+    /// reads a value, and the other fetches events.
     Read,
 }
 

@@ -13,7 +13,8 @@ const BYTES_PER_US: u64 = 50;
 const EXPONENTIAL: [u64; 16] = [
     32, 98, 170, 247, 330, 421, 521, 633, 758, 901, 1068, 1269, 1520, 1856, 2367, 3466,
 ];
-/// How often a heavy-tailed delay may double.
+/// The maximum number of times that a delay is doubled when it is drawn from the heavy-tailed
+/// distribution.
 const DOUBLINGS_MAX: u32 = 7;
 
 /// The distribution of delays around their typical value.

@@ -9,7 +9,7 @@
 //!
 //! All randomness comes from the seed, so the same seed and source code produce the same history on
 //! every machine and in every build. A [`Report`] contains a digest of all events, which shows
-//! whether two runs were the same, and the command that replays each violation.
+//! whether two runs were the same. It also gives the command that replays each violation.
 
 mod actors;
 mod audit;
@@ -83,8 +83,8 @@ pub struct Options {
     /// The protocol by which the committee orders blocks. It is named as in a genesis file, and
     /// `None` selects the default.
     pub committee_engine: Option<String>,
-    /// Whether the ledger has format 2 and runs the `records` application, with access control and
-    /// votes. Otherwise it has format 1 and runs the `kv` application.
+    /// If true, the ledger uses format 2 and runs the `records` application, which has access
+    /// control and voting. If false, it uses format 1 and runs the `kv` application.
     pub records: bool,
     /// The gossip protocols (overlays), named as in a member's settings. They are assigned to the
     /// machines in turn, and an empty list selects the default.
@@ -297,8 +297,8 @@ pub fn run(options: &Options) -> Report {
     let (start, spent) = (Instant::now(), cpu_seconds());
     mutants::plant(options.plant);
     let mut world = World::new(options);
-    // A panic is reported as a violation. After it, the simulation is only read to build the
-    // report.
+    // A panic is reported as a violation. Catching it is safe, because afterwards we only read the
+    // simulation's state to build the report.
     let outcome = catch_unwind(AssertUnwindSafe(|| world.run()));
     if let Err(panic) = outcome {
         let text = panic.downcast_ref::<String>().cloned();

@@ -26,7 +26,7 @@ const VILLAINS: &[(Mutant, &str)] = &[
     (Mutant::AnyAnchor, "exhumer"),
 ];
 
-/// Bugs in view changes, which can only show in runs whose view changes.
+/// Bugs in view changes. They can be detected only in simulation runs that include a view change.
 const OF_VIEWS: &[Mutant] = &[
     Mutant::AnyCall,
     Mutant::FewFreshKeys,
@@ -34,20 +34,22 @@ const OF_VIEWS: &[Mutant] = &[
     Mutant::AnyAssemble,
     Mutant::EndIgnored,
 ];
-/// The number of blocks per view in simulation runs that search for the bugs in `OF_VIEWS`. The
-/// next constant is their number of membership changes. The options can override both.
+/// The default number of blocks per view in simulation runs that search for bugs in view changes.
 const ROTATION_BLOCKS: u32 = 8;
+/// The default number of membership changes in runs that search for bugs in view changes.
 const ACTS: u32 = 10;
 
-/// Bugs in bootstrapping, which need new members that start after the others have pruned.
+/// Bugs in bootstrapping. To detect them, a run needs new members that start after the other
+/// members have pruned their logs.
 const OF_NEWCOMERS: &[Mutant] = &[Mutant::AnySegment, Mutant::AnyAnchor];
 /// Bugs in the hints that advise a lagging member to fetch a checkpoint. Members give hints only if
 /// they retain old blocks. Runs that search for these bugs must therefore not set `joiners`, which
 /// disables that retention.
 const OF_SHORTER_WAYS: &[Mutant] = &[Mutant::LoneHint, Mutant::PassedHint];
-/// The checkpoint interval, and the number of new members, in runs that search for bugs in
-/// bootstrapping or in checkpoint hints.
+/// The checkpoint interval in simulation runs that search for bugs in bootstrapping or in
+/// checkpoint hints.
 const CHECKPOINT_BLOCKS: u32 = 8;
+/// The number of new members in runs that search for bugs in bootstrapping.
 const JOINERS: u32 = 8;
 
 /// The result of the search for one bug.
@@ -55,7 +57,8 @@ const JOINERS: u32 = 8;
 pub struct Prey {
     /// The name of the bug.
     pub plant: &'static str,
-    /// The Byzantine strategy that was forced for this bug, or `None` if the seeds chose.
+    /// The Byzantine strategy that was used to expose this bug, or `None` if each run chose its
+    /// strategies at random.
     pub villain: Option<&'static str>,
     /// Whether any seed detected the bug.
     pub found: bool,

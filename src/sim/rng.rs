@@ -47,8 +47,8 @@ impl Rng {
         usize::try_from(self.below(len as u64)).expect("an index below a length must fit in usize")
     }
 
-    /// Returns a delay between 0.1 and 1.5 times `base`. One delay in fifty is up to ten times
-    /// `base` longer.
+    /// Returns a delay between 0.1 and 1.5 times `base`. One time in fifty, it adds an extra delay
+    /// of up to ten times `base`.
     pub(crate) fn delay(&mut self, base: u64) -> u64 {
         let spread = self.within(base / 10, base + base / 2);
         if self.chance(20) {

@@ -1,8 +1,9 @@
 //! Derives the parameters, keys and network conditions of a simulation run from its seed.
 //!
-//! Each seed chooses its own intensity for every fault and switches some faults off, because a bug
-//! that one fault hides can show up without it (swarm testing, Groce et al., 2012). One seed in ten
-//! uses real signatures, encoded frames and the real log. The other seeds use cheaper substitutes.
+//! Each seed chooses its own intensity for every fault, and switches some faults off. This finds
+//! more bugs, because one kind of fault can mask a bug (swarm testing, Groce et al., 2012). One
+//! seed in ten uses real signatures, encoded frames and the real log. The other seeds use cheaper
+//! substitutes.
 
 use std::collections::BTreeMap;
 
@@ -156,8 +157,8 @@ impl Setting {
         self.pace
     }
 
-    /// Returns whether member `n` is Byzantine and never proposes the control blocks, such as
-    /// reconfigurations, that the ledger requires.
+    /// Returns whether member `n` has the Byzantine strategy of never proposing control blocks,
+    /// such as reconfigurations, even when they are due.
     pub(crate) fn dodges(&self, n: usize) -> bool {
         self.villains.get(&n).is_some_and(|kind| kind.dodges())
     }
@@ -315,9 +316,9 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
     let views = ViewRules {
         rotation_blocks: options.rotation_blocks,
         assemble_blocks: 16,
-        // A randomly sampled committee needs a threshold key, which is expensive to generate.
-        // Simulations with many members therefore raise the member count at which sampling starts,
-        // so that every member is on the committee.
+        // Avoid choosing the committee by random sampling in simulations with many members, because
+        // sampling needs a threshold key, which is expensive to generate. To do so, raise the
+        // member count at which sampling starts.
         everyone_below: match options.members as u64 + NEWCOMERS_MAX < EVERYONE_BELOW.into() {
             true => EVERYONE_BELOW,
             false => u32::try_from(SEATS_MAX).expect("the maximum committee size must fit in u32"),

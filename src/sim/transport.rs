@@ -1,8 +1,9 @@
 //! Delivers messages between simulated members, and checks them as a real member would.
 //!
 //! A broadcast frame is checked once for all receivers in the same view, which saves most of the
-//! simulator's signature checks. Simulations with real keys encode and decode every frame, and the
-//! others pass the messages themselves. The `links` module decides when a frame arrives.
+//! simulator's signature checks. Simulations with real keys encode and decode every frame. Other
+//! simulations pass the messages without encoding them. The `links` module decides when a frame
+//! arrives.
 
 use std::cell::OnceCell;
 use std::collections::HashSet;
@@ -28,8 +29,8 @@ pub(crate) struct Frame {
     from: usize,
     content: Content,
     length: usize,
-    /// The cached result of the first receiver's check of this frame, and the view that this
-    /// receiver was in.
+    /// The cached result of checking this frame, with the view in which it was checked. The first
+    /// receiver fills it in.
     heard: OnceCell<(ViewId, Result<Heard, HearError>)>,
 }
 
@@ -91,7 +92,7 @@ impl Frame {
         }
     }
 
-    /// Returns the misbehaviour of the sender that a rejected frame proves, if any.
+    /// If a rejected frame proves that its sender misbehaved, returns that misbehaviour.
     fn convict(&self, frame_checkers: &FrameChecker, refused: &HearError) -> Option<Fault> {
         match &self.content {
             Content::Bytes(bytes) => frame_checkers.convict(bytes, refused),

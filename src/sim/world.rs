@@ -42,12 +42,14 @@ use crate::machine::Input;
 pub(crate) const BEGINNING_US: u64 = 1_700_000_000_000_000;
 /// How long the ledger may take to commit everything that was admitted, once the faults have ended.
 const CALM_US: u64 = 300_000_000;
-/// Out of a thousand submissions, `BURSTS` break the normal pace. Of these, `SILENCES` are followed
-/// by a long pause, and the rest start a burst.
+/// The probability, in thousandths, that a client submission is followed by either a burst of
+/// submissions or a long pause.
 const BURSTS: u64 = 30;
+/// The probability, in thousandths, of a long pause. It is included in `BURSTS`.
 const SILENCES: u64 = 3;
-/// The maximum number of submissions in a burst, and the maximum length of a pause.
+/// The maximum number of submissions in a burst.
 const BURST_MAX: u64 = 20;
+/// The maximum length of a pause between submissions.
 const SILENCE_US_MAX: u64 = 20_000_000;
 /// The maximum number of events that are buffered for a paused member.
 const HELD_MAX: usize = 20_000;
@@ -180,8 +182,9 @@ impl World {
         }
     }
 
-    /// Runs the phase with faults and then the calm phase. In the calm phase, a healthy quorum must
-    /// commit everything that its members admitted, and then a new transaction.
+    /// Runs the phase with faults and then the fault-free (calm) phase. In the calm phase, a
+    /// healthy quorum must commit all transactions that its members admitted. It must then also
+    /// commit a newly submitted transaction.
     pub(crate) fn run(&mut self) {
         self.begin();
         let (steps, end) = (

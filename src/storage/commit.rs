@@ -26,8 +26,8 @@ pub struct GroupOptions {
     /// The capacity of the queue, in batches. When it is full, `submit` blocks and `try_submit`
     /// fails.
     pub waiting_max: usize,
-    /// Sync a group once it has this many payload bytes, even if more batches are queued. This
-    /// bounds the latency of the first batch.
+    /// The log is synced once the unsynced batches have this many payload bytes, even if more
+    /// batches are queued. This bounds the latency of the first batch.
     pub group_bytes_max: usize,
 }
 
@@ -86,8 +86,8 @@ impl<M: Medium> GroupCommit<M> {
     pub fn start(log: Log<M>, options: GroupOptions) -> Result<Self, LogError> {
         let waiting_max = options.waiting_max.max(1);
         let (jobs, received) = sync_channel(waiting_max);
-        // One pending wake-up is enough, because the thread that preallocates log files prepares
-        // all missing ones each time.
+        // A channel of capacity 1 is enough. Each time the preallocation thread wakes up, it
+        // prepares all the spare log files that are missing.
         let (wish, wished) = sync_channel(1);
         let (reader, pool, counts) = (log.reader(), log.pool(), log.counts());
         let spare = spawn("log-spare", move || prepare_spares(&pool, &wished))?;
@@ -105,8 +105,8 @@ impl<M: Medium> GroupCommit<M> {
     }
 
     /// Queues `batch`, blocking while the queue is full. Once the batch is durable, `done` is
-    /// called with the position of each record. It runs on the commit thread, so it must be quick
-    /// and must not submit.
+    /// called with the position of each record. `done` runs on the commit thread, so it must be
+    /// quick and must not submit another batch.
     ///
     /// If `done` receives [`LogError::TooLarge`] or [`LogError::Full`], the log remains usable, but
     /// a prefix of the batch may have been written. Any other error means that the log has stopped.
@@ -254,8 +254,8 @@ impl<M: Medium> Writer<M> {
         }
         let synced = self.log.sync();
         for (appended, done) in group {
-            // A sync error takes precedence, because no record in the group is then known to be
-            // durable.
+            // A sync error takes precedence over an append error, because after a failed sync none
+            // of these records is known to be durable.
             done(synced.clone().and(appended));
         }
     }

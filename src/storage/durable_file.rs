@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 /// Creates or replaces the file at `path`, and returns when the change is durable.
 ///
 /// The bytes go to a temporary file, which is synced and then renamed. An existing file keeps its
-/// permissions, and a symbolic link keeps pointing to it.
+/// permissions. If `path` is a symbolic link, the link is kept and its target is replaced.
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let path = &fs::canonicalize(path).unwrap_or_else(|_| path.into());
     let draft = draft_path(path);
@@ -30,7 +30,8 @@ pub(crate) fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace_file(path, bytes)
 }
 
-/// Returns the temporary file for `path`, which remains if a write fails.
+/// Returns the path of the temporary file that is used to write `path`. A failed write leaves that
+/// file behind.
 pub(super) fn draft_path(path: &Path) -> PathBuf {
     path.with_added_extension("tmp")
 }

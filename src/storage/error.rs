@@ -1,5 +1,5 @@
-//! The error type of the log. It is `Clone` because one failed sync is reported to every batch in
-//! the group.
+//! The error type of the log. It is `Clone` because several batches share one sync, and each of
+//! them receives the error if that sync fails.
 
 use std::io;
 use std::sync::Arc;

@@ -25,8 +25,9 @@ use super::store::StoreId;
 const BUFFER_BYTES_MAX: usize = 1 << 20;
 /// The minimum size of a log file.
 pub const FILE_BYTES_MIN: u32 = 4096;
-/// The maximum size of a log file. It is low enough that a frame's length never uses its top bit.
-/// That bit identifies the empty frames that are written after each sync.
+/// The maximum size of a log file. It is small enough to leave the top bit of a frame's length
+/// field unused. The format uses that bit to identify the empty frame that is written after each
+/// sync.
 pub const FILE_BYTES_MAX: u32 = 1 << 30;
 /// The size of the first file. Each later file is twice as large, up to `Options::file_bytes`.
 const FIRST_FILE_BYTES: u32 = 1 << 20;
@@ -221,8 +222,8 @@ impl<M: Medium> Log<M> {
         Ok(())
     }
 
-    /// Removes or recycles the files numbered below `before`, and returns their number. The active
-    /// file is never pruned.
+    /// Removes or recycles the files numbered below `before`, and returns how many there were. The
+    /// active file is never pruned.
     ///
     /// # Errors
     ///
@@ -333,8 +334,9 @@ impl<M: Medium> Log<M> {
     /// first, so unreadable records in any file but the last are always damage.
     fn rotate(&mut self, frame_bytes: u64) -> Result<(), LogError> {
         self.write()?;
-        // Sync even if all records are durable. The empty frame that marks the last sync may not be
-        // durable yet, and if it were torn it would later look like damage.
+        // Sync even if all records are durable, because the empty marker frame that follows the
+        // last sync may not be. If a crash tore that frame after we moved to a new file, recovery
+        // would report it as damage.
         self.sync_active()?;
         let number = self.active.number + 1;
         let started = start(

@@ -49,8 +49,8 @@ use self::transport::Unanswered;
 const ACT_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to wait for another archiver's lock. The holder only needs it for one write.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
-/// The polling interval for a lock. A blocking wait would stall the runtime, including its
-/// timeouts.
+/// The polling interval for a file lock. We poll because a blocking wait would stall the async
+/// runtime, and its timeouts would not fire.
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// The number of compare-and-swap attempts before `advance` fails.
@@ -233,7 +233,7 @@ impl Objects {
         })
     }
 
-    /// Returns as many handles as `doors` specifies, all to one shared in-memory store.
+    /// Returns `doors` handles that all share one in-memory store.
     #[cfg(test)]
     pub(crate) fn in_memory(doors: usize) -> Vec<Self> {
         let store: Arc<dyn ObjectStore> = Arc::new(object_store::memory::InMemory::new());
@@ -343,14 +343,15 @@ impl Objects {
         let key = self.key(name)?;
         let path = self.folder.as_ref().map(|folder| folder.join(name));
         let open = |path| File::options().write(true).open(path).ok();
-        // Open the file now and overwrite it after unlinking, so that no reader sees a zeroed
-        // object.
+        // Open the file before it is unlinked, and overwrite it only afterwards, so that no reader
+        // finds an object full of zeros.
         let file = path.as_ref().and_then(open);
         match self.act("remove", name, self.store.delete(&key)) {
             Ok(()) | Err(ObjectsError::Missing { .. }) => {}
             Err(error) => return Err(error),
         }
-        // A server that does not support deletion may respond with "not found".
+        // Check that the object is really gone, because a server that does not support deletion may
+        // respond with "not found".
         if self.act("look at", name, self.version(&key))?.is_some() {
             return Err(ObjectsError::Failed {
                 act: "remove",

@@ -74,8 +74,9 @@ struct Pack<F> {
     file: Arc<F>,
     /// The end of the last complete record.
     end: u64,
-    /// Whether this pack file's header could not be read. The file may be readable after a restart,
-    /// so it is not deleted as long as any needed segment is missing from the store.
+    /// Whether this pack file's header could not be read. The file may contain needed segments and
+    /// become readable after a restart. It is therefore not deleted while any needed segment is
+    /// missing from the store.
     is_unread: bool,
 }
 
@@ -275,9 +276,8 @@ impl<M: Medium> Packs<M> {
 
     /// Collects garbage and returns the number of bytes freed.
     ///
-    /// A pack that is less than half used by `live` segments is deleted after its live segments
-    /// have been copied to another pack. Live segments that cannot be read from such a pack are
-    /// dropped.
+    /// If `live` segments fill less than half of a pack, they are copied to another pack and the
+    /// old pack is deleted. Live segments that cannot be read from such a pack are dropped.
     ///
     /// # Errors
     ///
@@ -313,8 +313,9 @@ impl<M: Medium> Packs<M> {
             let file = Arc::clone(&state.packs[&place.pack].file);
             match read(&*file, &place, &digest) {
                 Ok(segment) => self.write(&mut state, &digest, &segment)?,
-                // The next snapshot that contains the segment will store it again. Failing here
-                // would let one bad sector stop garbage collection and fill the disk.
+                // Drop the unreadable segment. The next snapshot that contains it will store it
+                // again. Returning an error would let one bad sector stop garbage collection and
+                // fill the disk.
                 Err(_) => drop(state.segments.remove(&digest)),
             }
         }
@@ -335,7 +336,7 @@ impl<M: Medium> Packs<M> {
     }
 
     /// Reads every segment and removes the corrupt or unreadable ones from the index, so that they
-    /// can be stored again. Returns their number.
+    /// can be stored again. Returns how many were removed.
     ///
     /// # Errors
     ///
@@ -511,8 +512,8 @@ fn ask(go_on: &dyn Fn() -> bool) -> Result<(), PackError> {
     }
 }
 
-/// Syncs the packs that the previous process may have left unsynced. `sync` promises that all
-/// segments are durable, but only syncs packs that this process wrote.
+/// Syncs the pack files that the previous process may have left unsynced. This is needed because
+/// `sync` promises that all segments are durable, but syncs only the files that this process wrote.
 fn settle<M: Medium>(medium: &M, state: &State<M::File>) -> Result<(), PackError> {
     for (number, file) in unsettled(state) {
         let synced = file.sync();

@@ -2,10 +2,11 @@
 //!
 //! Invariants:
 //! - Every synced record in the replayed files is delivered, in order, and no record is invented.
-//! - A torn tail is zeroed before anything is appended. It can occur only in the last file, above
-//!   all durable marks.
+//! - A torn tail is zeroed before anything is appended. It can occur only in the last file, beyond
+//!   the offset that is known to have been synced.
 //! - Any other unreadable record is an error that names its file and offset.
-//! - A file may have lost trailing zeros, for example in a copy, but not records.
+//! - A file may be shorter than its preallocated size, for example if a backup tool omitted its
+//!   trailing zeros. It must still contain all of its records.
 //!
 //! The caller can skip old files, so that startup time does not grow with the size of the log. Only
 //! the headers of skipped files are checked, which detects missing and foreign files. Damage to
@@ -231,9 +232,9 @@ fn size_of<M: Medium>(medium: &M, header: &FileHeader) -> Result<u64, LogError> 
     file.size().map_err(failed(&name, "get the size"))
 }
 
-/// Returns whether the last file, whose actual size is `size`, may have lost records by truncation.
-/// That is ruled out only if the last record is followed by a mark frame, the empty frame that is
-/// written after each sync.
+/// Returns whether truncation may have removed records from the last log file, whose actual size is
+/// `size`. A shortened file is known to be complete only if its last record is followed by a mark
+/// frame (the empty frame that is written after each sync).
 pub(super) fn is_cut(size: u64, header: &FileHeader, scan: &Scan) -> bool {
     size < u64::from(header.capacity) && !scan.is_marked
 }
@@ -257,8 +258,8 @@ pub(super) fn known_end(headers: &[FileHeader], index: usize) -> Option<u32> {
     headers.get(index + 1).map(|next| next.previous_end)
 }
 
-/// Returns the offset and description of any damage that has destroyed durable records in a scanned
-/// file.
+/// Checks whether damage has destroyed durable records in a scanned file. If so, returns the offset
+/// and a description of the damage.
 pub(super) fn lost_records(scan: &Scan, known_end: Option<u32>) -> Option<(u32, &'static str)> {
     match (known_end, scan.flaw) {
         // All records up to the known end were read, so any later flaw is harmless.
@@ -347,9 +348,9 @@ fn reopen<M: Medium>(
         // proof that the truncated file lost no records.
         file.sync().map_err(failed(&name, "sync"))?;
     }
-    // If a sync failed in the previous process, the kernel may consider pages clean that never
-    // reached the disk. Rewrite the records that are not known to have been synced, so that the
-    // sync below really writes them.
+    // Rewrite the records that are not known to have been synced, so that the sync below really
+    // writes them. If a sync failed in the previous process, the kernel may have marked their pages
+    // as clean although they never reached the disk.
     let unproven = scan.proven as usize..scan.end as usize;
     file.write_at(u64::from(scan.proven), &data[unproven])
         .map_err(failed(&name, "write"))?;

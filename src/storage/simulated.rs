@@ -1,9 +1,9 @@
 //! An in-memory [`Medium`] that simulates power loss and disk faults.
 //!
 //! The real log runs on top of it ([`Log::open_on`](super::Log::open_on)). Synced data survives
-//! every crash. Of the unsynced writes to each file, [`Crash`] selects none, all, a prefix or a
-//! random subset of sectors. Of the directory changes since the last [`Medium::sync_names`], a
-//! prefix survives, because file systems journal them in order.
+//! every crash. [`Crash`] selects which unsynced writes to each file survive: none, all, a prefix
+//! or a random subset of sectors. Directory changes since the last [`Medium::sync_names`] survive
+//! up to some point and are lost after it, because file systems journal them in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

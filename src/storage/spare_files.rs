@@ -181,9 +181,9 @@ impl<M: Medium> Pool<M> {
         })
     }
 
-    /// Prepares the spare file `name` for reuse as a log file of size `bytes`, by marking it as
-    /// stale (not yet zeroed). If the file is longer than that, it is deleted instead, because a
-    /// log file must not be longer than its header states.
+    /// Marks the spare file `name` as stale (not yet zeroed), so that it can be reused as a log
+    /// file of size `bytes`. If the file is longer than `bytes`, it is deleted instead, because a
+    /// log file must not exceed the size in its header.
     fn no_longer_than(&self, bytes: u32, name: String) -> Result<Option<String>, LogError> {
         let medium = &self.shared.medium;
         let size = medium.open(&name).and_then(|file| file.size());

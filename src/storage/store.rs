@@ -1,8 +1,9 @@
 //! A member's data directory, with its lock and its random ID.
 //!
 //! The lock prevents two processes from using the directory at once. The ID is written once and is
-//! repeated in every log file and in the member's consensus key files. This detects a key that is
-//! used without the log of its votes, which could make the member contradict itself.
+//! repeated in every log file and in the member's consensus key files. A member can therefore
+//! detect that a key has been separated from the log that records its votes. Signing with such a
+//! key could contradict those votes.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -98,8 +99,8 @@ impl Store {
                 fresh: false,
                 _lock: lock,
             }),
-            // If the directory does contain a log, opening it will fail, because its files have the
-            // old ID.
+            // Writing a new ID is safe. If the directory does contain a log, the log will fail to
+            // open, because its files have the old ID.
             Err(StoreError::Missing { .. }) => {
                 write_id(dir, fresh)?;
                 Ok(Self {
@@ -203,8 +204,8 @@ fn parse_id(text: &[u8]) -> Option<StoreId> {
     (id_text(StoreId(id)).as_bytes() == text).then_some(StoreId(id))
 }
 
-/// Classifies an ID file that could not be parsed. It has another format if its checksum is valid,
-/// and is damaged otherwise.
+/// Returns the error for an ID file that could not be parsed. If the file's checksum is valid, the
+/// error reports an unsupported format. Otherwise it reports damage.
 fn unreadable(path: PathBuf, text: &[u8]) -> StoreError {
     let whole = std::str::from_utf8(text).ok().and_then(|text| {
         let (head, crc) = text.trim_end().rsplit_once('\n')?;

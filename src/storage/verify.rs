@@ -131,8 +131,9 @@ impl Check<'_> {
         });
     }
 
-    /// Discards the problems from index `before` on if the file no longer exists. In that case a
-    /// running writer pruned or renamed the file while we read it, so the problems are not real.
+    /// If the file no longer exists, discards the problems that were found in it, which start at
+    /// index `before`. They are not real, because a running writer pruned or renamed the file while
+    /// we read it.
     fn forgive<M: Medium>(&mut self, medium: &M, name: &str, before: usize) {
         if medium.open(name).is_err_and(|error| is_gone(&error)) {
             self.report.problems.truncate(before);

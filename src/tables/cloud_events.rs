@@ -1,8 +1,9 @@
 //! Converts the row changes of a ledger event into CloudEvents 1.0.
 //!
-//! `data` has the fields of Debezium's envelope. An event contains only the new row, so `before` is
-//! read from the key's history and verified with a proof. `source` and `id` identify a change
-//! uniquely, whichever member served the event.
+//! The CloudEvent's `data` field has the format of a Debezium change event. A ledger event contains
+//! only the new row, so the old row (`before`) is read from the key's history and verified with a
+//! proof. The fields `source` and `id` identify a change uniquely, whichever member served the
+//! event.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,8 +25,9 @@ const UNDER_WAY_MAX: usize = 16;
 const AGAIN: Duration = Duration::from_millis(10);
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Returns a CloudEvent for each row in the [`parts`](Part::of_event) of `event` whose key starts
-/// with `prefix`. `before` is null if the previous version is no longer retained.
+/// Returns a CloudEvent for each row that `event` changes (see [`Part::of_event`]). Only rows whose
+/// key starts with `prefix` are included. The field `before` is null if the row's previous version
+/// is no longer retained.
 ///
 /// # Errors
 ///

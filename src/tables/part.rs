@@ -1,7 +1,7 @@
 //! Extracts the changes to shared tables from a ledger event or from a listing of the state.
 //!
-//! Whether a row already existed is taken from the operation's result, so the owner cannot
-//! misreport it. Keys that are not a position, a schema or a row are ignored.
+//! The ledger's result for the operation says whether a row already existed, so the table's owner
+//! cannot lie about that. Keys that are not a position, a schema or a row are ignored.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,8 @@ pub struct Change {
     pub existed: bool,
     /// The version number of the key, starting at 1.
     pub version: u64,
-    /// When and by whom the row was written, if it comes from a listing rather than from an event.
+    /// The time and signer of the write. It is present only if the row comes from a listing of the
+    /// ledger's state, rather than from an event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stamp: Option<Stamp>,
 }
@@ -84,8 +85,8 @@ impl Stamp {
 }
 
 impl Part {
-    /// Returns the changes of `event` for each owner that `is_wanted`. The map is empty if the
-    /// operation was rejected or is not a `transact`.
+    /// Returns the table changes in `event` by owner, for the owners that `is_wanted` accepts. The
+    /// map is empty if the operation was rejected or is not a `transact`.
     ///
     /// # Errors
     ///

@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 pub struct Position {
     /// Identifies the source database.
     pub source: String,
-    /// A random number that `share` chooses when it starts. It changes the position, so any pending
-    /// operations of an earlier process, which expect the old position, fail.
+    /// A random number that `share` chooses when it starts. Writing it changes the stored position.
+    /// Any pending operations of an earlier `share` process then fail, because they expect the old
+    /// position.
     pub run: u32,
     /// The number of ledger operations that have written this position so far.
     pub step: u64,

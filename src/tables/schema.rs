@@ -28,7 +28,8 @@ const TYPES: &str = "\"bit\",\"char\",bigint,bit,bit varying,boolean,box,bpchar,
 const PADDED: [&str; 3] = ["bit", "bpchar", "character"];
 const PADDED_MAX: i32 = 255;
 
-/// The maximum number of tables per member. One database transaction may have to lock all of them.
+/// The maximum number of tables per member. The number is limited because one database transaction
+/// may have to lock all of a member's tables.
 pub const TABLES_MAX: usize = 256;
 
 /// The definition of a table, which is stored at [`Place::Schema`](super::Place).

@@ -30,7 +30,8 @@ pub(super) enum Subject {
     Votes(Height, Position),
 }
 
-/// Signatures to verify. `subjects` says how many of them belong to each batch, block or vote.
+/// Signatures to verify together. `subjects` lists the batches, blocks and votes that the
+/// signatures come from, each with its number of signatures.
 #[derive(Default)]
 struct Job {
     subjects: Vec<(Subject, usize)>,

@@ -1,7 +1,8 @@
 //! Starts the replay from a snapshot if the log does not reach back to genesis.
 //!
-//! A snapshot replaces blocks only if certificates prove it. Any blocks below it that are still in
-//! the log must lead to it.
+//! A snapshot is used in place of the missing blocks only if certificates prove that it is genuine.
+//! If the log still has blocks below the snapshot, they must form a chain that ends at the
+//! snapshot's block.
 
 use super::findings::Place;
 use super::walk::Walk;
@@ -12,8 +13,9 @@ use crate::node::store::snapshot_store::SNAPSHOTS;
 use crate::storage::Position;
 
 impl Walk<'_> {
-    /// Prepares for a pruned log. Its first records belong to views whose reconfiguration blocks
-    /// are no longer in the log, so those views are loaded from the snapshot store.
+    /// Prepares to verify a pruned log. The reconfiguration blocks that started the log's earliest
+    /// views (committee epochs) have been pruned, so this loads those views from the snapshot
+    /// store.
     pub(super) fn begin(&mut self) {
         if let Some(held) = self.kept.bases.first() {
             let height = held.taken.height;
@@ -57,9 +59,10 @@ impl Walk<'_> {
         true
     }
 
-    /// Restarts the replay from a snapshot if `record` shows that the member had just downloaded
-    /// one. That is the case if the record refers to a snapshot's height above the last block, or
-    /// to a view that the log has not introduced.
+    /// Restarts the replay from a snapshot if `record` shows that the member had just downloaded a
+    /// snapshot. There are two signs of a download. Either the record refers to the height of a
+    /// snapshot beyond the last block read, or it refers to a view that no earlier block in the log
+    /// started.
     pub(super) fn meet(&mut self, record: &Record) {
         let (view, height) = match record {
             Record::Voter(view, VoterRecord::Persisted(height, _)) => (*view, *height),
@@ -79,13 +82,13 @@ impl Walk<'_> {
         }
     }
 
-    /// Handles a block that a snapshot covers. It is not executed, but it must lead to the
-    /// snapshot.
+    /// Handles a block at or below the snapshot's height. Such a block is not executed, but it must
+    /// be part of the chain that ends at the snapshot's block.
     pub(super) fn pass(&mut self, block: &Block, position: Position) {
         let Block { header, body } = block;
         let (height, digest) = (header.height, header.digest());
         self.known(Name::Block(height), position);
-        // Record the header, because its PERSIST vote may follow.
+        // Record the header, because the log may later contain this member's PERSIST vote for it.
         let mut wrong = self.votes.block(block, digest).err();
         if let Some((before, digest)) = self.passed.replace((header.clone(), digest))
             && let Err(error) = header.follows(&before, &digest)

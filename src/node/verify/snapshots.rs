@@ -17,7 +17,8 @@ use crate::crypto::Digest;
 use crate::node::store::snapshot_store::{Held, SNAPSHOTS, SnapshotStore, UnreadableError};
 use crate::storage::Store;
 
-/// The number of attempts on a running member, which may delete a snapshot while we are reading it.
+/// The maximum number of verification attempts. A retry may be needed because a running member can
+/// delete a snapshot while we are reading it.
 const LOOKS_MAX: usize = 3;
 
 /// The result of verifying a member's snapshots.
@@ -40,7 +41,7 @@ pub struct SnapshotsVerdict {
 /// The result for one snapshot.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct SnapshotVerdict {
-    /// The height of the block after which it was taken.
+    /// The height of the last block that the snapshot includes.
     pub height: Height,
     /// The digest of that block's header.
     pub digest: Digest,
@@ -177,8 +178,8 @@ impl Look {
         }
     }
 
-    /// Verifies a snapshot's proof. It is skipped if the view chain is invalid, which has been
-    /// reported already.
+    /// Verifies a snapshot's proof. Does nothing if the chain of views is invalid, because that
+    /// fault has already been reported.
     fn proof(&mut self, chain: Option<&ViewChain>, held: &Held) {
         let Some((chain, proof)) = chain.zip(held.proof.as_ref()) else {
             return;

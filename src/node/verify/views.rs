@@ -32,8 +32,8 @@ impl Views {
         }
     }
 
-    /// Adds the views that the certified reconfiguration blocks in `steps` start, up to the height
-    /// `base`.
+    /// Adds one view for each certified reconfiguration block in `steps`, ignoring blocks above the
+    /// height `base`.
     pub(super) fn proved(&mut self, steps: &[Step], base: Height) {
         for step in steps.iter().filter(|step| step.header.height <= base) {
             let opening = Opening {
@@ -91,7 +91,8 @@ impl Views {
         Ok(checks)
     }
 
-    /// Records a certificate, which may be the one that starts a view.
+    /// Records a block certificate. If the block is a reconfiguration, the view that it defines now
+    /// counts as started.
     pub(super) fn certified(&mut self, ballot: &Ballot) {
         let next = self.get(ballot.view.next());
         if next.is_some_and(|next| next.opening().height == ballot.height) {
@@ -112,8 +113,8 @@ impl Views {
         }
     }
 
-    /// Like `signed`, for one of this member's own votes or locks. The log must also contain the
-    /// certificate that started the view before that record.
+    /// Like `signed`, but for a log record of this member's own vote or lock. It also requires that
+    /// the view's starting block was certified earlier in the log.
     pub(super) fn promised(&self, id: ViewId, height: Height) -> Result<&View, String> {
         let view = self.signed(id, height)?;
         match id <= self.opened {

@@ -16,8 +16,8 @@ use crate::consortium::{Block, Fault};
 use crate::crypto::{Check, Digest, Verifier};
 use crate::fsm::Payload;
 
-/// The number of recent headers that a PERSIST vote may refer to. A member forgets them much
-/// sooner.
+/// The number of recent headers that are remembered in order to check PERSIST votes. This is ample,
+/// because a running member remembers far fewer headers.
 const HEADERS_MAX: usize = 16_384;
 
 /// The votes and locks that the member has logged so far.
@@ -52,9 +52,9 @@ impl Votes {
             | VoterRecord::Forgotten(height) => *height,
         };
         let signed = match record {
-            // A leader-change report (STOP-DATA) names a base height, which may be the block that
-            // started this view. The previous committee signed that block, so check the height
-            // after it instead.
+            // A leader-change report (STOP-DATA) names the height on which it builds (`base`). That
+            // may be the block that started this view, which the previous committee signed. So
+            // check the next height, which always belongs to this view.
             VoterRecord::Stopped(data, _) => data.base.next(),
             // These records are not votes for a height.
             VoterRecord::Installed(_) | VoterRecord::Lapsed(_) | VoterRecord::Forgotten(_) => {
@@ -211,12 +211,12 @@ impl Votes {
         let above = (height.next(), ViewId(0), Digest::ZERO);
         let open = self.decided.split_off(&above);
         let decided = std::mem::replace(&mut self.decided, open);
-        // Ignore decisions that an earlier view made for this height. That view ended before it, so
-        // they have no effect.
+        // Ignore decisions that an earlier view made for this height. They have no effect, because
+        // that view ended at a lower height.
         let here = { decided.iter() }.filter(|(at, view, _)| (*at, *view) == (height, header.view));
         let bodies = here.filter_map(|(at, _, digest)| self.bodies.get(&(*at, *digest)));
-        // A control block, such as a reconfiguration, that has no effect is stored as an empty
-        // block.
+        // If a decided control block (such as a reconfiguration) turns out to have no effect, the
+        // member stores an empty block in its place.
         let empty = Body::Transactions(Vec::new()).root();
         let is_other = |(root, is_control): &&(Digest, bool)| {
             *root != header.body && !(*is_control && header.body == empty)

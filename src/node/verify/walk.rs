@@ -57,7 +57,7 @@ pub(super) struct Log {
     pub(super) is_running: bool,
 }
 
-/// How far the chain is valid, and the counts of what was read.
+/// The result of verifying a log: the last valid block, and counts of what the log contained.
 pub(super) struct Walked {
     pub(super) height: Height,
     pub(super) digest: Digest,
@@ -173,7 +173,8 @@ impl Progress {
         self.starts.keys().next().is_some_and(|first| *first > 1)
     }
 
-    /// Reports missing early log files, unless a trusted snapshot explains their absence.
+    /// Reports a fault if the oldest log files are missing, unless the member has a trusted
+    /// snapshot and so may have pruned them.
     fn first(&self, kept: &Kept, findings: &mut Findings) {
         if self.is_pruned() && kept.bases.is_empty() {
             let what = "the file is missing: the log starts at a later one, and no valid snapshot \
@@ -527,8 +528,8 @@ impl<'a> Walk<'a> {
                     "a certificate is for header {}, but the stored one is {header}",
                     ballot.digest
                 )),
-                // This is the certificate that started a view, which was copied to a newer log
-                // file.
+                // This certificate is for the block that started a view. The member copied it to a
+                // newer log file, so its block need not precede it.
                 None if self.views.is_opening(&ballot) => Ok(checks),
                 None => Err("a certificate is for a block that is not stored before it".into()),
             },

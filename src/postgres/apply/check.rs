@@ -22,8 +22,9 @@ use crate::tables::{Place, Position, Row, Schema};
 
 /// The maximum number of differing rows that are listed for each table. The rest are only counted.
 const NAMED_MAX: usize = 10;
-/// `apply` can commit in the middle of a ledger block, and no certificate covers such a state. The
-/// check then tries a new database snapshot at this interval for up to `ALIGNED_WITHIN`.
+/// The interval between attempts to get a comparable database snapshot, for up to `ALIGNED_WITHIN`.
+/// An attempt fails if `apply` last committed in the middle of a ledger block, because no
+/// certificate covers such a state.
 const AGAIN: Duration = Duration::from_millis(30);
 const ALIGNED_WITHIN: Duration = Duration::from_secs(10);
 
@@ -37,8 +38,8 @@ pub(crate) struct Checked {
     pub(crate) table: String,
     /// The height of the state with which the table was compared.
     pub(crate) height: u64,
-    /// The number of row changes that the table's owner has shared after `height`, and that are not
-    /// applied here yet.
+    /// The number of row changes that the table's owner shared after `height`. They have not been
+    /// applied to this database yet.
     pub(crate) behind: u64,
     pub(crate) rows: u64,
     pub(crate) differences_count: u64,
@@ -146,8 +147,9 @@ async fn are_certified(plan: &Plan<'_>, kept: &Kept, current: State) -> Result<b
         },
     ) in sources
     {
-        // If the ledger has nothing from this owner, there is no position to compare. The check
-        // later reports all its copies as not on the ledger.
+        // If the ledger has no data from this owner, it has no replication position to compare with
+        // ours. The check later reports each local copy of that owner's tables as "not on the
+        // ledger".
         let now = plan.ledger.get(Place::Position.key(owner), current);
         if now.await?.is_none() {
             continue;

@@ -115,8 +115,8 @@ impl Filled {
     }
 }
 
-/// Moves the start of the next page past the keys of a member that `--except` excludes, if the page
-/// would start among them.
+/// Skips the keys of members that `--except` excludes. If the next page of results would start
+/// among such a member's keys, this moves the start past them.
 fn skip_excepted(plan: &Plan<'_>, next: &mut Option<Next>) {
     let Some(Next::Key(key)) = next else {
         return;

@@ -81,8 +81,8 @@ async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<Infallible
     }
 }
 
-/// Applies events until the stream fails. Commits the events received so far, and returns the
-/// stream's error as the inner one.
+/// Applies events until the event stream fails, and then commits the events received so far. The
+/// stream's error is returned as `Ok(Err(_))`.
 async fn follow(
     events: &mut Tail,
     writer: &mut Writer<'_>,
@@ -118,8 +118,8 @@ async fn follow(
     }
 }
 
-/// Returns a fatal error about data that `owner` shared. It advises the operator to follow `mend`,
-/// or else to exclude that member's tables.
+/// Returns a fatal error about data that `owner` shared. The error offers the operator two
+/// remedies: the advice in `mend`, or excluding that member's tables.
 fn stop_at(owner: &str, what: impl std::fmt::Display, mend: &str) -> Halt {
     let owner = plain(owner);
     let word = shlex::try_quote(&owner).unwrap_or_default();

@@ -1,9 +1,11 @@
 //! Detects when a member offers a ledger state that is older than our replicated tables.
 //!
-//! A member that is cut off or dishonest can prove an old state. Loading that state would rewind
-//! our tables and drop those that were shared since. However, our stored position may be wrong too:
-//! earlier releases applied unverified events, which may have moved it beyond the end of the
-//! ledger. `--check` and `--again` must still work in that case.
+//! A member that is cut off or dishonest can give a valid proof for an old state. Loading that
+//! state would rewind our tables, and drop the tables that were shared later.
+//!
+//! An older state cannot always be rejected, however, because our own stored position may be wrong.
+//! Earlier releases applied unverified events, which may have moved that position beyond the end of
+//! the ledger. `--check` and `--again` must still work in that case.
 
 use std::time::Duration;
 
@@ -15,9 +17,9 @@ use super::Plan;
 use crate::application::records::Query;
 use crate::client::Page;
 
-/// There is a short delay between a member sending events and being able to prove the resulting
-/// state. If the proved state is too old, it is therefore requested again at this interval for up
-/// to `CAUGHT_UP_WITHIN`.
+/// The interval at which a query is repeated if the response proves a state that is too old, for up
+/// to `CAUGHT_UP_WITHIN`. Retrying helps because a member sends events slightly before it can prove
+/// the resulting state.
 const AGAIN: Duration = Duration::from_millis(50);
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
 

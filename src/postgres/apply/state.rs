@@ -25,9 +25,9 @@ pub(super) struct Kept {
 /// How much of one member's database has been applied.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Source {
-    /// How far the member's database had been copied as of its last applied transaction. `height`
-    /// is the block that contains that transaction.
+    /// The position in the member's database that the last applied transaction reached.
     pub(super) position: Position,
+    /// The height of the ledger block that contains the last applied transaction.
     pub(super) height: u64,
     /// The schemas of the member's tables that have a copy.
     pub(super) schemas: BTreeMap<String, Schema>,

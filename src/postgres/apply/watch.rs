@@ -64,8 +64,9 @@ pub(super) async fn watch(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Infall
     }
 }
 
-/// Returns how far each member has shared its database, except for excluded members. The positions
-/// are read from a state at or above `height`.
+/// Returns each member's replication position, which says how much of its database is on the
+/// ledger. Members that `--except` excludes are skipped. The positions are read from a state at or
+/// above `height`.
 pub(super) async fn positions(
     plan: &Plan<'_>,
     height: u64,

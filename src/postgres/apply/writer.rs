@@ -36,8 +36,9 @@ pub(super) struct Writer<'a> {
     plan: &'a Plan<'a>,
     applied: &'a RefCell<Applied>,
     client: Client,
-    /// The sequence number of the next event to apply. `saved` is its value at the last commit.
+    /// The sequence number of the next event to apply.
     pub(super) next: u64,
+    /// The value of `next` at the last database commit.
     saved: Option<u64>,
     pub(super) saved_at: Instant,
     is_begun: bool,
@@ -142,8 +143,8 @@ impl<'a> Writer<'a> {
         let strays = strays::find(&self.client, &self.sources, &plan.excepted, shared).await?;
         for (owner, tables) in &strays {
             for table in tables {
-                // An operator may have renamed a copy in order to keep it, so a copy with an
-                // unknown name is dropped only with `--again`.
+                // A copy with an unknown name is dropped only with `--again`, because an operator
+                // may have renamed it in order to keep it.
                 if plan.is_again.get() || self.sources[owner].schemas.contains_key(table) {
                     let name = qualified(owner, table);
                     let statement = format!("DROP TABLE {name}");
@@ -293,9 +294,9 @@ impl<'a> Writer<'a> {
 fn is_fill_due(plan: &Plan<'_>, kept: Option<&Kept>) -> Result<bool, Halt> {
     let rules = &plan.ledger.rules;
     let Some(kept) = kept else {
-        // A complete history has to be built from the first event on. That is impossible on a
-        // ledger that took over another ledger's state (a successor), because it already has rows
-        // before its first event.
+        // A complete history has to be built by replaying all events. That is impossible if this
+        // ledger started from another ledger's state, because no event describes the inherited
+        // rows.
         let is_successor = rules.genesis().is_some_and(|it| it.successor_of.is_some());
         return Ok(!plan.has_history || is_successor);
     };

@@ -83,8 +83,8 @@ fn unusable(path: &Path, why: impl Display) -> Halt {
     Halt::stop(format!("{}: {why}", path.display()), next)
 }
 
-/// Returns the `tls-server-end-point` channel binding (RFC 5929), which is the certificate's digest
-/// under the hash function of its signature.
+/// Returns the `tls-server-end-point` channel binding (RFC 5929). This is a hash of the
+/// certificate, computed with the hash function that the certificate's signature uses.
 pub(super) fn end_point(certificate: &[u8]) -> Option<Vec<u8>> {
     let read = x509_cert::Certificate::from_der(certificate).ok()?;
     match read.signature_algorithm.oid {

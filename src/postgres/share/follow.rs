@@ -118,9 +118,9 @@ impl Follower<'_, '_> {
 
     /// Returns the WAL position that can be confirmed to the server.
     ///
-    /// If nothing is pending, this is everything that we have read, even beyond the position on the
-    /// ledger. Otherwise a busy database whose shared tables rarely change would retain its WAL
-    /// indefinitely.
+    /// If no change is waiting to reach the ledger, we confirm all the WAL that we have read, even
+    /// beyond the position stored on the ledger. Without this rule, a busy database would retain
+    /// its WAL indefinitely if its shared tables rarely changed.
     fn safe(&self) -> u64 {
         match self.outbox.is_idle() && self.outbox.position.unfinished.is_none() {
             true => self.seen,
@@ -151,8 +151,9 @@ impl Follower<'_, '_> {
                 let unfinished = &mut self.outbox.position.unfinished;
                 let Unfinished { lsn: due, changes } =
                     *unfinished.get_or_insert(Unfinished { lsn, changes: 0 });
-                // One transaction is only partly on the ledger, and the server may resend earlier
-                // ones before it. Those contained no changes to share, so skip them entirely.
+                // After a restart, one transaction (at `due`) may be only partly on the ledger. The
+                // server may first resend earlier transactions. Skip those entirely, because they
+                // contained no changes to share.
                 let (count, shared) = (0, if lsn < due { u64::MAX } else { changes });
                 if lsn > due {
                     return Err(Halt::stop(
@@ -264,8 +265,8 @@ impl Follower<'_, '_> {
                 .set_row((&table.name, key), existed, Some(row))
                 .await?;
         }
-        // Delete the old key last. If this change is repeated after a crash, its unchanged TOASTed
-        // values can then still be read from the old row.
+        // Delete the old key last. If a crash makes us repeat this update, we need the old row to
+        // read the TOASTed values that the stream omits.
         match old_key.filter(|old| Some(old) != new_key.as_ref()) {
             Some(key) => self.outbox.set_row((&table.name, &key), true, None).await,
             None => Ok(()),
@@ -294,7 +295,8 @@ impl Follower<'_, '_> {
             Some(key) => self.outbox.row(&table.name, key).await?,
             None => None,
         };
-        // The old row can be missing, for example if the update made it match the row filter.
+        // The old row may be absent from the ledger, for example if it did not match the
+        // publication's row filter before this update.
         let Some(mut held) = held.and_then(|held| Row::read(&table.schema, &held)) else {
             return self.compare_later(&table.name, table.schema.clone()).await;
         };

@@ -44,8 +44,8 @@ pub(crate) struct Plan<'a> {
     /// The name of the member that owns the tables.
     pub(crate) owner: String,
     pub(crate) ledger: Ledger,
-    /// The ledger client, which signs as the owner or as one of the owner's clients. It has only
-    /// one signed group of transactions in flight, which keeps the operations in order.
+    /// The ledger client, which signs as the owner or as one of the owner's clients. It sends one
+    /// signed group of transactions at a time, so that the operations stay in order.
     pub(crate) client: Client,
     pub(crate) operation_bytes_max: usize,
     /// Whether an oversized row is shared without its longest values (`--leave-out`).

@@ -1,8 +1,9 @@
 //! Packs row changes into ledger operations, and tracks them until they are durable.
 //!
 //! Changes accumulate in a *draft*, which is sent when the source transaction ends or the draft is
-//! full. A bounded number of operations can be in flight. Each is conditional on the position that
-//! its predecessor wrote, so if one fails, all later ones fail too and no gap can appear.
+//! full. A bounded number of operations can be in flight. Each operation updates the replication
+//! position on the ledger, and succeeds only if it finds the position that the previous operation
+//! wrote. If one operation fails, all later ones therefore fail too, and no change can be skipped.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -39,7 +40,7 @@ const CHANGE_BYTES: usize = 9;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Backlog {
     pub(super) rows: u64,
-    /// When the oldest of them was committed in the database.
+    /// The time at which the oldest pending change was committed in the database.
     pub(super) since: Option<SystemTime>,
 }
 
@@ -62,9 +63,9 @@ pub(super) struct Outbox<'a> {
     pub(super) committed: SystemTime,
     /// The schemas that the ledger will have once all pending changes have executed.
     pub(super) schemas: BTreeMap<String, Schema>,
-    /// The encoded replication position that the last ledger operation wrote. `is_open` is true if
-    /// that position was in the middle of a source transaction or of a table copy.
+    /// The encoded replication position that the last ledger operation wrote.
     written: Option<Bytes>,
+    /// Whether the last ledger operation ended in the middle of a source transaction or table copy.
     is_open: bool,
     draft: BTreeMap<String, Option<Bytes>>,
     draft_bytes: usize,
@@ -243,8 +244,9 @@ impl<'a> Outbox<'a> {
         self.set(Place::Schema(table), Some(json.into())).await
     }
 
-    /// Ends a source transaction or a table copy at the WAL position `lsn`. It sends a ledger
-    /// operation only if there are unsent changes, or if readers are waiting for the last part.
+    /// Ends a source transaction or a table copy at the WAL position `lsn`. A ledger operation is
+    /// sent only if there are unsent changes, or if earlier parts were sent and readers need to
+    /// learn that no more will follow.
     pub(super) async fn finish(&mut self, lsn: u64) -> Result<(), Halt> {
         (self.position.lsn, self.position.unfinished) = (lsn, None);
         match self.draft.is_empty() && self.is_open == self.position.is_open() {
@@ -298,8 +300,8 @@ impl<'a> Outbox<'a> {
         Ok(())
     }
 
-    /// Sends the accumulated changes and the new position as one operation, first waiting if too
-    /// much is in flight.
+    /// Sends the accumulated changes and the new replication position as one ledger operation. If
+    /// the limit on operations in flight has been reached, it waits first.
     async fn send(&mut self) -> Result<(), Halt> {
         while self.under_way.len() >= UNDER_WAY_MAX || self.under_way_bytes > UNDER_WAY_BYTES_MAX {
             self.settle().await?;

@@ -32,7 +32,8 @@ pub(super) struct Source {
     /// A digest that identifies the server, its timeline and the database, independently of the
     /// address.
     pub(super) identity: String,
-    /// The name of the slot. It is also the name of the publication, unless the operator chose one.
+    /// The name of the replication slot. The publication has the same name, unless the operator
+    /// chose an existing publication.
     pub(super) slot: String,
     pub(super) publication: String,
 }
@@ -262,8 +263,9 @@ impl Source {
         demand_fit(&tables).map(|()| tables)
     }
 
-    /// Returns the published tables. A table that has lost its key is also removed from our own
-    /// publication, because PostgreSQL would otherwise reject updates and deletions on it.
+    /// Returns the published tables. If a table no longer has a key, this also removes it from the
+    /// publication that `share` created. PostgreSQL rejects updates and deletions on a published
+    /// table without a key.
     async fn published(&self) -> Result<Vec<Table>, Halt> {
         let tables = catalog::tables(&self.client, &[], &self.publication).await?;
         let is_harmed = |table: &&Table| table.flaws.iter().any(|flaw| flaw.breaks_writes);
@@ -275,8 +277,8 @@ impl Source {
         Ok(tables)
     }
 
-    /// Terminates any backend that is still reading the slot. It belongs to an earlier connection
-    /// of ours whose loss the server has not noticed yet.
+    /// Terminates any PostgreSQL backend that is still reading the replication slot. Such a backend
+    /// is left over from our previous connection, if the server has not noticed the disconnect yet.
     pub(super) async fn free_slot(&self) -> Result<(), Halt> {
         let end = "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots \
                    WHERE slot_name = $1 AND active";

@@ -1,11 +1,12 @@
 //! A Byzantine member that follows the ordering protocol but abuses the application.
 //!
 //! A correct member rejects malformed and expensive operations when a client submits them. This
-//! member sends them to the others in its own batches instead, so they get ordered and executed:
-//! many reads of large values, malformed operations, and many versions of one key. The usual
-//! oracles check that the members still agree, recover and serve other clients. The oracle
-//! `amplification` checks that a block's results do not take much more memory than its operations
-//! and its distinct results.
+//! member puts such operations into its own batches, so that they are ordered and executed. It
+//! sends many reads of large values, malformed operations, and many writes to one key.
+//!
+//! The usual oracles check that the members still agree, recover and serve other clients. The
+//! oracle `amplification` checks the memory that a block's results use. It must not be much more
+//! than the size of the block's operations plus one copy of each distinct result.
 
 use std::collections::BTreeSet;
 
@@ -21,14 +22,16 @@ use crate::sim::event_queue::Happening;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// The typical time between two batches, which is similar to that between clients' submissions.
+/// The typical time between two batches. It is chosen so that this member sends about as often as
+/// the clients do.
 const EVERY_US: u64 = 1_000_000;
 /// The number of operations in a batch.
 const OPERATIONS: usize = 48;
-/// The size of the values that are read. It is over a thousand times the size of the operation that
-/// reads one.
+/// The size of the values that this member reads. A value is over a thousand times larger than the
+/// read operation itself.
 const VALUE_BYTES: usize = 16 << 10;
-/// The operations expire after this many blocks, which every run's parameters allow.
+/// The number of blocks after which the operations expire. It is within the expiry limit of every
+/// simulation run.
 const EXPIRY_BLOCKS: u64 = 32;
 /// The keys to read. Reads alternate between them, so that two consecutive reads never return the
 /// same result.

@@ -13,8 +13,8 @@ use crate::membership::register::{Marks, Operation, Status};
 use crate::sim::event_queue::Happening;
 use crate::sim::world::World;
 
-/// The number of blocks after which a transaction that announces catching up expires, unless the
-/// ledger's limit is lower.
+/// A joining member announces in a transaction that it has caught up. That transaction expires
+/// after this many blocks, or sooner if the ledger's limit is lower.
 const EXPIRY_BLOCKS: u64 = 512;
 /// The minimum number of blocks between two attempts.
 const REST_BLOCKS: u64 = 8;

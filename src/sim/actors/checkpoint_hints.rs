@@ -1,9 +1,12 @@
-//! Simulates the hints that tell a lagging member to fetch a checkpoint instead of blocks.
+//! Simulates the hints that advise a lagging member to fetch a checkpoint instead of blocks.
 //!
-//! A member gives such a hint only if it still has the old blocks, so this module also decides
-//! which blocks members retain. Byzantine members withhold hints and invent them. The oracle `hint`
-//! checks that false hints alone never convince a correct member: it may follow a hint only if,
-//! since its last start, a correct peer has told it of a checkpoint above its height.
+//! A hint says that the sender could serve the old blocks, but that the checkpoint is faster. Only
+//! members that retain old blocks give hints, so this module also decides which blocks members
+//! retain.
+//!
+//! Byzantine members withhold hints and invent them. The oracle `hint` checks that false hints
+//! alone never convince a correct member. The member may follow a hint only if a correct peer has
+//! also told it of a checkpoint above its height since the member last started.
 
 use std::collections::BTreeMap;
 
@@ -86,8 +89,8 @@ impl Retention {
 /// The hints that members have received.
 pub(crate) struct Hints {
     rng: Rng,
-    /// For each member, how often it has been started, and the highest checkpoint that a correct
-    /// peer has advised it to fetch since its last start.
+    /// Two values for each member: its start count, and the highest checkpoint that a correct peer
+    /// has recommended to it since its last start.
     heard: BTreeMap<usize, (u64, Height)>,
 }
 
@@ -201,9 +204,10 @@ impl World {
         heard.1 = heard.1.max(height);
     }
 
-    /// Restarts a lagging member to fetch a checkpoint, after more than f peers have advised it
-    /// that this is faster than fetching blocks. The advice is ignored if the member retains all
-    /// blocks, or is still catching up from the previous checkpoint.
+    /// Restarts a lagging member so that it fetches a checkpoint. This is called when more than f
+    /// peers have said that the checkpoint is faster to fetch than the blocks. The advice is
+    /// ignored if the member retains all blocks, or is still catching up from the previous
+    /// checkpoint.
     pub(crate) fn on_shorter(&mut self, index: usize) {
         let member = &self.members[index];
         let Some(running) = &member.running else {

@@ -1,9 +1,10 @@
-//! Simulated clients, which generate the transactions that members order, in *groups* that share
-//! one signature.
+//! Simulated clients, which generate the transactions that members order. A client signs several
+//! transactions at once, as a *transaction group*.
 //!
-//! Most groups are new. Others repeat an earlier group, reuse its sequence numbers for different
-//! operations, or have an expiry out of range. The clients record which member admitted each group,
-//! so that the liveness oracle can require it to commit.
+//! Most transaction groups are new. Others repeat earlier transactions, reuse sequence numbers for
+//! different operations, or have an expiry that is out of range. The clients record which member
+//! admitted each transaction group, so that the liveness oracle can require those transactions to
+//! commit.
 
 use std::collections::BTreeMap;
 
@@ -42,8 +43,9 @@ pub(crate) struct Admitted {
     /// The latest expiry height among the transactions.
     pub(crate) expiry: Height,
     /// The member that admitted the transactions. The liveness check requires them to commit unless
-    /// that member has restarted since. `life` is its start count at the time of admission.
+    /// that member has restarted since.
     pub(crate) member: usize,
+    /// How often that member had been started when it admitted the transactions.
     pub(crate) life: u64,
 }
 
@@ -80,7 +82,8 @@ pub(crate) struct Clients {
     large: u64,
     /// The generator of `records` operations, or `None` if the application is `kv`.
     spaces: Option<Spaces>,
-    /// For each submitted group of transactions, their identifiers and their latest expiry height.
+    /// For each submitted group of transactions, the identifiers of its transactions and the latest
+    /// of their expiry heights.
     sent: BTreeMap<Digest, (Vec<Name>, Height)>,
     pub(crate) admitted: Vec<Admitted>,
     pub(crate) submitted: u64,

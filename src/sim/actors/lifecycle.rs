@@ -94,7 +94,7 @@ impl Ground {
     }
 }
 
-/// The longest time for which a sync is postponed if no output waits for it.
+/// The longest time for which a log sync is postponed when no output is waiting for that sync.
 pub(crate) const LINGERS_US: u64 = 10_000;
 
 impl World {
@@ -301,7 +301,8 @@ impl World {
         if written > member.disk.durable() {
             running.syncs = true;
             let slow = member.slow_disk;
-            // As in `node::replica::driver`, records that nothing waits for are synced late.
+            // Postpone the log sync if no output is waiting for it, as a real member does (see
+            // `node::replica::driver`).
             let lingers = match running.waits() {
                 0 => self.rng.below(LINGERS_US),
                 _ => 0,

@@ -1,10 +1,11 @@
 //! The state of one simulated member: its replica, application, disk and keys.
 //!
-//! [`Running`] runs a replica by the rules that the `machine` module sets for drivers, but without
-//! threads.
+//! [`Running`] drives the replica's state machine without threads. It follows the same rules as a
+//! real driver (see the `machine` module).
 //!
 //! Invariants:
-//! - An output that follows a save waits until that save is durable, except for bulk messages.
+//! - After the replica saves a log record, its later outputs wait until that record is durable.
+//!   Only bulk messages do not wait.
 //! - If a timer is cancelled or set again, its earlier deadline does not fire.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -212,8 +213,9 @@ impl Running {
         }
     }
 
-    /// Returns whether any waiting output would make a real member sync its log immediately. The
-    /// successful admission of a transaction does not, because it is not reported to the client.
+    /// Returns whether a real member would sync its log immediately for any of the waiting outputs.
+    /// An output that reports the successful admission of a transaction is not urgent, because the
+    /// client is not told about it.
     pub(crate) fn awaits_sync(&self) -> bool {
         let mut waiting = self.waiting.iter();
         waiting.any(|(_, what)| !matches!(what, Leaving::Emit(Event::Submitted(_, Ok(())))))

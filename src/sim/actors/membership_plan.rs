@@ -41,7 +41,8 @@ pub(crate) fn bit(index: usize) -> Set {
 /// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Act {
-    /// A machine joins. If the flag is set it is invited first, and otherwise it applies first.
+    /// A machine joins. If the flag is set, the members invite it before it applies to join.
+    /// Otherwise it applies before they vote.
     Join(usize, bool),
     /// A member leaves.
     Leave(usize),
@@ -49,7 +50,7 @@ pub(crate) enum Act {
     Exclude(usize),
     /// A member is replaced by another machine.
     Replace(usize, usize),
-    /// A member passes its membership to another machine's identity key.
+    /// A member hands its membership over to another machine, which has a different identity key.
     Heir(usize, usize),
     /// A member gets this weight.
     Weight(usize, u32),
@@ -125,8 +126,8 @@ pub(crate) struct MembershipPlan {
     pub(crate) height: Height,
     /// The committee of the previous view.
     before: Set,
-    /// All members of the current view and of the previous one. It is tracked only if the whole
-    /// membership, and not just the committee, votes on finality.
+    /// All members of the current view and of the previous view, including those outside the
+    /// committee. This is `None` unless all members vote on finality.
     listed: Option<[Set; 2]>,
     by_id: BTreeMap<MemberId, usize>,
 }
@@ -217,7 +218,7 @@ impl MembershipPlan {
         self.set(members.filter(|(_, m)| is(m.status)).map(|(id, _)| id))
     }
 
-    /// Returns all members that the ledger lists.
+    /// Returns all members in the ledger's membership list.
     pub(crate) fn known(&self) -> Set {
         self.having(|_| true)
     }

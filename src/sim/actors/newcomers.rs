@@ -24,9 +24,9 @@ const AFTER_US_MAX: u64 = 20_000_000;
 const APART_US_MAX: u64 = 200_000;
 /// How long the ledger is idle before the last machine arrives.
 const IDLE_US: u64 = 10_000_000;
-/// The time in which the last machine to start must obtain a recent certified block. It allows for
-/// a few timeouts plus many typical network delays, because a single delay may be a hundred times
-/// the typical one.
+/// The deadline for the machine that joins last to obtain a recent certified block. It allows for a
+/// few timeouts plus many typical network delays, because a single delay may be a hundred times the
+/// typical one.
 const ANCHOR_US_MAX: u64 = 20_000_000;
 const ANCHOR_DELAYS_MAX: u64 = 400;
 
@@ -127,8 +127,8 @@ impl World {
         late.map(|(_, _, certified)| certified)
     }
 
-    /// Checks the block that the last machine to start has accepted as recent. Its `height` must be
-    /// at least `least`.
+    /// Checks that the machine that joins last did not accept an outdated block as recent. The
+    /// block's `height` must be at least `least`.
     pub(crate) fn judge_idle_anchor(&mut self, index: usize, height: Height, least: Height) {
         if height < least {
             let what = format!(

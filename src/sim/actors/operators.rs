@@ -48,7 +48,8 @@ impl World {
     }
 
     /// Counts a member as faulty because its disk is about to be damaged, lost or rolled back.
-    /// Returns `false` if it is Byzantine, or if the ledger could not tolerate that.
+    /// Returns `false` if the member is Byzantine, or if the ledger cannot tolerate another faulty
+    /// member.
     pub(crate) fn spare(&mut self, index: usize) -> bool {
         let is_villain = self.oracle.is_faulty(index);
         let bears = self.oracle.may_lapse(index) || self.bears(bit(index), None);
@@ -304,8 +305,8 @@ impl World {
         }
     }
 
-    /// Returns a machine's proof that it owns the consensus key with which it applies to join.
-    /// Returns `None` if its current key has already been used on a committee.
+    /// Returns the proof of possession for the consensus key in a machine's request to join.
+    /// Returns `None` if the machine's current key has already been used on a committee.
     fn admission(&mut self, index: usize, rng: &mut Rng) -> Option<KeyProof> {
         let chain = self.ground.genesis.chain();
         let setting = &self.ground.setting;

@@ -1,8 +1,8 @@
 //! Assigns a gossip protocol (overlay) to each machine, and configures it as a real member's
 //! process would.
 //!
-//! Every machine that is not a founder is configured as an observer at all others, even after it
-//! has become a member. Datagrams are simulated as ordinary frames.
+//! Each machine's configuration lists all non-founders as observers, even those that have since
+//! become members. Datagrams are simulated as ordinary frames.
 
 use super::state_sync::StateSyncTimer;
 use crate::committee::MemberId;
@@ -21,8 +21,8 @@ impl Ground {
         chosen.map_or("full-gossip", |place| &overlays[place])
     }
 
-    /// Tells a replica, before it starts, which machines are observers and which use the same
-    /// overlay.
+    /// Configures a replica before it starts. The replica learns which machines are observers, and
+    /// which machines use the same gossip protocol (overlay) as it does.
     pub(crate) fn introduce(&self, replica: &mut Consortium, now: Time) {
         if self.options.overlays.is_empty() {
             return;

@@ -46,8 +46,8 @@ impl World {
         }
     }
 
-    /// Passes a message to the queue of prefetched blocks. It arrived while the member was still
-    /// downloading its snapshot.
+    /// Passes a message to the queue of prefetched blocks. This is called for messages that arrive
+    /// while the member is still downloading its snapshot.
     pub(crate) fn keep_deferred(&mut self, index: usize, from: MemberId, message: &Message) {
         let member = &mut self.members[index];
         let now = member.clock.read(self.now);

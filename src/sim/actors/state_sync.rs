@@ -53,8 +53,8 @@ pub(crate) struct StateSync {
     step: newcomer_crashes::Step,
     newcomer_crash: Option<NewcomerCrash>,
     regained: Regained,
-    /// If the member started while the ledger was idle, the lowest height that it may accept as a
-    /// recent block.
+    /// The lowest block height that the member may accept as recent. It is set only if the member
+    /// started while the ledger was idle.
     least: Option<Height>,
     pub(crate) beside: Beside,
 }
@@ -155,7 +155,8 @@ impl World {
             return;
         };
         if running.replica.ledger().height() != base.parts.tip.height {
-            // The request was delayed by a log sync, and the member has applied more blocks since.
+            // The member has already moved past the requested snapshot height, because it applied
+            // more blocks while the request waited for a log sync.
             return;
         }
         let snapshot = Snapshot::cut(base, running.replica.ledger(), &*running.app);

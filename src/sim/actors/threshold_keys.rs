@@ -17,15 +17,16 @@ use crate::sim::world::World;
 /// With this many members or more, the committee is a sample.
 const EVERYONE_BELOW: u32 = 5;
 /// The size of a sampled committee. The sampling rules assume that a tenth of the members is
-/// faulty. With fewer than ten members that is at most one, which a committee of four tolerates.
+/// faulty. With fewer than ten members, that means at most one faulty member, and a committee of
+/// four tolerates one.
 const SEATS: usize = 4;
 /// The number of blocks after which a transaction that contributes to the threshold key expires.
 const EXPIRY_BLOCKS: u64 = 64;
 /// The minimum number of blocks between two submissions of the same contribution.
 const REST_BLOCKS: u64 = 4;
 
-/// A member's latest contribution to generating a threshold key: which key generation it belongs
-/// to, the stage of that generation, and the height at which it was submitted.
+/// A member's latest contribution to generating a threshold key. The fields are the key generation
+/// attempt, the stage within that attempt, and the height at which the contribution was submitted.
 pub(crate) type Part = (Call, Stage, Height);
 
 /// Adapts `rules` so that the committee is a sample.
@@ -53,7 +54,8 @@ impl Options {
 }
 
 impl World {
-    /// Submits the contribution that a member owes to the running key generation, if any.
+    /// Submits a member's contribution to the threshold key, if the key generation in progress is
+    /// waiting for one.
     pub(crate) fn give_part(&mut self, index: usize, applied: &Applied) {
         let height = applied.block.header.height;
         let member = &mut self.members[index];

@@ -20,8 +20,8 @@ impl World {
     }
 
     /// Generates a member's consensus key for the next view, in response to the request `call`. A
-    /// repeated request gets the same key. A new member does not respond until the ledger has
-    /// recorded the key with which it applied to join.
+    /// repeated request gets the same key. A new member responds only after the ledger has recorded
+    /// the key from its request to join.
     pub(crate) fn make_key(&mut self, index: usize, call: Call) {
         let chain = self.ground.genesis.chain();
         let member = &mut self.members[index];

@@ -1,7 +1,7 @@
 //! The consensus keys of one simulated member, which a real member stores in files.
 //!
-//! A member generates a new key for each view, and erases it when the view ends. The key with which
-//! it applied for admission is the exception: that one is retained until the member first joins a
+//! A member generates a new key for each view, and erases it when the view ends. The exception is
+//! the key in the member's request to join, which is retained until the member first joins a
 //! committee. A repeated request for the next view's key returns the same key.
 
 use std::collections::BTreeSet;
@@ -96,8 +96,8 @@ impl Keyring {
         next.map(|(_, secret)| secret)
     }
 
-    /// Returns whether the member has a key with which it applied to join, and has not used that
-    /// key on a committee yet.
+    /// Returns whether the member still holds the key from its request to join, and has not used
+    /// that key on a committee yet.
     pub(crate) fn is_waiting(&self) -> bool {
         self.present.as_ref().is_some_and(|key| !key.is_bound)
     }
@@ -140,15 +140,15 @@ impl Keyring {
         (secret.clone(), secret.as_ref().is_some_and(is_fresh))
     }
 
-    /// Completes an interrupted view change after a start in `view`. Returns `false` if the
-    /// member's committee key is lost and the member has no new key with which to rejoin.
+    /// Completes an interrupted view change when the member restarts in `view`. Returns `false` if
+    /// the member has lost its committee key and has no new key to rejoin with.
     pub(crate) fn resume(&mut self, view: &View, me: &MemberId) -> bool {
         let has_lost = wanted(view, me).is_some() && self.secret(view, me).is_none();
         let is_missing = has_lost && !self.is_waiting();
         if !self.take_next(view, me) {
             self.erase_used(view, me);
-            // The member may have started from a later snapshot, and so skipped the view for which
-            // it generated its next key.
+            // The member may have restarted from a snapshot of a later view. Its key for the "next"
+            // view then belongs to a view that is already over.
             let is_past = |(call, _): &(Call, SecretKey)| call.next <= view.id();
             if self.next.as_ref().is_some_and(is_past) {
                 self.drop_next();
@@ -165,7 +165,8 @@ impl Keyring {
         }
     }
 
-    /// Makes the next key the current one, if `view` lists it as the member's committee key.
+    /// Promotes the key that was generated for the next view to be the current key, if `view` lists
+    /// it as the member's committee key.
     fn take_next(&mut self, view: &View, me: &MemberId) -> bool {
         let key = wanted(view, me);
         let next = self.next.take_if(|(_, next)| Some(next.public()) == key);
@@ -196,7 +197,8 @@ impl Keyring {
         self.erased.extend(secret);
     }
 
-    /// Loses every key together with the disk, and stores `secret` for a new admission.
+    /// Discards every key, as if the disk had been lost. Stores `secret` as the key for a new
+    /// request to join.
     pub(crate) fn wipe(&mut self, secret: SecretKey) {
         self.drop_next();
         let is_bound = false;

@@ -51,13 +51,14 @@ pub(crate) struct Disk {
     snapshot_store: SnapshotStore,
     /// What is retained below the newest checkpoint, or `None` if everything there is pruned.
     retention: Option<Retention>,
-    /// The size of the log up to each durable record. It is tracked only if `retention` is set.
+    /// For each durable record, the total size of the log up to that record. It is tracked only if
+    /// `retention` is set.
     offsets: Vec<u64>,
 }
 
-/// The state that a real member stores in its local database, so that a start need not replay the
-/// whole log. Here it is written at each start. A power loss sometimes destroys it, which forces a
-/// full replay.
+/// The ledger state that a real member stores in its local database, so that it need not replay the
+/// whole log when it starts. The simulator saves this state each time the member starts. A power
+/// loss sometimes destroys the state, which forces a full replay.
 struct Tables {
     ledger: Ledger,
     rows: Vec<(Bytes, Bytes)>,
@@ -224,7 +225,8 @@ impl Disk {
         match &mut self.stored {
             Some(stored) => stored.crash(&self.records, how, rng),
             None => {
-                // A log ends at its first gap, so losing a subset is the same as keeping a prefix.
+                // Recovery stops at the first missing record. Losing a random subset of the records
+                // therefore has the same effect as keeping only a prefix.
                 let kept = match how {
                     Crash::Lose => 0,
                     Crash::Keep => open,

@@ -134,16 +134,17 @@ pub(crate) struct SnapshotStore {
     floor: Height,
     /// The checkpoints whose blocks are retained, oldest first.
     kept: Vec<Height>,
-    /// The height of the recent block that a quorum signed during the member's bootstrap, until the
-    /// member has caught up to it.
+    /// The height that the member must reach to finish catching up after a bootstrap. It is the
+    /// height of the recent certified block that the member obtained then. This is `None` once the
+    /// member has reached it.
     awaited: Option<Height>,
     /// The fetched snapshots, each with the length of the log when it was fetched. They are needed
     /// to reconstruct an older copy of the disk.
     origins: Vec<(usize, Snapshot)>,
     /// The certified reconfiguration block that started each view.
     steps: BTreeMap<ViewId, Step>,
-    /// The height of the member's own ledger while it needs to fetch a checkpoint, and otherwise
-    /// `None`.
+    /// If the member needs to fetch a checkpoint, this is the height that its own ledger has
+    /// reached. Otherwise it is `None`.
     wanted: Option<Height>,
     target: Option<Box<Target>>,
     pages: Vec<Page>,
@@ -293,7 +294,8 @@ impl SnapshotStore {
         self.wanted = local;
     }
 
-    /// Returns what an interrupted bootstrap can resume from.
+    /// Returns the data that an interrupted bootstrap had already stored, so that the next attempt
+    /// can reuse it.
     pub(crate) fn to_go_on(&self) -> Held {
         let own = self.snapshots.values();
         let own = own.flat_map(|held| held.manifest.leaves().iter().map(|leaf| leaf.digest));
@@ -349,8 +351,8 @@ impl SnapshotStore {
         own.or_else(|| self.packed.read(digest))
     }
 
-    /// Syncs a completely fetched snapshot. Returns a segment that a power loss could still
-    /// destroy, which would be a bug.
+    /// Syncs a completely fetched snapshot. If any of its segments is still not durable afterwards,
+    /// which would be a bug, returns that segment.
     pub(crate) fn sync(&mut self, manifest: &Manifest) -> Option<Digest> {
         self.packed.sync();
         let own = |digest: &Digest| {

@@ -13,24 +13,26 @@ use crate::sim::event_queue::Happening;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// The probability, in thousandths, that the network also drops all votes to one member other than
-/// the victim (the member that will be isolated). It applies only if no member is isolated yet.
+/// The probability, in thousandths, that a second member is prevented from receiving any votes,
+/// besides the member that is about to be isolated. It applies only if no member is isolated yet.
 const DEAF: u64 = 300;
 /// The maximum number of consecutive leader terms in which a member is isolated.
 const SERIES_MAX: u64 = 4;
-/// After the last targeted leader change, the isolated member stays away for this multiple of the
-/// initial leader timeout, so that the others order blocks without it.
+/// How long the isolated member stays disconnected after the last leader change of a series, as a
+/// multiple of the initial leader timeout. The other members order blocks without it during that
+/// time.
 const ABSENCE_MIN: u64 = 2;
 const ABSENCE_MAX: u64 = 8;
-/// The longest isolation. It is limited because the others may be too few to replace a leader.
+/// The maximum time for which a member is isolated. A limit is needed because the remaining members
+/// may be too few to replace a leader.
 const ABSENCE_US_MAX: u64 = 100_000_000;
 
 /// How the network drops votes in one leader term.
 #[derive(Clone, Copy, Debug)]
 struct Ambush {
     regency: u64,
-    /// Votes of this kind reach only the victim, so that only this member locks or decides. If the
-    /// victim is already isolated, these votes reach no member.
+    /// The kind of vote that is delivered only to the victim (the member to isolate), so that no
+    /// other member locks or decides. Once the victim is isolated, these votes reach no member.
     kind: Kind,
     victim: usize,
     /// The votes are dropped at heights that are a multiple of this number, which is 1 or 2. The

@@ -22,8 +22,8 @@ pub(crate) struct Clock {
 impl Clock {
     /// Returns a clock that is `ahead_us` ahead at the time `beginning`, and drifts from there.
     pub(crate) fn new(ahead_us: i64, drift: i64, beginning: u64) -> Self {
-        // `read` applies the drift since the Unix epoch, so subtract the part before the simulation
-        // began.
+        // `read` computes the drift as if it had accumulated since the Unix epoch. Subtract the
+        // drift that would have accumulated before the simulation began.
         let gained = gain(signed(beginning), drift);
         let ahead_us = ahead_us - gained;
         Self {
@@ -68,8 +68,8 @@ impl Clock {
     }
 }
 
-/// Returns the drift that accumulates in `us`. It is smaller than `us`, so a clock never runs
-/// backwards.
+/// Returns the drift that accumulates during `us` microseconds. Its magnitude is less than `us`, so
+/// a clock never runs backwards.
 fn gain(us: i64, drift: i64) -> i64 {
     let (seconds, rest) = (us / MILLION, us % MILLION);
     seconds * drift + rest * drift / MILLION

@@ -2,8 +2,8 @@
 //! repeating work.
 //!
 //! A crash can happen between any two outputs of the bootstrap machine. After the restart,
-//! [`Regained`] records what the disk still contained. Requesting or saving any of that again
-//! violates the oracle `resumption`.
+//! [`Regained`] records what the disk still contained. The oracle `resumption` reports a violation
+//! if the member requests or saves any of that data again.
 
 use std::collections::BTreeSet;
 
@@ -146,8 +146,8 @@ impl World {
         self.newcomer_crashes.rng = rng;
     }
 
-    /// Schedules a crash that was planned for after the download, while the member restores or
-    /// replays.
+    /// Schedules a planned crash that must happen after the snapshot download, while the member
+    /// restores the snapshot or replays blocks.
     pub(crate) fn follow_newcomer_crash(
         &mut self,
         index: usize,

@@ -1,8 +1,9 @@
 //! Injects faults at random times, and ends them when the final, calm phase of the run begins.
 //!
-//! Each kind of fault has its own schedule and random stream. Every fault is temporary, except that
-//! the calm phase may leave the members outside a healthy quorum down or disconnected. Faults that
-//! affect single frames are in `links`, and the effects of a crash on a log are in `disks::log`.
+//! Each kind of fault has its own schedule and random stream. Faults are temporary, with one
+//! exception: the calm phase guarantees only that a quorum is healthy, so the other members may
+//! stay down or disconnected. Faults that affect single frames are in `links`, and the effects of a
+//! crash on a log are in `disks::log`.
 
 use super::{Fault, Faults};
 use crate::committee::MemberId;
@@ -210,7 +211,7 @@ impl World {
         self.ground.by_id.get(&leader).copied()
     }
 
-    /// Shuts a member down cleanly, and starts it again `after` microseconds.
+    /// Shuts a member down cleanly, and starts it again after a delay of `after` microseconds.
     pub(crate) fn restart(&mut self, index: usize, after: u64) {
         if self.take_down(index) {
             self.members[index].disk.close();
@@ -218,7 +219,7 @@ impl World {
         }
     }
 
-    /// Cuts a member's power, and starts it again `after` microseconds.
+    /// Cuts a member's power, and starts the member again after a delay of `after` microseconds.
     pub(crate) fn crash(&mut self, index: usize, after: u64, rng: &mut Rng) {
         if self.lose_power(index, rng) {
             self.later(after, Happening::Start(index));
@@ -240,7 +241,8 @@ impl World {
         was_up
     }
 
-    /// Crashes a member, and schedules the next of the `left` remaining crashes of a crash loop.
+    /// Crashes a member as part of a crash loop, and schedules the next crash. `left` is the number
+    /// of crashes that remain.
     pub(crate) fn crash_again(&mut self, index: usize, left: u64) {
         if self.is_calm {
             return;
@@ -263,8 +265,8 @@ impl World {
         }
     }
 
-    /// Stops a member and flips a bit on its disk, if the committee can tolerate losing it. The
-    /// member must detect the damage, and then stays down.
+    /// Stops a member and flips a bit on its disk, provided that the committee can tolerate losing
+    /// that member. The member must detect the damage, and then stays down.
     fn flip(&mut self, index: usize, lasts: u64, rng: &mut Rng) {
         if self.spare(index) && self.take_down(index) {
             let member = &mut self.members[index];
@@ -322,8 +324,8 @@ impl World {
         self.mend(is_cut_off);
     }
 
-    /// Repairs the network for the final, fault-free phase. If `is_cut_off` is set, the members
-    /// that run in that phase are instead disconnected from all other members.
+    /// Repairs the network for the final, fault-free phase. If `is_cut_off` is set, one partition
+    /// remains: it separates the members that take part in that phase from those that do not.
     fn mend(&mut self, is_cut_off: bool) {
         let count = self.members.len();
         let mut healthy: Vec<bool> = self.members.iter().map(Member::comes_back).collect();
@@ -339,8 +341,8 @@ impl World {
         }
     }
 
-    /// Chooses the members that stay healthy after the faults end. These are a quorum, or all
-    /// correct members with an intact disk if `is_everybody` is set.
+    /// Chooses the members that stay healthy after the faults end. Normally it chooses just a
+    /// quorum. If `is_everybody` is set, it chooses all correct members with an intact disk.
     fn choose_healthy(&mut self, is_everybody: bool, rng: &mut Rng) {
         if self.has_membership_plan {
             return self.choose_bearable(is_everybody, rng);

@@ -1,8 +1,8 @@
 //! Checks that commits resume quickly after a leader crashes.
 //!
-//! Faults make the adaptive timeouts grow, and a bug could leave them long forever. After the
-//! faults have ended and a leader has ordered a few blocks, its crash must therefore delay the next
-//! commit by no more than [`World::healing_us`].
+//! Faults make the adaptive timeouts grow, and a bug could prevent them from shrinking again. To
+//! detect such a bug, this check waits until the faults have ended and a leader has ordered a few
+//! blocks. It then crashes that leader, and requires the next commit within [`World::healing_us`].
 
 use super::ledger::faulty_max;
 use crate::consortium::Command;
@@ -13,9 +13,9 @@ use crate::sim::world::World;
 
 /// The number of leaders that are crashed, one after another.
 const DEATHS: usize = 2;
-/// The number of blocks that a leader orders before the simulator crashes it. The next constant is
-/// how long the ledger idles before that crash.
+/// The number of blocks that a leader orders before the simulator crashes it.
 const BLOCKS: usize = 4;
+/// How long the ledger is idle before the simulator crashes the leader.
 const REST_US: u64 = 10_000_000;
 /// An upper bound on the message delays between a crash and the next commit.
 const DELAYS: u64 = 30;
@@ -71,8 +71,9 @@ impl World {
     /// duration of the `slowest` recent block.
     ///
     /// The bound allows two timeouts plus the time for messages, syncs and execution. It is doubled
-    /// because the new leader may first have to fetch what it orders. Messages that only the
-    /// crashed leader received, for example during a view change, add some retransmissions.
+    /// because the new leader may first have to fetch what it orders. The bound also allows for
+    /// some retransmissions, because some messages may have reached only the crashed leader, for
+    /// example during a view change.
     fn healing_us(&self, slowest: u64) -> u64 {
         let setting = &self.ground.setting;
         let usual =

@@ -1,8 +1,9 @@
 //! The oracles for agreement, durability, certificates and exactly-once execution.
 //!
 //! The first correct member that applies a block defines the reference chain, and every later event
-//! of every correct member is compared with it. The model of exactly-once execution remembers every
-//! transaction forever, so that it shares no logic with the bounded memory that it checks.
+//! of every correct member is compared with it. To check exactly-once execution, the oracle simply
+//! remembers every transaction forever. It therefore shares no logic with the real duplicate
+//! detection, which uses bounded memory.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +53,7 @@ struct Canonical {
     names: Vec<Name>,
 }
 
-/// The next committee as a block announced it, with the member list at that time.
+/// The next committee that a block announced, and the member list at the time of that block.
 #[derive(Debug)]
 struct Named {
     at: (Height, Digest),
@@ -83,13 +84,14 @@ pub(crate) struct Oracle {
     recalled: BTreeSet<Name>,
     /// The expiry of each submitted transaction. Simulated clients never change it.
     expiries: BTreeMap<Name, Height>,
-    /// The signed groups in which each transaction was submitted. `places` counts how often each
-    /// transaction appears in the chain.
+    /// For each transaction, the digests of the submissions that contained it. A submission is a
+    /// group of transactions under one client signature.
     groups: BTreeMap<Name, BTreeSet<Digest>>,
+    /// How often each transaction appears in the chain.
     places: BTreeMap<Name, usize>,
-    /// The signed groups of transactions in which some transaction was rejected as `Busy`. Such a
-    /// group is retried as a whole, so its transactions may appear in the chain any number of
-    /// times.
+    /// The submissions (signed groups of transactions) in which some transaction was rejected as
+    /// `Busy`. Such a submission is retried as a whole, so its transactions may appear in the chain
+    /// any number of times.
     tried_again: BTreeSet<Digest>,
     receipts: u64,
     /// The height that each member has applied since its last start.
@@ -197,16 +199,16 @@ impl Oracle {
         }
     }
 
-    /// Checks the responses that a member gives to resubmitted transactions from its cache of
-    /// results. They must equal the responses that ordering the transactions again would produce.
+    /// Checks a member's cached responses to resubmitted transactions. Each response must be the
+    /// same as if the transaction had been ordered again.
     pub(crate) fn recalled(&mut self, member: usize, answers: &[Answer]) {
         for answer in answers.iter().filter(|_| !self.faulty[member]) {
             let name = (answer.client, answer.sequence);
             self.recalled.insert(name);
             let first = self.executed.get(&name);
             let is_right = match &answer.verdict {
-                // The block is not durable at that member yet, so the reference chain does not have
-                // it.
+                // The reference chain does not have this block yet, because the member has not made
+                // the block durable.
                 Verdict::Repeated(executed) if executed.height > self.height() => true,
                 Verdict::Repeated(executed) => first.is_some_and(|first| is_same(first, executed)),
                 Verdict::Executed(_) | Verdict::Busy | Verdict::NotListed => false,
@@ -283,8 +285,8 @@ impl Oracle {
     }
 
     /// Records that a member started with its stored state at height `from` and replayed `blocks`.
-    /// Some of these may be new to the reference chain, if the member crashed before it reported
-    /// them.
+    /// Some of these blocks may not be in the reference chain yet, because the member may have
+    /// crashed before it reported them.
     pub(crate) fn started(&mut self, member: usize, from: Height, blocks: &[Applied]) {
         if self.faulty[member] {
             return;

@@ -3,9 +3,11 @@
 //! A member whose disk was rolled back counts as one of the f faulty members. It normally detects
 //! the rollback before it signs again, because it asks the other committee members which of its
 //! votes they have (see `fsm::rollback_check`). That check is not a guarantee: the member continues
-//! as soon as a quorum has responded, and the others remember its votes only in memory. The oracle
-//! therefore excuses a contradiction, or an accusation that proves one, in exactly one case: the
-//! member was rolled back, and the responders may have missed or forgotten its earlier vote.
+//! as soon as a quorum has responded, and the others remember its votes only in memory.
+//!
+//! The oracle therefore excuses a contradiction in exactly one case: the member was rolled back,
+//! and the responding members may have missed or forgotten its earlier vote. The same rule applies
+//! when another member presents evidence of the contradiction.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -51,13 +53,13 @@ struct Speaker {
 }
 
 impl Promise {
-    /// Returns whether the signer could have forgotten this vote without noticing. That requires
-    /// that its disk was rolled back, and that the peers that it asked after the restart may not
-    /// have known the vote. `now` is the signer's current state.
+    /// Returns whether the signer could have forgotten this vote without noticing. Two conditions
+    /// must hold. The signer's disk was rolled back, and it could have asked a quorum about its
+    /// votes without any of them knowing this one. `now` is the signer's current state.
     fn may_be_forgotten(&self, now: &Speaker) -> bool {
         let seats = self.signer.seats;
-        // Count the signer among the members that do not know the vote. When it checks for a
-        // rollback after a restart, it counts itself towards the quorum.
+        // The signer itself is one of the members that do not know the vote. It must be included,
+        // because its rollback check after a restart counts the signer towards the quorum.
         let unaware = seats - self.witnesses.count_ones() as usize;
         let have_others_forgotten = now.others_forgot > self.signer.others_forgot;
         now.is_rolled_back && (have_others_forgotten || unaware >= quorum(seats))
@@ -127,8 +129,8 @@ impl World {
         }
     }
 
-    /// Returns whether the misbehaviour in `evidence` can be explained by a rollback of the disk of
-    /// `member` that this member could not detect.
+    /// Returns whether the misbehaviour in `evidence` is excusable, because the disk of `member`
+    /// was rolled back and the member could not have detected the rollback.
     pub(crate) fn rollback_explains(&self, member: usize, evidence: &Evidence) -> bool {
         let now = self.speaker(member);
         match evidence {
@@ -136,8 +138,9 @@ impl World {
                 let promise = self.promises.signed.get(&place(earlier, member));
                 promise.is_some_and(|promise| promise.may_be_forgotten(&now))
             }
-            // A leader-change report (STOP-DATA) is sent only to the next leader, so a whole quorum
-            // may never have seen it.
+            // Any rollback excuses conflicting leader-change reports (STOP-DATA). A report is sent
+            // only to the next leader, so the peers that the member asks after a restart may never
+            // have seen it.
             Evidence::Claims(..) => now.is_rolled_back,
             Evidence::Proposal(..) | Evidence::Header(..) => false,
         }

@@ -1,9 +1,9 @@
 //! The oracles for view changes: `reconfiguration`, `quorums`, `ended` and `erasure`.
 //!
-//! Each view must be opened by a block that the previous view certified, and enough of its keys
-//! must be new. A member must erase the key of a view that has ended and must never sign in it
-//! again, as in SmartChain (Bessani et al., 2020). These oracles count signers and keys themselves,
-//! and rely on the code under test only to verify signatures.
+//! Each view must start with a block that the previous committee certified, and enough members of
+//! the new committee must have new keys. When a view ends, a member must erase its key for that
+//! view and never sign in that view again, as in SmartChain (Bessani et al., 2020). These oracles
+//! count signers and keys themselves, and rely on the code under test only to verify signatures.
 
 use std::collections::BTreeSet;
 
@@ -128,8 +128,8 @@ impl World {
         }
     }
 
-    /// Checks that a correct member signs only in a view that has not ended for it, and only after
-    /// it has erased its older keys.
+    /// Checks a message that a correct member signs. The member must not have left the message's
+    /// view, and must already have erased its keys for earlier views.
     pub(crate) fn judge_voice(&mut self, index: usize, message: &Message) {
         let (view, seat) = match message {
             Message::Order(fsm::Message::Propose(vote, _) | fsm::Message::Vote(vote))

@@ -132,7 +132,8 @@ pub(super) enum Happening {
     Task(usize, Task),
     /// A member's processor becomes free to run its waiting tasks.
     Turn(usize),
-    /// The clients whose transactions share a signature learn that these are durable.
+    /// The response to one signed group of transactions reaches the clients, and tells them that
+    /// the transactions are durable.
     Answer(Box<Request>),
 }
 

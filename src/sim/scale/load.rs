@@ -68,8 +68,8 @@ impl Clients {
         }
     }
 
-    /// Returns the next group of transactions that key number `signer` signs. The number is taken
-    /// modulo the number of keys.
+    /// Returns the next group of transactions, signed with the key at index `signer` (modulo the
+    /// number of keys).
     pub(super) fn request(&mut self, signer: usize, sent_ns: u64, ground: &Ground) -> Request {
         let signer = signer % KEYS_MAX;
         let (secret, next) = &mut self.signers[signer];

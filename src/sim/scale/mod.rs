@@ -66,8 +66,8 @@ impl Experiment {
             committed_per_second: committed as f64 * 1e9 / length_ns,
             p50_ms: tally.latencies_ns[groups / 2] as f64 / 1e6,
             tx_per_block: committed as f64 / blocks,
-            // A member's processor time is counted when its tasks start, so the total can exceed
-            // the measured period.
+            // The total can exceed the measured period, because a task's whole processor time is
+            // counted when the task starts.
             busiest_percent: (busiest_ns as f64 * 100.0 / length_ns).min(100.0),
             refusals: tally.refusals,
             leader_changes: cluster.around.regency,
@@ -124,8 +124,8 @@ pub(crate) struct Figures {
     pub(crate) per_block: Counts,
 }
 
-/// The error for a ledger that stops ordering, because the simulated CPU, disk and network delays
-/// exceed its timeouts or because of a bug.
+/// The error for a simulated ledger that has stopped ordering. Either the simulated CPU, disk and
+/// network delays exceed the protocol's timeouts, or there is a bug.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "clients waited for {ROUND_SECONDS_MAX} simulated seconds (changes of leader: {leader_changes})"

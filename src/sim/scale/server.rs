@@ -1,8 +1,8 @@
 //! One member of a scale experiment, on its own machine with one processor and one disk.
 //!
-//! It follows the driver in `node::replica::driver`. The member does one thing at a time, and an
-//! output is sent only after the work before it has been added to its processor time. One sync
-//! covers everything that the waiting tasks saved.
+//! It follows the driver in `node::replica::driver`. The member does one thing at a time, so each
+//! output is delayed by the processor time of all earlier work. The member runs all waiting tasks,
+//! and then syncs their log records together.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -142,8 +142,8 @@ impl Server {
         self.carry_out(leaving, around);
     }
 
-    /// Starts a sync if none is running, and if an output waits for it or the records have waited
-    /// too long.
+    /// Starts a log sync if an output is waiting for one, or if the unsynced records have waited
+    /// too long. Does nothing if a sync is already running.
     fn sync(&mut self, around: &mut Surroundings) {
         if self.running.syncs || self.disk.unsynced().is_empty() {
             return;
@@ -196,7 +196,8 @@ impl Server {
             // Start with the next member, so that no member is always the last to receive.
             To::Committee | To::Members => (1..count).map(|n| (self.index + n) % count).collect(),
         };
-        // An outgoing signature that the member has not seen before must be its own.
+        // Charge for signing. If an outgoing frame contains a signature that the member has not
+        // seen before, the member must have just created it.
         for _ in 0..self.learn(&frame.signatures) {
             self.charge(Work::Sign, around);
         }
@@ -246,8 +247,9 @@ impl Server {
         }
     }
 
-    /// Marks the requests that the block `applied` executed. The transactions of one request are
-    /// never split across blocks, so it is enough to look for the first.
+    /// Marks the client requests that were executed in the block `applied`. A request's
+    /// transactions are never split across blocks, so it is enough to look for its first
+    /// transaction.
     fn note_executed(&mut self, applied: &Applied) {
         for (height, request) in self.open.iter_mut().filter(|(height, _)| height.is_none()) {
             let group = &request.submission.1;

@@ -98,7 +98,7 @@ impl Partition {
 /// The choice of the member to duplicate, and of one network partition for each round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Scenario {
-    /// Selects the member to duplicate, which is the leader of the term with this number.
+    /// Selects the member to duplicate: it is the leader of term number `doubled`.
     doubled: usize,
     rounds: Vec<Partition>,
 }

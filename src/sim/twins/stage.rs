@@ -178,8 +178,8 @@ impl Stage {
         self.input(node, Input::Timer(timer));
     }
 
-    /// Gives a machine one input, and then the inputs with which a real replica would respond to
-    /// the machine's events.
+    /// Gives a consensus state machine one input. If the machine emits events, this also gives it
+    /// the follow-up inputs that a real replica would provide.
     fn input(&mut self, node: usize, input: Input<Ordering>) {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {

@@ -114,8 +114,8 @@ impl TwoFacedSync {
     fn second(&self, tools: &mut Toolbox<'_>, sync: &fsm::Sync) -> fsm::Sync {
         let mut set: BTreeMap<Seat, StopData> = BTreeMap::new();
         let mut proofs = sync.proofs.clone();
-        // Prefer the members with the highest committee indexes, because the correct SYNC uses the
-        // lowest.
+        // Prefer the reports of the members with the highest committee indexes. The correct SYNC
+        // uses the lowest indexes, so the two SYNCs will differ.
         for (seat, (data, proved)) in self.claims.iter().rev() {
             if data.regency == sync.regency && set.len() + 1 < sync.set.len() {
                 set.insert(*seat, data.clone());

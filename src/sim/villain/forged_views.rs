@@ -2,8 +2,8 @@
 //!
 //! This is the attack that erasing old keys prevents (SmartChain, Bessani et al., 2020). A forged
 //! reconfiguration block is correct except for its signers, so it would be accepted if the
-//! adversary had the keys of a quorum. `sync_liars` sends such blocks, and `tests::forgotten`
-//! checks that the remaining keys never suffice.
+//! adversary had the keys of a quorum. The module `sync_liars` sends such blocks. The tests in
+//! `tests::forgotten` check that the keys that were not erased are never enough for a forgery.
 
 use std::collections::BTreeMap;
 

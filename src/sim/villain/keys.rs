@@ -1,9 +1,9 @@
 //! Byzantine members that attack view changes.
 //!
-//! They withhold, delay or equivocate on their keys for the next view, replay votes from other
-//! views and chains, and propose control blocks, such as reconfigurations, that the ledger does not
-//! call for. Their keys have valid proofs and their blocks are well formed, so only the ledger's
-//! state shows that they are wrong.
+//! Some withhold or delay their keys for the next view, or send different keys to different peers.
+//! Others replay votes from other views and chains, or propose control blocks (such as
+//! reconfigurations) that are not due. Their keys have valid proofs and their blocks are well
+//! formed, so only the ledger's state shows that they are wrong.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -175,9 +175,10 @@ impl Misbehaviour for Exhumer {
     }
 }
 
-/// Proposes control blocks that must have no effect. Some select a new committee at the wrong time.
-/// Others are reconfigurations with a changed member list, or with keys from an earlier attempt to
-/// form the same view.
+/// A Byzantine strategy that proposes invalid control blocks, which correct members must treat as
+/// having no effect. Some of the blocks select a new committee at the wrong time. Others are
+/// reconfigurations with a changed member list, or with keys from an earlier attempt to form the
+/// same view.
 #[derive(Default)]
 pub(super) struct Usurper {
     /// The replacement for each proposal, so that all members receive the same one.

@@ -143,7 +143,8 @@ fn every_kind() -> impl Iterator<Item = &'static Kind> {
     KINDS.iter().chain(VIEW_KINDS).chain(APPLICATION_KINDS)
 }
 
-/// Passes on all outputs of its replica, for strategies that misbehave in some other place.
+/// A strategy that passes on all outputs of its replica unchanged. It is used when the member's
+/// misbehaviour is implemented outside this module.
 struct Unchanged;
 
 impl Villain for Unchanged {

@@ -1,7 +1,7 @@
 //! Byzantine members that send nonsensical, far-future or mutated messages.
 //!
-//! They sign these messages validly where they can, so that the signature check does not protect
-//! the code behind it.
+//! They give these messages valid signatures whenever they can, so that the messages pass the
+//! signature check and exercise the protocol code.
 
 use super::toolbox::{Misbehaviour, Toolbox, as_message, say, vote_of};
 use crate::blocks::body::BLOCK_BATCHES_MAX;
@@ -13,8 +13,8 @@ use crate::fsm;
 use crate::machine::{Span, To};
 use crate::sim::actors::member::Leaving;
 
-/// The maximum amount by which the height or leader term in a flooded message exceeds the current
-/// one.
+/// How far in the future a flooding member's messages can be. Their heights and leader terms exceed
+/// the current ones by at most this number.
 const FAR: u64 = 1_000_000_000;
 /// The interval between floods.
 const EVERY: Span = Span::from_ms(50);
@@ -173,7 +173,7 @@ impl Mutator {
     fn mutated(tools: &mut Toolbox<'_>, message: &Message) -> Vec<u8> {
         let mut bytes = message.to_bytes().to_vec();
         for _ in 0..tools.rng.within(1, 3) {
-            // Prefer the start of the message, which contains the numbers.
+            // Prefer to change bytes near the start of the message, where its numeric fields are.
             let reach = if tools.rng.chance(700) {
                 bytes.len().min(120)
             } else {

@@ -36,9 +36,11 @@ enum Plan {
 /// The state of this strategy.
 #[derive(Default)]
 pub(super) struct Schemer {
-    /// For each height, a valid proposal that differs from the first one that it saw.
+    /// For each height, a valid alternative to the first proposal that this member saw at that
+    /// height.
     seconds: BTreeMap<Height, fsm::Payload>,
-    /// The first SYNC that the member received. It reports none of the locks that were taken later.
+    /// The first SYNC (the message that starts a leader term) that the member received. Replaying
+    /// it in a later term hides all locks that were taken since.
     sync: Option<fsm::Sync>,
     /// The latest leader-change report (STOP-DATA) from each other committee member.
     claims: BTreeMap<Seat, (StopData, Vec<Certificate>)>,
@@ -133,7 +135,8 @@ impl Schemer {
         }
     }
 
-    /// Returns a false replacement for one of its own messages, if it lies in that leader term.
+    /// Returns a false replacement for one of the member's own messages, or `None` if the message
+    /// is to be sent unchanged.
     fn falsify(&mut self, tools: &mut Toolbox<'_>, message: &Message) -> Option<fsm::Message> {
         let Message::Order(order) = message else {
             return None;

@@ -1,8 +1,8 @@
 //! Makes Byzantine members lie to members that are bootstrapping from a checkpoint.
 //!
-//! A Byzantine member tells each bootstrapping member one kind of lie for as long as the victim's
-//! process runs, so a lie that goes undetected is repeated. Each lie is counted in the report under
-//! its name. The oracles are in `actors::state_sync`.
+//! A Byzantine member chooses one kind of lie for each bootstrapping member, and keeps telling that
+//! lie until the victim restarts. Each lie is counted in the report under its name. The oracles are
+//! in `actors::state_sync`.
 
 use std::collections::BTreeMap;
 
@@ -159,8 +159,8 @@ pub(crate) struct Liars {
     /// The lie that each Byzantine member tells each bootstrapping member. The value contains the
     /// victim's start count and an index into [`HABITS`].
     habits: BTreeMap<(usize, MemberId), (u64, usize)>,
-    /// For each Byzantine member, its first signed response to a request for its latest certified
-    /// block. It replays that outdated response later.
+    /// For each Byzantine member, the first signed statement that it gave of its latest certified
+    /// block. The member replays that statement later, when it is outdated.
     anchors: BTreeMap<usize, Anchor>,
 }
 
@@ -186,8 +186,7 @@ impl Liars {
 }
 
 impl World {
-    /// Turns a Byzantine member's correct responses to a bootstrapping member into what it actually
-    /// sends.
+    /// Replaces a Byzantine member's correct responses to a bootstrapping member with lies.
     pub(crate) fn lie(&mut self, index: usize, who: MemberId, answers: Vec<Word>) -> Vec<Leaving> {
         let newcomer = self.ground.by_id.get(&who).copied();
         let life = newcomer.map_or(0, |newcomer| self.members[newcomer].life);

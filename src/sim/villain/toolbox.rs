@@ -1,7 +1,7 @@
 //! Lets a Byzantine member sign arbitrary votes and claims with its own key.
 //!
-//! Only `committee::voter` may sign votes, and a voter refuses to contradict itself. Every
-//! signature here is therefore made by a new voter that has no earlier promises.
+//! All votes are signed by the voter type in `committee::voter`, which refuses to contradict its
+//! earlier votes. This module therefore creates a new voter, with no history, for every signature.
 
 use super::Stage;
 use crate::committee::{

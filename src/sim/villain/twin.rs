@@ -1,8 +1,9 @@
 //! A Byzantine strategy that runs a second correct replica with the same keys (Twins, Bano et al.,
 //! OPODIS 2021).
 //!
-//! The original talks to one half of the other members, and the twin, which has its own disk, to
-//! the other half. This is also what happens if an operator starts a copy of a member by mistake.
+//! The original replica talks to one half of the other members. The second replica (the twin) has
+//! its own disk, and talks to the other half. This is also what happens if an operator starts a
+//! copy of a member by mistake.
 
 use std::collections::{BTreeMap, VecDeque};
 

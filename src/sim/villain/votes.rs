@@ -198,8 +198,8 @@ impl Forger {
         let seat =
             Seat(u16::try_from(tools.rng.below(seats)).expect("the committee size must be small"));
         let in_name = Vote { seat, ..*vote };
-        // Combine another member's signature with the contents of our vote, and our signature with
-        // the contents of that member's vote.
+        // Forge two votes. One has the contents of our vote with another member's signature. The
+        // other has the contents of that member's vote with our signature.
         let borrowed = self.heard.map(|heard| Vote {
             ballot: vote.ballot,
             ..heard

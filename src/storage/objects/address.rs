@@ -53,8 +53,8 @@ pub(super) fn place(address: &str) -> Result<Place, String> {
 
 /// Converts the part after `file:` to a path, or returns `None` if it names another host.
 fn folder(rest: &str) -> Option<PathBuf> {
-    // These characters may occur in directory names, and a `file:` address has no query or
-    // fragment.
+    // Escape these characters, so that the URL parser treats them as part of the path. They may
+    // occur in directory names, and a `file:` address has no query or fragment.
     let signs = [('?', "%3F"), ('#', "%23"), ('\\', "%5C")];
     let plain = signs.iter().fold(rest.to_owned(), |rest, (sign, code)| {
         rest.replace(*sign, code)

@@ -1,8 +1,8 @@
 //! Configures the clients for S3, Azure Blob Storage and Google Cloud Storage from the environment.
 //!
-//! Most settings are those of the `object_store` crate. This module adds the ones that the
-//! providers' own tools accept and the crate does not. It sends no requests. Plain HTTP is allowed
-//! only if the environment explicitly enables it. The settings are listed in
+//! The `object_store` crate defines most of the settings. This module adds settings that the
+//! providers' own tools accept but the crate ignores. This module sends no requests. Plain HTTP is
+//! allowed only if the environment explicitly enables it. The settings are listed in
 //! `docs/operate/archive.md`.
 
 use std::collections::BTreeMap;

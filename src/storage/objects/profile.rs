@@ -23,8 +23,9 @@ type Section = BTreeMap<String, String>;
 /// Profile settings that select a kind of credentials that we do not support. They take precedence
 /// over all static keys.
 const BEFORE_KEYS: [&str; 3] = ["role_arn", "sso_account_id", "sso_role_name"];
-/// Profile settings that select a kind of credentials that we do not support. Static keys in the
-/// credentials file take precedence over them, but static keys in the config file do not.
+/// Profile settings that select a kind of credentials that we do not support. These settings
+/// override static keys in the config file, but are overridden by static keys in the credentials
+/// file.
 const AFTER_KEYS: [&str; 2] = ["login_session", "credential_process"];
 
 /// The profile that `AWS_PROFILE` selects, or the default profile.

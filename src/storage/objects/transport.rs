@@ -3,8 +3,9 @@
 //!
 //! `object_store` builds the requests and retries them. This layer enforces timeouts, rejects plain
 //! HTTP unless it is allowed, and turns error responses into a [`Refusal`] with advice. If the
-//! response to a conditional write is lost, this layer asks `object_store` to retry. It also flags
-//! the request, because the retry will fail its condition if the first attempt succeeded.
+//! response to a conditional write is lost, this layer asks `object_store` to retry. If the first
+//! attempt did succeed, the retry will report a conflict. This layer therefore also flags the
+//! request, so that the caller can read the object back and learn the real outcome.
 
 use std::path::PathBuf;
 use std::pin::Pin;
@@ -71,8 +72,8 @@ pub(super) enum Peer {
     S3(Arc<Signing>),
 }
 
-/// A flag on a write request that is set if its outcome is unknown, so that the sender can read the
-/// object back.
+/// A flag on a write request. It is set if the outcome of the write is unknown, and tells the
+/// sender to read the object back.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Unanswered(Arc<AtomicBool>);
 

@@ -105,9 +105,9 @@ impl Checked {
         }
         self.ask(act).inspect_err(|error| {
             if !matches!(error, TableError::Damaged { .. }) {
-                // Forget the earlier rebuilds, because this disk reports its failures and does not
-                // corrupt data silently. That may fail too, since the disk is rejecting writes, so
-                // ignore the error.
+                // Clear the count of rebuilds. That count is meant to detect a disk that corrupts
+                // data silently, and this disk has just reported its failure. Ignore an error from
+                // clearing the count, because the disk is already rejecting writes.
                 damage::forgive(&self.dir).ok();
             }
         })
@@ -116,8 +116,8 @@ impl Checked {
     fn heed<T>(&self, found: Result<T, TableError>) -> Result<T, TableError> {
         if let Err(error @ TableError::Damaged { .. }) = &found {
             self.damage.get_or_init(|| {
-                // If the file that records the damage cannot be written, the damage will be found
-                // again on the next read.
+                // Ignore a failure to record the damage in a file, because the next read will find
+                // the damage again.
                 damage::note(&self.dir, &error.to_string()).ok();
                 error.clone()
             });

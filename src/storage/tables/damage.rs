@@ -51,8 +51,9 @@ pub fn remove_tables(dir: &Path) -> io::Result<usize> {
     let mut remade = remade(dir, now);
     remade.push(now);
     if noted(dir)?.is_none() {
-        // Mark the tables first, because an engine might accept partly deleted files after a power
-        // loss. Continue if that fails, because a full disk needs the space.
+        // Mark the tables as damaged before deleting them. After a power loss, an engine might
+        // otherwise open the partly deleted files. Continue even if the mark cannot be written,
+        // because the disk may be full and deleting frees space.
         note(dir, "the removal of the tables was interrupted").ok();
     }
     for entry in fs::read_dir(dir)? {

@@ -67,8 +67,9 @@ pub trait Tables: Send + Sync {
     /// Returns the total size of the files in bytes.
     fn size_on_disk(&self) -> Result<u64, TableError>;
 
-    /// Estimates how many more bytes can be stored: the free disk space, plus `removed` bytes of
-    /// deleted rows if the engine reuses their space. The default is unlimited.
+    /// Estimates how many more bytes can be stored. This is the free disk space, plus `removed`
+    /// (the size of deleted rows) if the engine reuses the space of deleted rows. The default
+    /// implementation reports unlimited space.
     fn room(&self, removed: u64) -> Result<u64, TableError> {
         let _ = removed;
         Ok(u64::MAX)
@@ -327,8 +328,9 @@ pub fn open_tables(
     Ok(Box::new(Checked::new(dir, store, names)))
 }
 
-/// Returns whether the engine's own integrity check can be skipped, because the files match their
-/// seal (the checksums recorded at the last clean shutdown) or are too large to check.
+/// Returns whether the engine's own integrity check can be skipped. It is skipped if the files
+/// match their seal (the checksums recorded at the last clean shutdown), or if they are too large
+/// to check.
 ///
 /// # Errors
 ///

@@ -1,7 +1,7 @@
 //! The redb engine, which stores copy-on-write B-trees in one file.
 //!
-//! Each batch is one transaction without durability, and `flush` commits an empty transaction that
-//! syncs the file.
+//! Each batch is one redb transaction that is committed without a sync. `flush` commits an empty
+//! transaction with a sync, which makes the earlier ones durable too.
 
 use std::path::Path;
 
@@ -16,9 +16,9 @@ use super::{Direction, Row, TableError, failed};
 
 /// The name of this engine.
 pub(super) const ENGINE: &str = "redb";
-/// The format version. Version 2 moved the application's entries out of the table in which version
-/// 1 kept them. A program that only knows version 1 must not open the database, because it would
-/// continue with stale entries.
+/// The format version. Version 2 moved the application's entries to a different table. A program
+/// that only knows version 1 must not open the database, because it would read stale entries from
+/// the old table.
 pub(super) const VERSION: u32 = 2;
 
 const FILE: &str = "tables.redb";

@@ -15,7 +15,7 @@ use super::marker::MARKER_FILE;
 
 const SEAL_FILE: &str = "SEAL";
 const HEAD: &str = "consortium seal 1";
-/// The number of bytes that one checksum covers, and so the precision with which damage is located.
+/// The number of bytes that one checksum covers. Damage can be located to within this many bytes.
 const STRETCH_BYTES: usize = 64 * 1024;
 /// No checksums are recorded for a directory that is larger than this.
 const SEALED_BYTES_MAX: u64 = 4 << 30;
@@ -86,8 +86,8 @@ pub(super) fn compare(dir: &Path) -> io::Result<Option<Vec<Difference>>> {
 /// returns the first difference. The outer `None` means that there is no readable seal, and the
 /// inner `None` that the files are intact.
 ///
-/// Extra files and the rebuild history are ignored, because the engine does not read them. So is
-/// the marker file, which has its own checksum.
+/// Extra files and the rebuild history are ignored, because the engine does not read them. The file
+/// that names the engine is also ignored, because it has its own checksum.
 pub(super) fn changed(dir: &Path) -> io::Result<Option<Option<Difference>>> {
     let Some(differences) = compare(dir)? else {
         return Ok(None);

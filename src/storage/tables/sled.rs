@@ -1,12 +1,13 @@
 //! The sled 0.34 engine, with workarounds for its durability and space problems.
 //!
-//! - sled's `flush` returns before the data is safe from power loss, so `space` also syncs the
-//!   files.
-//! - sled leaks files for large pages, so `draft` splits large values into pieces.
+//! - sled's `flush` returns before the data is safe from power loss, so the `space` module also
+//!   syncs the files.
+//! - sled leaks files for large pages, so the `draft` module splits large values into pieces.
 //! - sled's main file grows with every write. When it has become too large, the database is
-//!   compacted online, which is called a *renewal*. Each batch copies some rows to a new database
-//!   (`renewal`), and that database takes over once it is complete and marked (`generation`). Both
-//!   have a cache of the configured size in the meantime.
+//!   compacted online, which is called a *renewal*. After each write batch, the `renewal` module
+//!   copies some rows to a new database. When the copy is complete, the `generation` module marks
+//!   it as the current database. During a compaction, each of the two databases has a cache of the
+//!   configured size.
 //!
 //! Invariants:
 //! - Flushed data is durable in the current database, and errors of that database are reported.
@@ -39,11 +40,11 @@ pub(super) const ENGINE: &str = "sled";
 /// version 2 of the redb engine did.
 pub(super) const VERSION: u32 = 4;
 
-/// The growth that is allowed in addition to [`SPREAD`], so that small databases are not compacted
-/// constantly.
+/// The number of bytes by which the file may grow beyond the factor [`SPREAD`] before a compaction
+/// starts. This allowance keeps small databases from being compacted constantly.
 const FLOOR_BYTES: u64 = 64 << 20;
-/// The factor by which the file may grow after a compaction before the next one starts. A fresh
-/// file is about twice the size of its rows, or three times if they are short.
+/// The factor by which the file may grow after a compaction before the next compaction starts. A
+/// newly compacted file is about twice the size of its rows, or three times if the rows are short.
 const SPREAD: u64 = 2;
 
 /// An open sled database.
@@ -274,8 +275,8 @@ impl Engine for Sled {
                 None => batch.remove(key),
             }
         }
-        // Take the compaction state out first. If an error occurs below, the copy has missed this
-        // batch and is dropped.
+        // Take the compaction in progress out of `writer` first. If an error occurs below, the
+        // compaction is then dropped, which is necessary because its copy has missed this batch.
         let renewal = writer.renewal.take();
         let unread = self.current.write().unwrap_or_else(PoisonError::into_inner);
         unread.write(batch)?;

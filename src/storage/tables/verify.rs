@@ -15,8 +15,9 @@ const CACHE_BYTES: u64 = 64 << 20;
 pub struct TablesReport {
     /// The engine that created the tables, or `None` if there are no tables.
     pub engine: Option<String>,
-    /// Whether the tables were closed cleanly, so that every byte was compared with the checksums
-    /// recorded at shutdown. Otherwise the rows of a copy were checked, but unused space was not.
+    /// Whether the tables were closed cleanly. If so, every byte was compared with the checksums
+    /// recorded at shutdown. If not, the files were copied and every row in the copy was checked,
+    /// but unused space was not checked.
     pub is_sealed: bool,
     /// All problems that were found.
     pub problems: Vec<Problem>,

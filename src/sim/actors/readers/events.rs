@@ -68,8 +68,8 @@ impl Readers {
         self.rules.learn(chain);
     }
 
-    /// Delivers the events that a member sent, in order. It stops as soon as a proof fails to show
-    /// that its event is the ledger's next one.
+    /// Verifies the events that a member sent, and delivers them in order. Stops at the first event
+    /// that is not proved to be the next event of the ledger.
     fn verify_and_deliver(&mut self, world: &mut World, batch: Batch) -> Result<(), ClientError> {
         let expected = (self.delivered as u64..).take(batch.claims.len());
         let expected: Vec<u64> = expected.collect();

@@ -1,4 +1,5 @@
-//! The true history of a ledger, with which the oracles compare what clients accept.
+//! The true history of a ledger. The oracles compare it with the values and events that clients
+//! accept.
 //!
 //! The values come from a plain model of the executed operations, and not from an application's
 //! state, so that they do not depend on the code that produces the proofs.
@@ -43,7 +44,8 @@ impl History {
         }
     }
 
-    /// Records a submitted group, whose bytes the proofs of its events will contain.
+    /// Records a submitted group of transactions. Its bytes are needed later, because the proof of
+    /// an event includes them.
     pub(crate) fn submitted(&mut self, submission: &(SignedGroup, Group)) {
         self.groups.insert(submission.1.digest, submission.clone());
     }

@@ -1,8 +1,12 @@
 //! Clients that read values and follow events while one member lies to them.
 //!
 //! The clients use the verification code of the real client without its sockets, so a request is a
-//! function call that sees a member's current state. `history` records what really happened,
-//! `values` and `events` contain the two clients with their oracles, and `lies` the lying member.
+//! function call that sees a member's current state. The submodules are:
+//!
+//! - `history`, which records what really happened.
+//! - `values`, which contains the client that reads values, and its oracle.
+//! - `events`, which contains the client that follows events, and its oracle.
+//! - `lies`, which implements the lying member.
 
 use self::history::History;
 use self::lies::Liar;
@@ -25,7 +29,7 @@ mod values;
 #[cfg(test)]
 mod tests;
 
-/// The typical time between two turns, in each of which both clients make one request.
+/// The typical time between two turns. In each turn, both clients make one request.
 const EVERY_US: u64 = 500_000;
 
 /// The two clients, the lying member and the true history.
@@ -91,8 +95,8 @@ impl World {
         self.readers = Some(readers);
     }
 
-    /// Checks at the end of a run that the client that follows events gets every event, in spite of
-    /// the lies.
+    /// Checks at the end of a run that the event-following client receives every event, even though
+    /// one member lies to it.
     pub(crate) fn judge_follower(&mut self) {
         let Some(mut readers) = self.readers.take() else {
             return;

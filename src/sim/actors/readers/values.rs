@@ -37,7 +37,7 @@ impl World {
 }
 
 impl Readers {
-    /// Reads `key` from the founders, of which the lying member always responds first.
+    /// Reads `key` from the founding members. The lying member is always the first to respond.
     pub(super) fn read(&mut self, world: &mut World, key: &[u8]) {
         let listed = world.ground.options.members;
         let first = self.rng.index(listed);
@@ -70,12 +70,12 @@ impl Readers {
         }
     }
 
-    /// Checks that a value that the client accepted is recent enough.
+    /// Checks that the client did not accept an outdated value.
     ///
     /// The value must be at least as new as the oldest response of a correct member, because the
-    /// client must not rely on the lying member alone. It must also be at least as new as the
-    /// client's earlier reads, provided that some correct member has reached the height of those
-    /// reads.
+    /// client must not rely on the lying member alone. The value must also be at least as new as
+    /// the client's earlier reads, provided that some correct member has reached the height of
+    /// those reads.
     pub(super) fn judge_read(
         &self,
         world: &mut World,

@@ -24,9 +24,9 @@ const PIECES: u8 = u8::MAX;
 /// identifies the value: by the value's own key, or by the digest of that key.
 const BY_KEY: u8 = 0;
 const BY_DIGEST: u8 = 1;
-/// A piece of a split value normally includes the value's key in its own key. Above this length,
-/// the key's digest is used instead. That keeps sled's index pages small, because they store this
-/// shared prefix in full.
+/// The maximum length of a value's key that is embedded in the keys of the value's pieces. A longer
+/// key is replaced by its digest. This keeps sled's index pages small, because they would otherwise
+/// store the long key in full.
 const KEY_IN_PIECE_MAX: usize = 64;
 /// The size of a row that contains a piece count. Ordinary rows are longer, because they end with a
 /// checksum.

@@ -87,8 +87,8 @@ pub(super) fn find(dir: &Path) -> Result<Found, TableError> {
             break;
         }
     }
-    // The first generation is deleted only after another has been marked as complete, so one of
-    // them must exist.
+    // If no generation is marked as complete, the first generation must still exist, because it is
+    // deleted only after a later one has been marked.
     if !others.is_empty() && !others.contains(&found.newest) {
         return Err(TableError::Damaged {
             place: dir.display().to_string(),

@@ -21,12 +21,13 @@ use super::generation::Generation;
 use super::space::Space;
 use super::{ENGINE, broken};
 
-/// After each write batch, compaction may copy at least this many rows, however small the batch
-/// was. The next constant is the same allowance in bytes.
+/// The minimum number of rows that compaction is allowed to copy after each write batch, however
+/// small the batch was.
 const ROWS_LEAST: usize = 64;
+/// The minimum number of bytes that compaction is allowed to copy after each write batch.
 const BYTES_LEAST: u64 = 1 << 20;
-/// After each write batch, compaction may copy this many times as many rows and bytes as the batch
-/// wrote.
+/// How much faster compaction copies than the application writes. After each write batch, it may
+/// copy the batch's number of rows and bytes multiplied by this factor.
 const PACE: usize = 2;
 /// The copy is synced after this many bytes, so that no single sync takes long.
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
