@@ -71,7 +71,10 @@ impl AllowedHosts {
         }
         let mut origins = headers.get_all(ORIGIN).iter();
         let origin = shown(origins.find(|it| !self.allows_origin(it, headers.get(HOST)))?);
-        Some(format!("a page at '{origin}' may not write to this member"))
+        Some(format!(
+            "a page at '{origin}' may not write to this member, because that web origin is not \
+             allowed"
+        ))
     }
 
     fn allows_host(&self, host: &HeaderValue) -> bool {

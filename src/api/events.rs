@@ -153,7 +153,7 @@ fn first_sequence(query: &EventsQuery, headers: &HeaderMap) -> Result<u64, Probl
     };
     let last: Option<u64> = last.to_str().ok().and_then(|text| text.parse().ok());
     let next = last.and_then(|last| last.checked_add(1));
-    next.ok_or_else(|| Problem::malformed("Last-Event-ID must be the sequence of an event"))
+    next.ok_or_else(|| Problem::malformed("Last-Event-ID must be the sequence number of an event"))
 }
 
 /// The state of one open stream.

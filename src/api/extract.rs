@@ -147,7 +147,7 @@ pub(super) fn read_group(body: &Bytes) -> Result<SignedGroup, Problem> {
     let bad = |why: &str| Problem::malformed(format!("invalid signed transactions: {why}"));
     let Some(operations) = body.len().checked_sub(GROUP_FRAME_BYTES) else {
         return Err(bad(
-            "the body is too short for a public key, a length field and a signature",
+            "the body is too short to contain a public key, a length field and a signature",
         ));
     };
     let mut client = [0; 32];

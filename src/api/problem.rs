@@ -40,7 +40,10 @@ pub enum Refusal {
     },
     /// The client has already used this sequence number or id for a different operation. That
     /// earlier operation is not affected.
-    #[error("this sequence or id was already used for another operation")]
+    #[error(
+        "this sequence or id was already used for another operation by the same client; each \
+         operation needs its own"
+    )]
     Conflict,
     /// The transaction's expiry height has passed or is too far ahead, so it is not accepted.
     #[error("expired: {reason}")]
@@ -50,7 +53,7 @@ pub enum Refusal {
         reason: String,
     },
     /// The requested item has been pruned.
-    #[error("{what} was pruned: {lowest} is the lowest that is kept")]
+    #[error("{what} was pruned: {lowest} is the lowest that is kept on this member")]
     Pruned {
         /// A description of the item.
         what: String,
@@ -77,7 +80,7 @@ pub enum Refusal {
     },
     /// The client read an event stream too slowly. It can resume after the last event that it
     /// received.
-    #[error("this reader fell too far behind")]
+    #[error("this reader fell too far behind the event stream")]
     Lagging,
     /// An internal error occurred. A submitted transaction may or may not execute.
     #[error("the member failed: {reason}")]
@@ -149,7 +152,8 @@ impl Problem {
     }
 
     pub(super) fn too_large(most: usize) -> Self {
-        let message = format!("the body has more than {most} bytes");
+        let message =
+            format!("the body has more than {most} bytes, which is the limit for this request");
         let help = "Nothing was submitted. Send fewer or smaller transactions in one request.";
         Self::new(413, "too_large", message, help)
     }

@@ -90,7 +90,8 @@ fn wait_limit(door: &Door, timeout_ms: Option<u64>) -> Result<Duration, Problem>
 /// Checks that the member may sign an operation for this request.
 fn may_sign(door: &Door, headers: &HeaderMap) -> Result<(), Problem> {
     if !door.host.about().signs_operations {
-        let message = "this member does not sign operations for its callers";
+        let message =
+            "this member does not sign operations for its callers, so the client must sign them";
         return Err(Problem::not_allowed(message));
     }
     // Reject requests from browsers. Otherwise any web page could make a visitor's local member

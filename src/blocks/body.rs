@@ -33,7 +33,7 @@ pub const THRESHOLD_BYTES_MAX: usize = 16 << 10;
 pub enum BodyError {
     /// A leader proposed a genesis body. That body is derived from the genesis document and must
     /// never be proposed.
-    #[error("a genesis body is never proposed")]
+    #[error("the block has the body of a genesis block, which a leader must never propose")]
     Genesis,
     /// A list or a field is empty, too long or malformed.
     #[error("the field '{field}' has an invalid size")]

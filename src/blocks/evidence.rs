@@ -90,7 +90,10 @@ pub enum EvidenceError {
     #[error("evidence: {0}")]
     Decode(#[from] DecodeError),
     /// The messages do not violate any rule.
-    #[error("the messages do not violate any rule")]
+    #[error(
+        "the messages do not violate any rule of the protocol, so they are not evidence of a \
+         fault"
+    )]
     Innocent,
     /// The messages belong to another view or name a signer that is not on the view's committee.
     #[error("the messages belong to another view, or their signer is not on the committee")]

@@ -292,7 +292,10 @@ pub enum GenesisError {
     },
     /// A founder's consensus key has an invalid proof of possession or an invalid signature by the
     /// identity key.
-    #[error("founder '{name}': the proofs of its consensus key are invalid")]
+    #[error(
+        "founder '{name}': the proofs of its consensus key are invalid (the key needs a valid \
+         proof of possession and a signature by the founder's identity key)"
+    )]
     BadProof {
         /// The founder's name.
         name: String,

@@ -139,7 +139,10 @@ pub enum ProofError {
     #[error("the proof belongs to another chain or format version")]
     OtherChain,
     /// The proof has too few or too many reconfiguration blocks for the header's view.
-    #[error("the header is from view {view}, but the proof's view chain ends at view {shown}")]
+    #[error(
+        "the header is from view {view}, but the proof's view chain (its list of committee \
+         changes) ends at view {shown}"
+    )]
     OtherView {
         /// The view of the header.
         view: ViewId,
@@ -159,7 +162,10 @@ pub enum ProofError {
     #[error("receipt: {0}")]
     Receipt(#[from] ReceiptError),
     /// The Merkle path does not lead from the receipt to the certified root.
-    #[error("the receipt is not in the certified log")]
+    #[error(
+        "the receipt is not in the certified log: its Merkle path does not lead to the certified \
+         root"
+    )]
     NotInLog,
     /// The receipt does not match the rest of the proof.
     #[error("the receipt does not match the proof's {field}")]
@@ -171,7 +177,7 @@ pub enum ProofError {
     #[error("{0}")]
     Group(#[from] GroupError),
     /// The certified header has no state root.
-    #[error("the header has no state root")]
+    #[error("the header has no state root, so it cannot prove the value of a key")]
     NoState,
 }
 

@@ -47,7 +47,7 @@ pub enum ProposalError {
         want: Height,
     },
     /// The proposal has more than [`BLOCK_BATCHES_MAX`] batches.
-    #[error("{got} batches, at most {BLOCK_BATCHES_MAX} are allowed")]
+    #[error("the proposal has {got} batches, but at most {BLOCK_BATCHES_MAX} are allowed")]
     TooManyBatches {
         /// The number of batches.
         got: usize,
@@ -59,7 +59,10 @@ pub enum ProposalError {
         digest: Digest,
     },
     /// An inline batch is empty, or the inline batches together exceed [`INLINE_BYTES_MAX`].
-    #[error("the inline batches are too large ({bytes} bytes), or one of them is empty")]
+    #[error(
+        "the transaction batches embedded in the proposal are too large ({bytes} bytes in \
+         total), or one of them is empty"
+    )]
     Inline {
         /// The total size of the inline batches.
         bytes: usize,
@@ -74,14 +77,17 @@ pub enum ProposalError {
     #[error("the proposal does not include the certificate of an earlier block")]
     Carried,
     /// The block certificate included in the proposal is invalid.
-    #[error("the certificate in the proposal: {0}")]
+    #[error("the certificate in the proposal is invalid: {0}")]
     Certificate(#[from] CertificateError),
     /// An inline batch is invalid.
     #[error("an inline batch: {0}")]
     Batch(#[from] GroupError),
     /// This control block, such as a reconfiguration, is not allowed in this view or at this
     /// height.
-    #[error("a block of this kind is not allowed in this view or at this height")]
+    #[error(
+        "the proposal is for a special block, such as a reconfiguration, that is not allowed in \
+         this view or at this height"
+    )]
     Control,
     /// The checkpoint body is invalid.
     #[error("checkpoint: {0}")]
@@ -92,8 +98,8 @@ pub enum ProposalError {
     /// The proposal is too many blocks ahead of the latest certified block, whose certificate it
     /// includes.
     #[error(
-        "the proposal is more than {most} blocks ahead of the certificate that it includes, \
-         which is for height {carried}"
+        "the proposal includes the certificate of block {carried}, so its height must be at most \
+         {most} blocks above that block, but it is higher"
     )]
     TooFarAhead {
         /// The height of the block certificate included in the proposal.

@@ -160,7 +160,7 @@ pub enum ReceiptError {
         need: usize,
     },
     /// The requested index or size is outside the tree.
-    #[error("{asked} is out of range for a tree of {size} leaves")]
+    #[error("the requested index or size {asked} is out of range for a tree of {size} leaves")]
     Range {
         /// The requested index or size.
         asked: u64,
@@ -169,7 +169,7 @@ pub enum ReceiptError {
     },
     /// A required node is not stored locally, for example because the member started from a
     /// checkpoint and has not fetched it.
-    #[error("the node at level {level}, index {index} is not stored on this member")]
+    #[error("the Merkle tree node at level {level}, index {index} is not stored on this member")]
     Missing {
         /// The level of the node. Leaves are at level 0.
         level: u8,

@@ -62,7 +62,7 @@ impl NextKey {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReconfigurationError {
     /// The new view is not the successor of the current view.
-    #[error("it starts view {got}, but the next view is {want}")]
+    #[error("the block starts view {got}, but the next view must be {want}")]
     OtherView {
         /// The view that the block would start.
         got: ViewId,

@@ -104,20 +104,26 @@ pub enum StepError {
     #[error("its block belongs to another chain or format version")]
     OtherChain,
     /// A step is missing or out of order.
-    #[error("its reconfiguration block belongs to view {got}, not to the previous view")]
+    #[error(
+        "the block that starts this view must come from the previous view, but it comes from \
+         view {got}"
+    )]
     OtherView {
         /// The view in the block's header.
         got: ViewId,
     },
     /// The header's link to the latest reconfiguration block is wrong, or the header's height is
     /// not above that block. The link must point to the block that started the header's view.
-    #[error("its reconfiguration block does not link to the start of the previous view")]
+    #[error(
+        "the view's reconfiguration block does not link to the block that started the previous \
+         view"
+    )]
     OtherOpening,
     /// The body does not match the body root in the header.
-    #[error("the body of its reconfiguration block does not match the header")]
+    #[error("the body of the view's reconfiguration block does not match the header")]
     OtherBody,
     /// The certificate does not consist of PERSIST votes over this header.
-    #[error("the certificate of its reconfiguration block does not match the header")]
+    #[error("the certificate of the view's reconfiguration block does not match the header")]
     OtherHeader,
     /// The certificate is not valid for the ending view.
     #[error("its certificate: {0}")]
@@ -130,7 +136,7 @@ pub enum StepError {
     Reconfiguration(#[from] ReconfigurationError),
     /// A fresh consensus key has an invalid proof of possession or an invalid signature by the
     /// identity key.
-    #[error("its reconfiguration block has an invalid key proof")]
+    #[error("the view's reconfiguration block has a new consensus key with an invalid key proof")]
     KeyProof,
 }
 
@@ -400,6 +406,6 @@ impl Group {
             };
             return Err(ViewChainError { view, why });
         }
-        unreachable!("a batch that fails verification must contain an invalid signature")
+        unreachable!("if batch verification fails, at least one of the signatures must be invalid")
     }
 }

@@ -46,7 +46,8 @@ impl Bootstrap {
         let is_below = self.is_below_pin();
         assert!(
             !is_below,
-            "the pinned view must be reached before asking for a recent block"
+            "the member must verify the views up to the operator's trusted view before it asks \
+             for a recent block"
         );
         let patience = PATIENCE.0 << self.tries.min(DOUBLINGS_MAX);
         let seek = Seek {

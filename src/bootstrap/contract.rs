@@ -108,7 +108,7 @@ pub enum HeldError {
     Genesis(#[from] crate::committee::ViewError),
     /// The saved reconfiguration blocks are invalid. They have been modified or belong to another
     /// ledger.
-    #[error("the view chain on disk: {0}")]
+    #[error("the view chain on disk (the saved committee changes) is invalid: {0}")]
     Steps(#[from] ViewChainError),
     /// The saved reconfiguration blocks contradict the view that the operator pinned. The caller
     /// should discard them and start again.
@@ -339,13 +339,16 @@ pub enum Misdeed {
     /// The peer sent a reconfiguration block that contradicts the view (epoch) that the operator
     /// pinned as trusted. The block starts the pinned view or an earlier one, but is not on the
     /// chain that leads to the pinned view.
-    #[error("a view chain that starts view {view} with a block that contradicts the pin")]
+    #[error(
+        "for view {view}, a block that contradicts the pin (the block digest that \
+         the operator trusts)"
+    )]
     OtherRoot {
         /// The view that the block starts.
         view: ViewId,
     },
     /// A committee member's report of its latest block is invalid.
-    #[error("an anchor {0}")]
+    #[error("a latest-block report {0}")]
     Anchor(&'static str),
     /// A block is not the requested checkpoint.
     #[error("a block that is not the checkpoint at height {}", .0.height)]

@@ -118,7 +118,10 @@ pub enum ManifestError {
         index: u32,
     },
     /// The page does not exist or has the wrong number of leaves.
-    #[error("the manifest has no page {page} with {leaves} entries")]
+    #[error(
+        "page {page} does not exist in the snapshot's manifest, or its number of entries \
+         ({leaves}) is wrong"
+    )]
     Page {
         /// The index of the page.
         page: u32,

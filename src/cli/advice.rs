@@ -152,7 +152,7 @@ fn for_tables(error: &TableError) -> NextStep {
             next![
                 "run ",
                 on_member("start"),
-                ", which rebuilds the tables from the log"
+                ", which rebuilds the tables of the member's local database from the log"
             ]
         }
     }

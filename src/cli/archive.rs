@@ -189,6 +189,9 @@ impl Done {
             member_height,
             ..
         } = &self.round;
-        format!("height {height} of {member_height}: {written} extents, {bytes} bytes written")
+        format!(
+            "height {height} of {member_height}: {written} extents (ranges of blocks), {bytes} \
+             bytes written"
+        )
     }
 }

@@ -281,7 +281,10 @@ fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
     if text.trim().is_empty() {
         let next = export_again();
         return Err(Failure::violation(
-            format!("{}: the file is empty", path.display()),
+            format!(
+                "{}: the file is empty, but it should contain exported evidence",
+                path.display()
+            ),
             next,
         ));
     }
@@ -373,7 +376,8 @@ fn check(piece: &str, genesis: &Genesis, chain: &ViewChain) -> Result<Proved, St
     let (view, newest) = (evidence.view(), chain.newest().view.id());
     let seated = chain.get(view).ok_or_else(|| {
         format!(
-            "the evidence is from view {view}, but the view chain in the file ends at view {newest}"
+            "the evidence is from view {view}, but the view chain in the file ends at view \
+             {newest}, so the committee that signed it is unknown"
         )
     })?;
     let law = Law {

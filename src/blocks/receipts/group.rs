@@ -66,7 +66,7 @@ pub enum GroupProofError {
         index: u32,
     },
     /// A reported result differs from the receipt log, or the path is wrong.
-    #[error("its results do not match the certified receipt log")]
+    #[error("the reported transaction results do not match the certified receipt log")]
     NotInLog,
 }
 

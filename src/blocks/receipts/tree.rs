@@ -62,7 +62,9 @@ impl Frontier {
         completed(level, index, node);
         while index & 1 == 1 {
             let left = self.nodes.pop();
-            let left = left.expect("the frontier must have a node for each set bit of its size");
+            let left = left.expect(
+                "the Merkle tree's right edge must have a node for each 1 bit in the leaf count",
+            );
             node = node_hash(&left, &node);
             (level, index) = (level + 1, index >> 1);
             completed(level, index, node);
@@ -75,7 +77,7 @@ impl Frontier {
         assert_eq!(
             self.nodes.len(),
             self.size.count_ones() as usize,
-            "the frontier must have one node for each set bit of its size"
+            "the Merkle tree's right edge must have one node for each 1 bit in the leaf count"
         );
     }
 

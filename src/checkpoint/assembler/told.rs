@@ -45,7 +45,7 @@ pub enum Refused {
     #[error("the sender is not one of the connected peers that serve this snapshot")]
     Unknown,
     /// The response was not requested. The sender is banned only if this happens often.
-    #[error("the response was not requested")]
+    #[error("the peer sent a response that was not requested")]
     Unasked,
     /// The response is invalid, and the sender has been banned.
     #[error("{0}")]
@@ -86,7 +86,7 @@ pub enum Lie {
         want: u32,
     },
     /// The segment or page does not exist.
-    #[error("there is no segment or page {number}")]
+    #[error("the peer sent segment or manifest page {number}, which this snapshot does not have")]
     Bounds {
         /// The index that the server sent.
         number: u32,
@@ -95,7 +95,10 @@ pub enum Lie {
     #[error("{0}")]
     Page(ManifestError),
     /// The bitmap of held segments does not fit the snapshot.
-    #[error("the peer's bitmap of available segments does not fit this snapshot")]
+    #[error(
+        "the peer's bitmap of available segments does not match the number of segments in this \
+         snapshot"
+    )]
     Bitmap,
     /// The server has sent too many unsolicited responses.
     #[error("more than {STRAYS_MAX} unsolicited responses")]

@@ -216,7 +216,7 @@ async fn leaves(
 ) -> Result<Shown, AskError> {
     if entry.segments > MANIFEST_LEAVES_MAX {
         return Ok(Err(
-            "it reports more segments than a snapshot can have".into()
+            "the member reports more segments than a snapshot can have".into(),
         ));
     }
     let mut leaves: Vec<Leaf> = Vec::new();
@@ -224,7 +224,10 @@ async fn leaves(
         let first = u32::try_from(leaves.len()).unwrap_or(u32::MAX);
         let found = api.checkpoint(entry.height, first, limit).await?;
         if found.page.is_empty() {
-            return Ok(Err("it returned an empty page of segments".into()));
+            return Ok(Err(
+                "the member returned an empty page when asked to list the snapshot's segments"
+                    .into(),
+            ));
         }
         tell(found.page.len());
         let page = found.page.into_iter();
@@ -245,7 +248,9 @@ async fn leaves(
     let is_it = manifest.root() == entry.manifest && manifest.bytes() == entry.bytes;
     Ok(match is_it {
         true => Ok(manifest.leaves().to_vec()),
-        false => Err("its segments do not match the manifest that it reports".into()),
+        false => {
+            Err("the member's snapshot segments do not match the manifest that it reports".into())
+        }
     })
 }
 

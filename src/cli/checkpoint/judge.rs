@@ -152,18 +152,18 @@ fn differs(copy: &Held, common: &Held) -> Difference {
     let place = places.find(|at| copy.leaves.get(*at) != common.leaves.get(*at));
     let what = match place.map(|at| (copy.leaves.get(at), common.leaves.get(at))) {
         Some((Some(got), Some(want))) => format!(
-            "its digest is {} ({} bytes), but the others have {} ({} bytes)",
+            "its digest is {} ({} bytes), but the other members have {} ({} bytes)",
             got.digest, got.bytes, want.digest, want.bytes
         ),
         Some((None, _)) => "it is missing".into(),
         Some((_, None)) => "the other members do not have this segment".into(),
         None if copy.entry.digest != common.entry.digest => {
             let (got, want) = (copy.entry.digest, common.entry.digest);
-            format!("the header is {got}, the others have {want}")
+            format!("the header digest is {got}, but the other members have {want}")
         }
         None => {
             let (got, want) = (copy.entry.state_digest, common.entry.state_digest);
-            format!("the state digest is {got}, the others have {want}")
+            format!("the state digest is {got}, but the other members have {want}")
         }
     };
     Difference {
