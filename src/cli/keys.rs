@@ -44,8 +44,8 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> 
         // truncated FILE, so the public keys must be printed again to restore it.
         KeyAction::Generate if node_access::has_keys(dir) => {
             say(
-                "note: this member already has keys, so they were kept and its public file is \
-                 printed again",
+                "note: this member already has keys, so no new keys were generated. Its existing \
+                 public keys are printed again",
             );
             public(dir, &name, &args.address)?
         }

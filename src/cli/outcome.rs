@@ -29,11 +29,11 @@ const REWORDED: [(&str, &str); 13] = [
     (" is no writer", " is not a writer"),
     (
         "loosening takes the members' vote",
-        "relaxing its rules requires a vote of the members",
+        "relaxing the rules of a space requires a vote of the members",
     ),
     (
         "nobody could have its values erased",
-        "it has entries, which could no longer be erased after its removal",
+        "the space has entries, and nobody could erase their values if the space were removed",
     ),
     (
         "the key is in no forgettable space",

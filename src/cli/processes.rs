@@ -128,7 +128,8 @@ impl Processes {
                 if here != wanted && wanted != MEMBERS_USUAL {
                     return Err(Failure::usage(
                         format!(
-                            "--members {wanted}: the ledger in {} has {here} members",
+                            "--members {wanted}: the ledger in {} has {here} members, and this \
+                             option cannot change an existing ledger",
                             dir.display()
                         ),
                         "omit --members, or create a new ledger in a different --dir",

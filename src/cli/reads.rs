@@ -179,9 +179,9 @@ pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<ExitCode,
             Ok(checked) => {
                 if !checked.is_verified {
                     say(
-                        "note: this block is not fully verified: proofs cover only its executed \
-                         transactions and their block header, and too few other members confirm \
-                         the rest",
+                        "note: this block is not fully verified: proofs cover only its header \
+                         and its executed transactions. Too few other members confirmed the \
+                         block's remaining contents",
                     );
                 }
                 checked.block

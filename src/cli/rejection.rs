@@ -41,7 +41,9 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
     let spaces = || on_ledger("space show");
     let next = match code {
         Code::Denied => denied(client, operation, outcome).await,
-        Code::NeedsVote => "repeat the command with --vote to put it to the members".into(),
+        Code::NeedsVote => "repeat the command with --vote to ask the members to vote on this \
+             change"
+            .into(),
         Code::Occupied => next![
             "choose a prefix that has no entries and overlaps none of the spaces in ",
             spaces(),

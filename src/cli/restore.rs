@@ -71,8 +71,9 @@ impl Source<'_> {
             }
             Source::Archive(..) => {
                 "nothing was created. Restore from another archive or from a member's directory. \
-                 If there is none, move the named object and all later ones (including tail files) \
-                 out of the archive, and restore the blocks before them"
+                 If you have neither, move the object that the error names and all later objects \
+                 (including tail files) out of the archive. Then repeat this command to restore \
+                 the earlier blocks"
             }
         }
     }
@@ -121,7 +122,7 @@ pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<ExitCode, Failu
         }
         (None, None, _) => {
             return Err(Failure::usage(
-                "'restore' needs a source for the old ledger",
+                "'restore' needs a copy of the old ledger's data, but none was given",
                 "give a surviving member's directory with --dir, or an archive with --archive URL",
             ));
         }
@@ -295,7 +296,7 @@ fn carry_forgettable(source: &Source<'_>, legacy: &Legacy, out: &Path) -> Result
     let Carried { written, lacking } = carried.map_err(|error| Failure::file(&folder, &error))?;
     if written > 0 {
         say(format!(
-            "note: {written} forgettable values were written to {}. Rename it to \
+            "note: {written} forgettable values were written to {}. Rename that directory to \
              genesis.forgettable, move it next to one founder's genesis.json, and keep no copy. \
              That founder imports and deletes it, and the other members fetch the values from \
              that founder",

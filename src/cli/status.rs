@@ -201,8 +201,8 @@ fn reason(spoken: &Status, silent_count: usize) -> Option<String> {
     let is_stalled = spoken.views.condition == Condition::Stalled;
     if is_stalled && silent_count as u64 > borne {
         return Some(format!(
-            "{reason}. If more than {borne} of them are permanently lost, see `consortium restore \
-             --help`"
+            "{reason}. If more than {borne} committee members are permanently lost, see \
+             `consortium restore --help`"
         ));
     }
     Some(reason.clone())
@@ -447,7 +447,7 @@ impl Views {
             ("assembling" | "ready", ..) => {
                 let (keys, named) = (self.keys, self.keys_named);
                 format!(
-                    "the next view is {}, with {keys} of {named} keys",
+                    "the next view is {}, with {keys} of {named} keys announced by its members",
                     self.state
                 )
             }

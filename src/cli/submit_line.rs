@@ -28,7 +28,8 @@ pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<
     }
     if line.contains('\0') {
         // Most editors do not show a zero byte, and it would end up on the ledger permanently.
-        let next = "remove it. If it is intended, write the operation as JSON and use \\u0000";
+        let next = "remove the zero byte. If it is intended, write the operation as JSON and use \
+             \\u0000";
         return Err(Failure::usage("the line contains a zero byte", next));
     }
     let count = match line.split(BETWEEN).next() {
@@ -55,7 +56,8 @@ pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, 
     let registry = Registry::standard();
     let plugin = registry.and_then(|registry| registry.get(application));
     let plugin = plugin.map_err(|error| {
-        let next = "submit JSON with the same program that this ledger's members run";
+        let next = "this program cannot encode JSON operations for the ledger's application, so \
+             submit them with the same program that this ledger's members run";
         Failure::usage(error, next)
     })?;
     let application = (plugin.make)();

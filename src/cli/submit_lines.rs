@@ -153,7 +153,7 @@ impl Rejections {
 
 fn unreadable_input(error: std::io::Error) -> Failure {
     let what = format!("cannot read standard input: {error}");
-    Failure::refused(what, "redirect it from a file or a pipe")
+    Failure::refused(what, "redirect standard input from a file or a pipe")
 }
 
 fn at_line(number: u64, failure: Failure) -> Failure {

@@ -315,7 +315,8 @@ impl Targets {
         let known = target.known.as_ref().map(|member| member.id);
         match known.is_some_and(|known| known != name_of(&standing).id) {
             true => Err(AskError::Broken(
-                "a different member is running at this address".into(),
+                "a different member is running at this address than the one that was expected"
+                    .into(),
             )),
             false => Ok(standing),
         }

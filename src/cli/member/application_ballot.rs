@@ -105,7 +105,7 @@ async fn vote(
 fn in_vain(result: &Outcome) -> Failure {
     let result = describe(Kind::Other, result);
     Failure::refused(
-        format!("the ballot passed, but the application rejected it: {result}"),
+        format!("the ballot passed, but the application rejected its operation: {result}"),
         "nothing changed and the ballot is closed. Correct the operation and propose it again",
     )
 }

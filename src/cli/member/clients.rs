@@ -205,7 +205,7 @@ fn refused(name: &str, code: u16) -> Failure {
 fn ask_for_consent(signer: &str) -> NextStep {
     format!(
         "on the machine that has the key, run `consortium client consent {} --api URL`, then \
-         repeat this command with the printed line as KEY",
+         repeat this command and give the line that it prints as the KEY argument",
         word(signer.as_ref())
     )
     .into()
@@ -232,7 +232,8 @@ fn read_consent(text: &str, member: &str, name: &str) -> Result<Option<Consent>,
     match signature.and_then(|bytes| bytes.try_into().ok().map(Signature)) {
         Some(signature) => Ok(Some(Consent { key, signature })),
         None => Err(Failure::usage(
-            "a key can be added only with its holder's consent, in the form KEY:SIGNATURE",
+            "a key can be added only with its holder's consent. Expected the key and the \
+             holder's signature in the form KEY:SIGNATURE",
             ask_for_consent(&format!("{member}/{name}")),
         )),
     }

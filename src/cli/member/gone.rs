@@ -23,7 +23,8 @@ use crate::membership::register::{ACCUSERS_MIN, Absence, Act, Motion, Operation}
 use crate::membership::{Accusation, Liveness, Status};
 
 /// The advice that ends every error in this module. It suggests a vote without evidence.
-const WITHOUT: &str = "or omit --gone to exclude it by vote alone";
+const WITHOUT: &str = "or omit --gone to propose the removal without evidence that the member is \
+     unreachable";
 
 pub(super) async fn remove(
     common: &Common,
@@ -50,7 +51,7 @@ pub(super) async fn remove(
     let sights = sights(overlays, id)?;
     let absence = evidence(&sights, id, &list, rules.chain())?;
     say(format!(
-        "note: {} members have signed that it is unreachable",
+        "note: {} members have signed a statement that the member to be removed is unreachable",
         absence.accusations().count()
     ));
     let act = Act::MoveAbsence(absence);
@@ -117,7 +118,10 @@ fn evidence(
     let accusations: Vec<Accusation> = accusations.filter(holds).collect();
     Absence::of(accused, &accusations).ok_or_else(|| {
         Failure::refused(
-            format!("fewer than {ACCUSERS_MIN} members have signed that it is unreachable"),
+            format!(
+                "fewer than {ACCUSERS_MIN} members have signed a statement that the member \
+                 to be removed is unreachable"
+            ),
             format!("list more members with --api, {WITHOUT}"),
         )
     })

@@ -221,7 +221,8 @@ fn check_spared(order: &Order, views: &ViewStatus, me: MemberId) -> Result<(), F
             next![
                 "wait until ",
                 on_ledger("status"),
-                " shows a new view in which the others have keys"
+                " shows a new view (epoch) in which the other committee members have consensus \
+                 keys"
             ],
         ));
     }

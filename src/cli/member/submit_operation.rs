@@ -136,7 +136,9 @@ fn outcome(submitted: &Submitted) -> Result<Result<Done, Refusal>, Failure> {
 
 pub(super) fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
     if *operation == Operation::Renew && refusal == Refusal::NoChange {
-        return "this member already requested a new key, which it gets in the next view".into();
+        return "this member already requested a new key, which it gets when the next view \
+             (epoch) starts"
+            .into();
     }
     let list = on_ledger("member list");
     match refusal {
@@ -150,9 +152,9 @@ pub(super) fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
             on_member("key show"),
             " prints the keys that were used",
         ],
-        Refusal::Malformed => "a name must have 1 to 64 bytes, and an address at most 255 without \
-                               spaces. There can be up to 8 tags, each a lower-case word of up to \
-                               32 bytes"
+        Refusal::Malformed => "a name must have 1 to 64 bytes, and an address at most 255 bytes \
+             without spaces. There can be up to 8 tags, each a lower-case word \
+             of up to 32 bytes"
             .into(),
         Refusal::NoSeat => next![
             "a member gets a consensus key when it joins the committee; see ",

@@ -129,7 +129,7 @@ impl From<ArchiveError> for Failure {
         let next = match &error {
             ArchiveError::Gap { .. } => {
                 "first run `consortium archive` on a member that still has the missing blocks, \
-                 then run it on this member again"
+                 then archive from this member again"
             }
             ArchiveError::Differs { .. } | ArchiveError::Object { .. } => {
                 "nothing was overwritten. Check the archive with `consortium verify --genesis FILE \

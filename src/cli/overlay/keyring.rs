@@ -183,7 +183,8 @@ async fn spare(
     loop {
         let Some(status) = status(common).await else {
             say(
-                "warning: the member does not respond, so the other members' keys were not checked",
+                "warning: this member does not respond to status requests, so the other members' \
+                 keys were not checked",
             );
             break;
         };

@@ -145,7 +145,8 @@ fn beyond(from: u64, end: u64, follows: bool) -> String {
         false => "Add --follow to wait for it",
     };
     format!(
-        "note: the ledger has {end} transactions, so sequence {from} does not exist yet. {what}"
+        "note: the ledger has {end} transactions, so the transaction with sequence number {from} \
+         does not exist yet. {what}"
     )
 }
 

@@ -44,7 +44,7 @@ impl Reader {
         let wrong = |why| {
             Failure::usage(
                 why,
-                "a key must have 1 to 1024 bytes, and a prefix at most 1024",
+                "a key must have 1 to 1024 bytes, and a prefix at most 1024 bytes",
             )
         };
         query.to_bytes().map_err(wrong)?;

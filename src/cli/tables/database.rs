@@ -106,7 +106,8 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
         let next =
             "name the member's directory with --dir, or sign as one of its clients with --key NAME";
         return Err(Failure::usage(
-            "'share' needs to know which member shares these tables",
+            "'share' needs to know which member shares these tables, but neither a member's \
+             directory nor a client key was given",
             next,
         ));
     }
