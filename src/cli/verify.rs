@@ -187,8 +187,8 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Failur
 
     report.verdict(match (&args.archive, &common.dir) {
         (Some(_), _) => {
-            "remove the objects named above, then archive again from a member that has those \
-             blocks, with `consortium archive URL --dir MEMBER_DIR`"
+            "remove the archive objects named above, then archive again from a member that has \
+             those blocks, with `consortium archive URL --dir MEMBER_DIR`"
                 .into()
         }
         (None, Some(dir)) if is_of_other(dir, &genesis) => {
@@ -228,7 +228,8 @@ pub(crate) fn follow(
         return match &args.predecessor {
             None => Ok(()),
             Some(_) => Err(Failure::usage(
-                "this ledger has no predecessor",
+                "this ledger has no predecessor, because it was not restored from another \
+                 ledger",
                 "omit --predecessor",
             )),
         };
@@ -251,7 +252,10 @@ pub(crate) fn follow(
         if got != want {
             wrong(
                 path,
-                format!("it is the genesis file of chain {got}, but the successor names {want}"),
+                format!(
+                    "it is the genesis file of chain {got}, but the successor names {want} as \
+                     the chain that it was restored from"
+                ),
             );
         } else if let Some((place, looked, legacy)) = predecessor_read(common, args, (&old, path))?
         {
@@ -306,7 +310,9 @@ fn differs(got: &Predecessor, want: &Predecessor) -> Option<String> {
         ("state", got.state_digest, want.state_digest),
     ];
     let other = parts.into_iter().find(|(_, got, want)| got != want);
-    other.map(|(what, got, want)| format!("its {what} is {got}, but the successor names {want}"))
+    other.map(|(what, got, want)| {
+        format!("its {what} is {got}, but the successor names {want} in its genesis file")
+    })
 }
 
 fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {

@@ -87,9 +87,9 @@ impl CertifiedValue {
                 proof,
                 stale_for: None,
             }),
-            Shown::State { .. } | Shown::Transaction(_) => {
-                Err(bad("its proof does not match the request"))
-            }
+            Shown::State { .. } | Shown::Transaction(_) => Err(bad(
+                "the member responded, but its proof does not match the request",
+            )),
         }
     }
 }
@@ -229,8 +229,8 @@ impl Client {
         let (shared, start) = (&self.shared, Instant::now());
         let none = || {
             unproved(
-                "a verified read needs the genesis file; create the client's rules \
-            from it with Rules::of",
+                "a verified read needs the genesis file; pass it to Rules::of and create the \
+                 client with the result",
             )
         };
         shared.rules.genesis().ok_or_else(none)?;

@@ -136,7 +136,10 @@ impl Line {
                 }
             };
         }
-        let reason = format!("{} redirects too many times, last to {place}", self.base);
+        let reason = format!(
+            "{} redirects too many times; the last redirect was to {place}",
+            self.base
+        );
         Err(AskError::Broken(reason))
     }
 

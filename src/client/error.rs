@@ -34,7 +34,7 @@ pub enum ClientError {
     },
     /// The id or sequence number was already used for a different operation. That earlier operation
     /// is not affected.
-    #[error("another operation has this id")]
+    #[error("another operation has this id; use a new id for each operation")]
     Conflict,
     /// A response failed verification. Either the member is faulty, or the genesis file belongs to
     /// a different ledger.
@@ -54,7 +54,7 @@ pub enum ClientError {
         want: String,
     },
     /// The operation or the id is empty or too long. Nothing was sent.
-    #[error("{what} has {bytes} bytes, but must have 1 to {most}")]
+    #[error("{what} has {bytes} bytes, but must have 1 to {most} bytes")]
     TooLong {
         /// What has the wrong length: the operation or the id.
         what: &'static str,

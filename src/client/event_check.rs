@@ -87,8 +87,7 @@ impl EventChecker {
         let is_linked = links.all(|(parent, header)| header.previous == parent.digest());
         if !is_linked || proof.certificate.ballot.digest != certified.digest() {
             return Err(unproved(
-                "its block headers do not form a hash chain to the certified \
-                header",
+                "the proof's block headers do not form a hash chain to the certified header",
             ));
         }
         self.rules.certifies(&proof.certificate, certified.height)?;
@@ -97,12 +96,16 @@ impl EventChecker {
         let receipts: Vec<Receipt> = receipts.collect::<Result<_, _>>().map_err(unproved)?;
         let proved: Vec<u64> = receipts.iter().map(|it| it.sequence).collect();
         if !sequences.starts_with(&proved) {
-            return Err(unproved("it proves other events than those requested"));
+            return Err(unproved(
+                "the proof covers different events from those requested",
+            ));
         }
         let leaves: Vec<_> = receipts.iter().map(|it| (it.sequence, it.leaf())).collect();
         let log = &certified.receipts;
         if !verify_several(&log.root, log.size, &leaves, &proof.path) {
-            return Err(unproved("its receipts are not in the certified log"));
+            return Err(unproved(
+                "the events' receipts are not in the certified log",
+            ));
         }
 
         let mut groups: BTreeMap<Digest, Vec<Transaction>> =

@@ -231,7 +231,7 @@ impl EventVerifier {
         let proof = proof.ok_or_else(|| malformed("the response contains no proof"))?;
         let shown = self.rules.check_proof(&proof).map_err(malformed)?;
         let (Proof::Transaction(proof), Shown::Transaction(proved)) = (proof, shown) else {
-            return Err(malformed("the proof is not of a transaction"));
+            return Err(malformed("the proof is not a transaction proof"));
         };
         let receipt = Receipt::from_bytes(&proof.receipt).map_err(malformed)?;
         let parent_height = receipt.height.saturating_sub(1);
@@ -254,7 +254,9 @@ impl EventVerifier {
     /// nearest verified header.
     async fn header(&self, member: usize, height: u64) -> Result<Header, AskError> {
         let above = lock(&self.memory).nearest_header(height);
-        let mut header = above.ok_or_else(|| malformed("no certified header covers the event"))?;
+        let mut header = above.ok_or_else(|| {
+            malformed("no certified block header is known at or above the event's height")
+        })?;
         while header.height.0 > height {
             let path = format!("/v1/blocks/{}?limit=0", header.height.0 - 1);
             let parent: Block = self.doors.0[member].get(&path, EVIDENCE_LIMIT).await?;

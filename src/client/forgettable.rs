@@ -66,7 +66,12 @@ impl Members {
     /// digest or the members return bytes that do not match it.
     pub async fn forgettable(&self, key: &[u8], held: &[u8]) -> Result<Option<Bytes>, AskError> {
         let bad = |reason: &str| AskError::Malformed(reason.to_owned());
-        let digest = digest_in(held).ok_or_else(|| bad("the value is not a salted digest"))?;
+        let digest = digest_in(held).ok_or_else(|| {
+            bad(
+                "the value is not a salted digest, which the ledger should hold in place of a \
+                 forgettable (erasable) value",
+            )
+        })?;
         let path = &format!("{}&digest={digest}", path(key));
         let asked = self.ask(|api, limit| async move {
             let given: ForgettableValue = api.get(path, limit).await?;
@@ -74,7 +79,7 @@ impl Members {
             let salt: Option<[u8; 32]> = salt.and_then(|salt| salt.try_into().ok());
             let both = salt.zip(given.encoding.read(&given.value));
             let both = both.filter(|(salt, value)| stand_in(key, salt, value) == held);
-            both.ok_or_else(|| bad("the value does not match its salted digest"))
+            both.ok_or_else(|| bad("the value does not match its salted digest on the ledger"))
         });
         match asked.await {
             Ok((_, value)) => Ok(Some(value.into())),
@@ -388,7 +393,10 @@ impl Client {
 
     pub(super) fn members(&self) -> Result<Members, ClientError> {
         let doors = self.shared.transport.doors().to_vec();
-        let reason = "this transport does not support forgettable values".into();
+        let reason =
+            "this transport does not support forgettable values (values that can be erased \
+             later)"
+                .into();
         match doors.is_empty() {
             true => Err(ClientError::Unreachable { reason }),
             false => Ok(Members::new(doors, self.shared.options.limit)),

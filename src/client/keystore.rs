@@ -206,8 +206,8 @@ impl Keystore {
         Err(ClientError::Home {
             path: folder.into(),
             reason: format!(
-                "already contains {IDS_MAX} ids that have not expired; wait until some expire, or \
-                 use another CONSORTIUM_HOME"
+                "this directory already contains {IDS_MAX} ids that have not expired, which is \
+                 the limit; wait until some expire, or use another CONSORTIUM_HOME"
             ),
         })
     }
@@ -274,7 +274,7 @@ fn read_key(path: &Path) -> Result<SecretKey, ClientError> {
     let mut seed = Zeroizing::new([0; 32]);
     match digits.map(|digits| hex::decode_to_slice(digits, &mut *seed)) {
         Some(Ok(())) => Ok(SecretKey::from_seed(*seed)),
-        Some(Err(_)) | None => Err(damaged("its secret is not 64 hex digits")),
+        Some(Err(_)) | None => Err(damaged("the secret in the key file is not 64 hex digits")),
     }
 }
 

@@ -51,7 +51,7 @@ impl Page {
         let state = match &proof {
             Proof::State(state) if state.key.is_empty() => state,
             Proof::State(_) | Proof::Transaction(_) => {
-                return Err(unproved("it is not the proof of a query"));
+                return Err(unproved("the response is not the proof of a query"));
             }
         };
         let header = &state.header;
@@ -61,7 +61,9 @@ impl Page {
         };
         let (query, answer) = check_answer(&root, &state.map).map_err(unproved)?;
         if query.height() > Some(header.height.0) {
-            return Err(unproved("the query's height is above the proved state"));
+            return Err(unproved(
+                "the query's height is above the proved state's height",
+            ));
         }
         Ok(Self {
             query,
@@ -81,7 +83,7 @@ impl Page {
         let page = Self::of(proof, rules).map_err(|error| bad(&error.to_string()))?;
         let is_asked =
             page.query == ask.query && ask.state.is_none_or(|height| height == page.height);
-        let other = || bad("its proof does not match the request");
+        let other = || bad("the member responded, but its proof does not match the request");
         is_asked.then_some(page).ok_or_else(other)
     }
 

@@ -156,7 +156,9 @@ impl<'a> ResultQuorum<'a> {
     pub(crate) fn hear(&mut self, door: usize, evidence: &AnswersWithProofs) -> Heard {
         let AnswersWithProofs { answers, singles } = evidence;
         if answers.transactions.len() != self.open.len() {
-            return Heard::Lies(unproved("it has the wrong number of transactions"));
+            return Heard::Lies(unproved(
+                "the response has the wrong number of transactions",
+            ));
         }
         let bound = match self.bound(answers) {
             Ok(bound) => bound,
@@ -203,7 +205,8 @@ impl<'a> ResultQuorum<'a> {
         }
         if proof.others.len() > self.open.len() {
             return Err(unproved(
-                "its proof lists more results as not covered than there are pending transactions",
+                "the response's proof leaves out more results than there are pending \
+                 transactions",
             ));
         }
         let (mut stated, mut blocks) = (Vec::new(), Vec::new());
@@ -212,7 +215,7 @@ impl<'a> ResultQuorum<'a> {
                 && let (Some(index), Some(result)) = (submitted.index, &submitted.result)
                 && !proof.others.contains(&place)
             {
-                let cut = || unproved("its result is not in the stated encoding");
+                let cut = || unproved("the response's result is not in the stated encoding");
                 stated.push(Stated {
                     place,
                     sequence: open.sequence,
@@ -236,7 +239,9 @@ impl<'a> ResultQuorum<'a> {
             .collect::<Vec<_>>()
             .iter())
         {
-            return Err(unproved("its proof places a result in a different block"));
+            return Err(unproved(
+                "the response and its proof name different blocks for the same result",
+            ));
         }
         Ok(stated.iter().map(|one| one.place as usize).collect())
     }
@@ -315,7 +320,10 @@ impl<'a> ResultQuorum<'a> {
                 *holds = Some(certificate);
             }
             Some(certificate) if certificate.ballot.height < submitted.height => {
-                return Heard::Lies(unproved("its certificate predates the transaction"));
+                return Heard::Lies(unproved(
+                    "the response's certificate is for a block before the one that contains the \
+                     transaction",
+                ));
             }
             None if self.parcel.wait == Wait::Durable => {
                 return Heard::Later(None, "executed, but not certified yet".into());
@@ -416,5 +424,5 @@ pub(super) fn is_temporary(problem: &Problem) -> bool {
 }
 
 fn other_transaction() -> ClientError {
-    unproved("it is about a different transaction")
+    unproved("the response is about a different transaction than the one submitted")
 }

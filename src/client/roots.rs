@@ -62,7 +62,7 @@ impl Roots {
             }
         };
         if found.is_empty() {
-            return Err(bad("the file contains no certificate in PEM".into()));
+            return Err(bad("the file contains no certificate in PEM format".into()));
         }
         for certificate in found {
             let added = self.trusted.add(certificate);
@@ -107,6 +107,6 @@ mod tests {
         }
         std::fs::write(&path, "no certificate").expect("written");
         let refused = Roots::none().and_file(&path).expect_err("none is there");
-        assert!(refused.to_string().contains("no certificate in PEM"));
+        assert!(refused.to_string().contains("no certificate in PEM format"));
     }
 }

@@ -137,7 +137,10 @@ impl Rules {
     ) -> Result<(), ClientError> {
         let ballot = &certificate.ballot;
         if ballot.kind != Kind::Persist || ballot.height < height {
-            return Err(unproved("its certificate does not cover this height"));
+            return Err(unproved(
+                "the certificate does not cover this height: it must certify this block or a \
+                 later one",
+            ));
         }
         let Trust::Proved(views) = &self.trust else {
             return Ok(());
@@ -146,10 +149,13 @@ impl Rules {
             let views = locked(views);
             if ballot.view > views.newest().view.id() {
                 let view = ballot.view;
-                return Err(unproved(format!("view {view} has not been verified")));
+                return Err(unproved(format!(
+                    "the committee of view {view} has not been verified by this client"
+                )));
             }
             let certifier = views.certifier(ballot.view, ballot.height);
-            let other = || unproved("its certificate is from the wrong committee for its height");
+            let other =
+                || unproved("the certificate is from the wrong committee for its block height");
             let view = &certifier.ok_or_else(other)?.view;
             certificate.checks(view).map_err(unproved)?
         };
@@ -170,8 +176,8 @@ impl Rules {
     pub fn check_proof(&self, proof: &Proof) -> Result<Shown, ClientError> {
         let none = || {
             unproved(
-                "verifying a proof needs the genesis file; create the client's \
-            rules from it with Rules::of",
+                "verifying a proof needs the genesis file; pass it to Rules::of and create the \
+                 client with the result",
             )
         };
         shown(proof, self.genesis().ok_or_else(none)?, &self.checked)
@@ -198,14 +204,16 @@ impl Rules {
         let block = header.digest();
         if certificate.ballot.digest != block || certificate.ballot.height != header.height {
             return Err(unproved(
-                "its certificate does not match the header in its proof",
+                "the certificate does not match the block header in the proof",
             ));
         }
         self.certifies(certificate, told.height)?;
         let receipt = Receipt::from_bytes(&proof.receipt).map_err(unproved)?;
         let (log, leaf) = (&header.receipts, receipt.leaf());
         if !verify_inclusion(&log.root, log.size, receipt.sequence, &leaf, &proof.path) {
-            return Err(unproved("its receipt is not in the certified log"));
+            return Err(unproved(
+                "the transaction's receipt is not in the certified log",
+            ));
         }
         let theirs = proof.group.transactions(&parcel.bounds).map_err(unproved)?;
         let ours = parcel
@@ -253,7 +261,7 @@ impl Rules {
         door: usize,
         is_covered: bool,
     ) -> Result<Voice, ClientError> {
-        let unsigned = || unproved("its reply is not signed");
+        let unsigned = || unproved("the member's reply is not signed");
         let index = submitted.index.ok_or_else(unsigned)?;
         let shown = submitted.result.as_ref().and_then(shown_digest);
         let reply = submitted.reply.as_ref();
@@ -262,7 +270,9 @@ impl Rules {
         let is_whole = shown == Some(outcome);
         let is_cut = submitted.result.as_ref().is_some_and(is_cut);
         if shown.is_some() && !is_whole && !is_cut {
-            return Err(unproved("its result is not the one that it signed"));
+            return Err(unproved(
+                "the member's result is not the one that it signed",
+            ));
         }
         let says = (submitted.height, index, outcome);
         let voice = |who, is_signed| Voice {
@@ -292,7 +302,7 @@ impl Rules {
         let place = (submitted.height, index);
         let statement = reply_statement(&self.chain, named, place, &outcome);
         if !Verifier::ed25519().is_valid(&identity, &statement, &reply.signature) {
-            return Err(unproved("its reply has an invalid signature"));
+            return Err(unproved("the member's reply has an invalid signature"));
         }
         Ok(voice(reply.member, true))
     }

@@ -29,7 +29,7 @@ pub async fn walk_views(
             return match page.newest < next {
                 true => Ok(()),
                 false => Err(AskError::Malformed(format!(
-                    "the member claims view {} but provides no proof of view {next}",
+                    "the member claims to be in view {} but provides no proof of view {next}",
                     page.newest
                 ))),
             };

@@ -100,7 +100,10 @@ impl Api {
     ) -> Result<DetailedBlock, AskError> {
         let mut block = self.detailed_block(height, 0, limit).await?;
         if block.header.height.0 != height || block.digest != block.header.digest() {
-            let reason = format!("the header is not that of block {height}");
+            let reason = format!(
+                "the member returned a header with the wrong height or digest for block \
+                 {height}"
+            );
             return Err(AskError::Malformed(reason));
         }
         let mut later_bytes = 0;

@@ -108,7 +108,7 @@ pub enum CertificateError {
         want: super::ViewId,
     },
     /// Fewer than a quorum of committee members signed.
-    #[error("it has {have} signatures, but a quorum is {need}")]
+    #[error("the certificate has {have} signatures, but a quorum is {need}")]
     NoQuorum {
         /// The number of distinct signers.
         have: usize,
@@ -116,7 +116,7 @@ pub enum CertificateError {
         need: usize,
     },
     /// The numbers of signers and signatures differ, or the bitmap or ballot is not canonical.
-    #[error("it is malformed ({signers} signers, {signatures} signatures)")]
+    #[error("the certificate is malformed ({signers} signers, {signatures} signatures)")]
     Malformed {
         /// The number of signers in the bitmap.
         signers: usize,
@@ -124,7 +124,7 @@ pub enum CertificateError {
         signatures: usize,
     },
     /// A signer is not on the view's committee, or has no consensus key.
-    #[error("committee seat {seat} has no key in this view")]
+    #[error("the signer at committee position {seat} has no key in this view")]
     NoSeat {
         /// The signer's index in the committee.
         seat: Seat,

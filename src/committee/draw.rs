@@ -36,7 +36,7 @@ pub struct Candidate {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DrawError {
     /// No member has a weight above zero.
-    #[error("no member has a weight above 0")]
+    #[error("cannot select a committee, because no member has a weight above 0")]
     Nobody,
     /// There are more than [`MEMBERS_MAX`] members.
     #[error("there are {members} members, but the limit is {MEMBERS_MAX}")]
@@ -65,7 +65,7 @@ pub enum DrawError {
         member: MemberId,
     },
     /// The requested committee size is 0 or exceeds [`SEATS_MAX`].
-    #[error("a committee must have 1 to {SEATS_MAX} seats, not {seats}")]
+    #[error("a committee must have 1 to {SEATS_MAX} members, not {seats}")]
     Seats {
         /// The requested size.
         seats: usize,

@@ -38,7 +38,10 @@ pub struct Risk {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RiskError {
     /// A third or more of the weight is assumed to be faulty, which no committee can tolerate.
-    #[error("{faulty_ppm} ppm of the members are assumed faulty; it must be less than a third")]
+    #[error(
+        "{faulty_ppm} ppm of the members are assumed faulty, but this share must be less than a \
+         third"
+    )]
     Share {
         /// The sum of the Byzantine and crashed fractions.
         faulty_ppm: u64,
@@ -46,7 +49,7 @@ pub enum RiskError {
     /// The required committee would have more than [`SEATS_MAX`] seats.
     #[error(
         "cannot reach a failure probability of 1 in {one_in}: with {members} members, the \
-         committee would need more than {SEATS_MAX} seats"
+         committee would need more than {SEATS_MAX} members"
     )]
     OutOfReach {
         /// The number of eligible members.

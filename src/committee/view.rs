@@ -100,19 +100,19 @@ pub struct SeatKey {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ViewError {
     /// The committee is empty or has more than [`SEATS_MAX`] members.
-    #[error("a committee must have 1 to {SEATS_MAX} seats, not {seats}")]
+    #[error("a committee must have 1 to {SEATS_MAX} members, not {seats}")]
     Size {
         /// The number of committee members.
         seats: usize,
     },
     /// The same member or the same key appears twice in the committee.
-    #[error("committee seat {seat} has the same member or the same key as an earlier seat")]
+    #[error("committee position {seat} has the same member or the same key as an earlier position")]
     Repeated {
         /// The committee index of the second occurrence.
         seat: Seat,
     },
     /// More than f committee members have no key.
-    #[error("{dead} committee seats have no key, but the limit is {most}")]
+    #[error("{dead} committee members have no key, but the limit is {most}")]
     TooManyDead {
         /// The number of committee members without a key.
         dead: usize,

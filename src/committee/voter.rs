@@ -185,7 +185,10 @@ pub enum Refused {
     #[error("the claims in the leader-change message (STOP-DATA) are not canonical")]
     BadClaims,
     /// The log was rolled back, so the voter does not know what it has promised.
-    #[error("the log was rolled back")]
+    #[error(
+        "this member cannot vote, because the log was rolled back and may lack its earlier \
+         votes"
+    )]
     Lapsed,
     /// The certificate is not a WRITE certificate of this view.
     #[error("an ACCEPT needs a WRITE certificate")]

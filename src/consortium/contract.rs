@@ -255,7 +255,7 @@ pub enum Denied {
     },
     /// The ledger accepts transactions only from clients on its allowlist, and this client is not
     /// on it.
-    #[error("this client is not listed")]
+    #[error("this client is not listed among the clients that may submit transactions")]
     NotListed,
     /// The member is still starting, or has halted.
     #[error("this member is {state}")]

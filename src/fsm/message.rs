@@ -129,7 +129,7 @@ pub type Heard = Verified<Message>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
     /// The message belongs to another view, which is normal during a view change.
-    #[error("the message belongs to view {got}")]
+    #[error("the message belongs to view {got}, which is not the current view")]
     OtherView {
         /// The view in the message.
         got: ViewId,

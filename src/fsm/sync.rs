@@ -43,7 +43,10 @@ pub(super) enum SyncError {
     Base(Height),
     /// A member reported a decision, or the latest lock at a height, without the certificate that
     /// proves it.
-    #[error("the decision or lock reported for height {0} has no certificate")]
+    #[error(
+        "a leader-change report claims a decided or locked block at height {0}, but has no \
+         certificate for it"
+    )]
     Claim(Height),
 }
 

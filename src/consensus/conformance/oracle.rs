@@ -52,18 +52,20 @@ impl Oracle {
         }
         let branch = self.scenario.branch_of(&agreed.item);
         let Some(branch) = branch.filter(|_| self.submitted.contains(&agreed.item.digest)) else {
-            return Err(format!("emits an item that no host submitted at {place}"));
+            return Err(format!(
+                "at height {place}, the engine emits an item that no host submitted"
+            ));
         };
         if place > TRUNK && *self.branch.get_or_insert(branch) != branch {
             return Err(format!(
-                "emits height {place} of one branch after an item of the other branch of the \
-                 fork"
+                "the engine emits height {place} of one branch after an item of the other \
+                 branch of the fork"
             ));
         }
         if self.conflicts.get(&by).is_some_and(|dead| place > *dead) {
             return Err(format!(
-                "emits height {place}, although it reported a conflict at a lower \
-                height"
+                "the engine emits height {place}, although it reported a conflict at a lower \
+                 height"
             ));
         }
         Ok(())
@@ -87,7 +89,9 @@ impl Oracle {
     pub(super) fn memory(held_bytes: usize, participants: usize) -> Result<(), String> {
         let most = HELD_BYTES_MAX * participants.max(4);
         if held_bytes > most {
-            return Err(format!("uses {held_bytes} bytes; the limit is {most}"));
+            return Err(format!(
+                "the engine uses {held_bytes} bytes; the limit is {most}"
+            ));
         }
         Ok(())
     }

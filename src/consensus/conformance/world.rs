@@ -105,7 +105,10 @@ impl<'a> World<'a> {
             _ if is_forked => Ok(()),
             Some(host) => Err(format!("node {} stuck at {}", host.member, host.mark.place)),
             None if self.agenda.events.is_empty() => Ok(()),
-            None => Err("is still active after all items are agreed".to_owned()),
+            None => Err(
+                "the engine is still active after all items are agreed, but it should be idle"
+                    .to_owned(),
+            ),
         }
     }
 

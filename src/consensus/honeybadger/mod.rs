@@ -161,7 +161,11 @@ impl Engine for HoneyBadger {
             }
         }
         if encrypts && is_coin_public {
-            return Err("'encrypt' requires secret keys, so remove 'coin=public'".into());
+            return Err(
+                "'encrypt' requires secret keys, so remove 'coin=public', which runs without \
+                 them"
+                    .into(),
+            );
         }
         if let Some(sequence) = &mut self.sequence {
             sequence.group.encrypts = encrypts;

@@ -272,7 +272,7 @@ impl Reader {
         let wrong = |what: String| ReadError::Segment { index: 0, what };
         let head = read_head(&self.head);
         let [parts, rows @ ..] = head.ok_or_else(|| {
-            wrong("the ledger section is malformed or has an unknown version".into())
+            wrong("the snapshot's ledger section is malformed or has an unknown version".into())
         })?;
         let parts = codec::decode(parts, ENCODED_BYTES_MAX);
         Ok(Content {

@@ -235,7 +235,7 @@ impl Consortium {
     pub(crate) fn leaderless(&mut self) -> &mut Leaderless {
         self.leaderless
             .as_mut()
-            .expect("this must only be called if the committee is leaderless")
+            .expect("this method must only be called if the committee is leaderless")
     }
 
     fn is_contribution_due(&mut self) -> bool {

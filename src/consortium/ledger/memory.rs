@@ -133,7 +133,9 @@ impl Memory {
         let before = mem::replace(&mut entry.expiry, expiry);
         self.by_expiry.entry(expiry).or_default().count += 1;
         let ending = self.by_expiry.get_mut(&before);
-        let ending = ending.expect("the expiry index must have an entry for this height");
+        let ending = ending.expect(
+            "the index of transactions by expiry height must have an entry for this height",
+        );
         ending.count -= 1;
         if ending.count == 0 && ending.first.is_none() {
             self.by_expiry.remove(&before);
@@ -157,14 +159,17 @@ impl Memory {
                     forgotten.push(self.forget(number));
                 } else {
                     let later = self.by_expiry.get_mut(&entry.expiry);
-                    let later = later.expect("the expiry index must have an entry for this height");
+                    let later = later.expect(
+                        "the index of transactions by expiry height must have an entry for this \
+                         height",
+                    );
                     entry.next = later.first.replace(number);
                 }
             }
             assert_eq!(
                 forgotten.len() - start,
                 ending.count,
-                "the expiry index must have an entry for this height"
+                "the index of transactions by expiry height must have an entry for this height"
             );
             forgotten[start..].sort_unstable();
         }

@@ -25,7 +25,7 @@ pub(crate) static EXPERIMENTS: &[Experiment] = &[
     },
     Experiment {
         number: 17,
-        title: "targeted attacks that try to isolate newcomers, with and without history",
+        title: "targeted attacks that try to isolate newcomers, with and without history samples",
         run: targeted,
     },
     Experiment {

@@ -16,7 +16,7 @@ use crate::machine::Span;
 pub(crate) static EXPERIMENTS: &[Experiment] = &[
     Experiment {
         number: 13,
-        title: "copies and control messages of a broadcast, before and after a crash",
+        title: "payload copies and control messages per broadcast, before and after a crash",
         run: redundancy,
     },
     Experiment {

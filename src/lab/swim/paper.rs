@@ -89,7 +89,7 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
         let (worst, bound) = (quantile(&mut found, 1.0), 2.0 * n as f64 - 1.0);
         bench.figure("slowest detection", worst, "2n - 1", Target::AtMost(bound));
         if done + 1 == sizes.len() as u64 {
-            let what = "periods from the crash to the suspicion, mean";
+            let what = "mean periods from a crash until it is suspected";
             bench.figure(what, mean(&times), "", Target::None);
         }
     }

@@ -66,10 +66,10 @@ struct Core {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RowsError {
     /// A row cannot be decoded.
-    #[error("cannot decode the member register: {0}")]
+    #[error("cannot decode the stored membership list: {0}")]
     Decode(#[from] DecodeError),
     /// The register belongs to a different chain.
-    #[error("the member register belongs to chain {got}, not {want}")]
+    #[error("the stored membership list belongs to chain {got}, not {want}")]
     OtherChain {
         /// The chain id in the rows.
         got: Digest,
