@@ -127,7 +127,7 @@ impl std::str::FromStr for Mutant {
 
 /// The error for parsing a name that no mutant has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no planted bug has that name; the names are {}", names())]
+#[error("no injectable bug has that name; the valid names are {}", names())]
 pub struct UnknownMutant;
 
 fn names() -> String {

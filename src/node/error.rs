@@ -242,7 +242,8 @@ pub enum ReplayError {
     /// The log has been pruned, and the local database is too old: the blocks between the
     /// database's height and the start of the log are missing.
     #[error(
-        "the log starts at height {}, and the local database does not reach that height",
+        "the log starts at height {}, but the local database ends earlier, so the blocks in \
+         between are missing",
         .first.height
     )]
     Gap {

@@ -511,8 +511,9 @@ pub(crate) fn of_removal(removal: &Removal) -> String {
 fn of_fork(height: Height, culprits: &[crate::committee::MemberId]) -> String {
     let culprits: Vec<String> = culprits.iter().map(ToString::to_string).collect();
     format!(
-        "the committee certified two blocks at height {height}, and {} signed both. The view is \
-         dead, so create a successor ledger without those members",
+        "the committee certified two blocks at height {height}, and {} signed both. This \
+         committee can no longer be trusted, so create a successor ledger without those \
+         members",
         culprits.join(", ")
     )
 }

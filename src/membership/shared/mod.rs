@@ -267,7 +267,7 @@ pub enum SharedListError {
     #[error(transparent)]
     Engine(#[from] ChoiceError),
     /// The saved records are corrupt or belong to a different shared list.
-    #[error("the saved records are corrupt or do not belong to this list")]
+    #[error("the saved records are corrupt or belong to a different shared member list")]
     Journal,
 }
 

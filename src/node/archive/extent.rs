@@ -232,7 +232,7 @@ impl Extent {
         if got != fresh.len() {
             let want = fresh.len();
             return Err(format!(
-                "it is followed by {got} batches, but its body needs {want}"
+                "the archive file stores {got} batches after this block, but should store {want}"
             ));
         }
         for digest in fresh {

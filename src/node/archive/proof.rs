@@ -71,7 +71,7 @@ impl Proof {
         let mut headers = Vec::new();
         while !reader.rest.is_empty() {
             if headers.len() == EXTENT_BLOCKS_MAX {
-                return Err("it has too many headers".into());
+                return Err("the proof has more block headers than the format allows".into());
             }
             let header = reader.part().ok_or_else(cut)?;
             headers.push(codec::decode(&header, HEADER_BYTES_MAX).map_err(wrong)?);

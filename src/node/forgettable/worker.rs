@@ -95,8 +95,8 @@ impl Worker {
             let folder = carried.0.display();
             tracing::warn!(
                 %error, %folder,
-                "cannot import the predecessor's forgettable values; `forget` will not erase the \
-                 copies that remain in this directory"
+                "cannot import the forgettable values of the previous ledger; `forget` will \
+                 not erase the copies that remain in this directory"
             );
         }
         let mut running = Running {

@@ -38,11 +38,12 @@ impl std::fmt::Display for Remark {
         match self {
             Remark::Twin(members) => write!(
                 f,
-                "another machine is running with this member's identity (reported by {members} of \
-                 the other members), for example because its disk was cloned. Conflicting votes \
-                 from the two machines will convict this member, so stop one of them permanently. \
-                 If the remaining one has stopped voting, stop it and run: consortium rejoin --dir \
-                 MEMBER_DIR --api URL --replace-key --start"
+                "another machine is running with this member's identity (reported by \
+                 {members} of the other members), for example because its disk was cloned. \
+                 Conflicting votes from the two machines will count as proof that this member \
+                 is faulty, so stop one of them permanently. If the remaining one has stopped \
+                 voting, stop it and run: consortium rejoin --dir MEMBER_DIR --api URL \
+                 --replace-key --start"
             ),
             Remark::Clock(ahead_ms) => {
                 let (seconds, limit) = (ahead_ms.unsigned_abs() / 1_000, SKEW_MAX.as_ms() / 1_000);

@@ -72,9 +72,9 @@ impl ViewHealth {
         if losses.is_dead(&view.sizes()) {
             let (count, who) = (losses.lost.len(), names(&losses.lost));
             let why = format!(
-                "{count} of {n} seats have lost their keys ({who}), but a quorum needs {q}, so \
-                 this view can never order another block. Create a successor ledger: see \
-                 consortium restore --help"
+                "{count} of {n} seats have lost their keys ({who}). A quorum needs {q} seats \
+                 (committee members) that can sign, so this view can never order another \
+                 block. Create a successor ledger: see consortium restore --help"
             );
             return (Condition::Dead, Some(why));
         }
@@ -94,9 +94,10 @@ impl ViewHealth {
             Some(long) => {
                 let (k, seconds) = (losses.reachable, long.as_secs());
                 let why = format!(
-                    "no quorum: {k} of {n} seats reachable, {q} needed, for {seconds} s. Start the \
-                     members that are down, or fix this member's network connection. To find out \
-                     which is needed, run consortium status against all members"
+                    "no quorum: {k} of {n} seats reachable, {q} needed, for {seconds} s. \
+                     Start the members that are down, or fix this member's network \
+                     connection. A seat is a place on the committee. To see which members are \
+                     down, run consortium status against all members"
                 );
                 (Condition::Stalled, Some(why))
             }
@@ -155,13 +156,13 @@ pub(crate) fn vacancy(overview: &Overview, register: &Register, me: &MemberId) -
     let waits = certified.is_some() && seat.is_some_and(|seat| seat.key != certified);
     Some(match waits {
         true => format!(
-            "seated without a key: this member does not vote in view {view}; its new key takes \
-             effect in the next view"
+            "seated without a key: this member does not vote in view {view}. It is on the \
+             committee, but its new key only takes effect in the next view"
         ),
         false => format!(
-            "seated without a key: this member does not vote in view {view}. To request a seat \
-             with a new key, stop the member and run: consortium rejoin --dir MEMBER_DIR --api URL \
-             --start"
+            "seated without a key: this member does not vote in view {view}. It is on the \
+             committee, but has no usable consensus key. To register a new key, stop the \
+             member and run: consortium rejoin --dir MEMBER_DIR --api URL --start"
         ),
     })
 }

@@ -76,7 +76,7 @@ impl Keeper {
                 .iter()
                 .filter(|one| !self.complaints.contains(one))
             {
-                tracing::warn!("{new}; the previous contents stay in effect");
+                tracing::warn!("{new}; this member keeps using the file's previous contents");
             }
             self.complaints = complaints;
             if !self.tells_every.is_zero() && told.elapsed() >= self.tells_every {

@@ -204,7 +204,10 @@ fn next_row(run: &Run, before: u32, tables: &dyn Tables) -> Result<Option<Vec<u8
         Some((key, row)) if before < run.rows && key == row_key(run.number, before) => {
             Ok(Some(row))
         }
-        Some(_) | None => Err(damaged(run.number, "a row is missing or unexpected")),
+        Some(_) | None => Err(damaged(
+            run.number,
+            "one of its database rows is missing, or it has an extra row",
+        )),
     }
 }
 

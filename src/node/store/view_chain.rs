@@ -138,7 +138,8 @@ fn reconfiguration(index: &Index, height: Height) -> Result<(Header, Reconfigura
         } => Ok((header, body)),
         Block { .. } => Err(LookError::Index(IndexError::Damaged {
             what: format!("block {height}"),
-            reason: "a later header refers to it as a reconfiguration block, but it is not one"
+            reason: "a later header says that this block changes the committee, but it is \
+             an ordinary block"
                 .into(),
         })),
     }

@@ -455,8 +455,8 @@ impl StateSync<'_> {
                 %view,
                 have,
                 need,
-                "too few committee members have confirmed a recent block; still following the view \
-                 chain"
+                "too few committee members have confirmed a recent block; still fetching the \
+                 history of committee changes"
             ),
             Event::Gone(taken) => {
                 let height = taken.height;
@@ -532,7 +532,8 @@ impl StateSync<'_> {
         step.map(|step| step.certificate)
             .ok_or_else(|| NodeError::Snapshot {
                 reason: format!(
-                    "the view chain's block at height {} is missing",
+                    "the block at height {} is missing from the stored history of committee \
+                     changes",
                     header.height
                 ),
             })

@@ -325,7 +325,8 @@ impl<'a> Walk<'a> {
         let cover = &archive::name(self.chain(), Kind::Proof, first, last);
         if first == self.last.0.height.next() {
             let what = format!(
-                "{cover}: the extent for heights {first} to {last} has not been written yet"
+                "{cover}: this proof exists, but the archive object with blocks {first} to \
+                 {last} has not been written yet"
             );
             self.findings.note(what);
         } else {
@@ -411,7 +412,8 @@ impl<'a> Walk<'a> {
         };
         let first = { blocks }.position(is_end);
         if first != Some(extent.blocks.len() - 1) {
-            let what = "it does not end at an extent boundary of this chain";
+            let what = "this archive object ends at the wrong block: it does not end at an \
+             extent boundary (a height at which every member starts a new object)";
             self.breaks(name, extent.opening.last, what);
         }
     }

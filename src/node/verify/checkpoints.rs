@@ -173,7 +173,11 @@ pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
     }
     let view = |id: ViewId, height: Height| {
         let seated = chain.certifier(id, height);
-        seated.ok_or_else(|| format!("the stored view chain does not prove view {id}"))
+        seated.ok_or_else(|| {
+            format!(
+                "the stored history of committee changes does not prove the committee of view {id}"
+            )
+        })
     };
     let certifier = &view(ballot.view, ballot.height)?.view;
     let mut checks = { proof.certificate.checks(certifier) }.map_err(|e| e.to_string())?;

@@ -423,14 +423,17 @@ impl Compare {
     fn beginnings(&self, newest: Height, findings: &mut Findings) {
         let (base, receipts) = self.standing.as_ref().map_or((Height(0), 0), |s| s.base);
         if base > newest || (base == Height(0) && receipts != 0) {
-            let what =
-                format!("table {META}: restored from a snapshot at {base} that is not retained");
+            let what = format!(
+                "table {META}: the database says that it was restored from a snapshot at \
+                 height {base}, but this member has no such snapshot"
+            );
             findings.add(FOLDER, Place::Height(self.height), what);
         }
         let (floor, gone) = self.standing.as_ref().map_or((Height(0), 0), |s| s.pruned);
         if floor < base || (floor == Height(0) && gone != 0) {
             let what = format!(
-                "table {META}: the pruning boundary (block {floor}, {gone} receipts) is invalid"
+                "table {META}: the database says that it was pruned up to block {floor} \
+                 ({gone} receipts), which contradicts its other metadata"
             );
             findings.add(FOLDER, Place::Height(self.height), what);
         }
@@ -438,8 +441,8 @@ impl Compare {
         if let Some(wrong) = standing.filter(|standing| standing.settled > standing.saved.0) {
             let settled = wrong.settled;
             let what = format!(
-                "table {META}: startup would skip ahead to log file {settled}, which the database \
-                 has not reached"
+                "table {META}: the next start would skip the log files before file {settled}, \
+                 but the database has not applied all of them"
             );
             findings.add(FOLDER, Place::Height(self.height), what);
         }
@@ -479,7 +482,8 @@ impl Compare {
                 findings.add(FOLDER, Place::Height(self.height), what);
             }
             findings.note(format!(
-                "the local database is at height {}, and was compared only up to {tip}",
+                "the local database is at height {}, but was compared with the log only up to \
+                 height {tip}",
                 self.height
             ));
             return;
@@ -536,8 +540,8 @@ impl Compare {
         match receipt_tiles::compare(&*self.tables, &span, &mut self.found) {
             Ok(false) => {}
             Ok(true) => findings.note(
-                "a row of the receipts' Merkle tree differs, so the hashes below that row \
-                     were not checked against it",
+                "a stored row of the receipts' Merkle tree differs from the log replay, so it \
+                 was not used to check the lower levels of the tree",
             ),
             Err(error) => self.found.push(Difference::unreadable(TILES, &error)),
         }
@@ -616,8 +620,8 @@ impl Compare {
         let wrong = missing.chain(extra.map(|(digest, _)| digest));
         for digest in wrong.filter(|digest| !late.contains(digest)) {
             let what = format!(
-                "table {META}, open batches: the database and the replay disagree about batch \
-                 {digest}"
+                "table {META}, open batches: the database and the log replay disagree about \
+                 batch {digest}"
             );
             findings.add(FOLDER, Place::Height(self.height), what);
         }

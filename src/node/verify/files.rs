@@ -46,7 +46,11 @@ impl Folder<'_> {
         }
         let lock = self.data.join(LOCK);
         if fs::metadata(&lock).is_ok_and(|found| found.len() > 0) {
-            findings.add(LOCK, Place::Tip, "byte 0: the file is not empty");
+            findings.add(
+                LOCK,
+                Place::Tip,
+                "byte 0: this lock file should be empty, but is not",
+            );
         }
         self.store(findings)
     }

@@ -42,7 +42,11 @@ fn key(files: &Files, place: &Place, findings: &mut Findings) -> io::Result<()> 
             Some(name @ Name::Floor(_)) => {
                 let found = files.path(place, name).metadata();
                 if found.is_ok_and(|found| found.len() > 0) {
-                    findings.add(file, Tip, "byte 0: the file is not empty");
+                    findings.add(
+                        file,
+                        Tip,
+                        "byte 0: this marker file should be empty, but is not",
+                    );
                 }
             }
             Some(Name::Value(number, digest)) => match files.read(place, (number, digest)) {

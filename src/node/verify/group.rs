@@ -64,9 +64,9 @@ impl Walk<'_> {
         let listed = participants(self.views.listed(entry.view).iter().copied());
         let stored = self.votes.header(height);
         let what = if !round.verify(&chain, &listed, &Verifier::ed25519()) {
-            "a finished round is not signed by a quorum of the members"
+            "the stored proof that a consensus round finished is not signed by a quorum of members"
         } else if stored.is_some_and(|(_, digest)| digest != round.digest) {
-            "the members finished a round for a different block than the stored one"
+            "the consensus round decided a block that differs from the block stored at this height"
         } else {
             return Some(round);
         };

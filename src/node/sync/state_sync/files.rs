@@ -96,7 +96,8 @@ pub(crate) fn held(
             ) => {
                 tracing::warn!(
                     target: LOG_TARGET,
-                    %error, "the view chain on disk is damaged; fetching it again from this step on"
+                    %error, "the stored history of committee changes is damaged; fetching \
+                     it again from the first damaged entry"
                 );
                 snapshot_store.forget_steps(view)?;
                 break;
