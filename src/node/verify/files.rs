@@ -49,7 +49,7 @@ impl Folder<'_> {
             findings.add(
                 LOCK,
                 Place::Tip,
-                "byte 0: this lock file should be empty, but is not",
+                "byte 0: this lock file is not empty, but it must be empty",
             );
         }
         self.store(findings)

@@ -45,7 +45,7 @@ fn key(files: &Files, place: &Place, findings: &mut Findings) -> io::Result<()> 
                     findings.add(
                         file,
                         Tip,
-                        "byte 0: this marker file should be empty, but is not",
+                        "byte 0: this marker file is not empty, but it must be empty",
                     );
                 }
             }
