@@ -74,7 +74,7 @@ impl Ledger {
             sleep(AGAIN).await;
         }
         Err(Halt::passing(format!(
-            "no member can prove block {height} yet"
+            "no member can provide a proof for block {height} yet"
         )))
     }
 
@@ -108,7 +108,9 @@ impl Listing {
             for entry in answer.entries {
                 let key = String::from_utf8_lossy(&entry.key[self.prefix_bytes..]).into();
                 let value = entry.version.and_then(|version| version.value);
-                let gone = || Halt::passing("the ledger no longer retains that state");
+                let gone = || {
+                    Halt::passing("cannot compare rows: the ledger no longer retains that state")
+                };
                 self.entries.push_back((key, value.ok_or_else(gone)?));
             }
         }

@@ -129,7 +129,7 @@ impl<'a> Reader<'a> {
             (b'U', b'N') => Change::Update(first, None, self.tuple()?),
             (b'U', b'K' | b'O') => match (self.tuple()?, self.byte()?) {
                 (old, b'N') => Change::Update(first, Some(old), self.tuple()?),
-                _ => return Err(Unreadable("an update has no new row")),
+                _ => return Err(Unreadable("an UPDATE message lacks the row's new values")),
             },
             (b'D', b'K' | b'O') => Change::Delete(first, self.tuple()?),
             (b'T', _) => {
@@ -156,7 +156,7 @@ impl<'a> Reader<'a> {
                 let length = self.number()? as usize;
                 self.take(length).and_then(text).map(Cell::Text)
             }
-            _ => Err(Unreadable("a value has an unknown type")),
+            _ => Err(Unreadable("a column value has an unknown type tag")),
         });
         cells.collect()
     }

@@ -33,7 +33,7 @@ pub(crate) fn brief(digest: &Digest) -> u64 {
     let (head, _) = digest.0.split_at(8);
     u64::from_le_bytes(
         head.try_into()
-            .expect("the head of a digest must be eight bytes long"),
+            .expect("the digest prefix must be eight bytes long"),
     )
 }
 

@@ -44,7 +44,7 @@ impl Default for GroupOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum Rejected {
     /// The queue is full. Try again later.
-    #[error("the log has {} batches waiting", .waiting)]
+    #[error("the log has {} batches waiting to be written, so its queue is full", .waiting)]
     Busy {
         /// The number of queued batches.
         waiting: usize,
@@ -92,7 +92,7 @@ impl<M: Medium> GroupCommit<M> {
         let (reader, pool, counts) = (log.reader(), log.pool(), log.counts());
         let spare = spawn("log-spare", move || prepare_spares(&pool, &wished))?;
         wish.try_send(())
-            .expect("a new channel must have room for one wake-up");
+            .expect("a new channel must have room for one wake-up message");
         let writer = Writer { log, options, wish };
         let commit = spawn("log-commit", move || writer.run(&received))?;
         Ok(Self {

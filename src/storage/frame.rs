@@ -233,9 +233,9 @@ impl FrameDamage {
         match self {
             Self::TrailingBytes => "bytes after the end",
             Self::Header => "invalid record header",
-            Self::Length => "a record longer than its file",
-            Self::Checksum => "a record that does not match its checksum",
-            Self::Padding => "padding that is not zero",
+            Self::Length => "found a record longer than its file",
+            Self::Checksum => "found a record that does not match its checksum",
+            Self::Padding => "found padding that is not zero",
         }
     }
 }

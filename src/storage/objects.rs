@@ -356,7 +356,7 @@ impl Objects {
             return Err(ObjectsError::Failed {
                 act: "remove",
                 name: name.into(),
-                what: "it still exists after the deletion".into(),
+                what: "the object still exists after the deletion".into(),
             });
         }
         let Some((mut file, path)) = file.zip(path) else {
@@ -400,7 +400,7 @@ impl Objects {
         Err(ObjectsError::Failed {
             act: "write",
             name: name.into(),
-            what: format!("another writer changed it during each of {LOOKS_MAX} attempts"),
+            what: format!("another writer changed the object during each of {LOOKS_MAX} attempts"),
         })
     }
 

@@ -596,7 +596,7 @@ fn read<F: MediumFile>(file: &F, place: &Place, digest: &Digest) -> Result<Bytes
     read.map_err(failed(&name, "read"))?;
     let (head, segment) = bytes.split_at(RECORD_HEAD_BYTES);
     if *head != record_head(place.pack, place.offset, digest, segment) {
-        return Err(damaged("a segment that does not match its checksum"));
+        return Err(damaged("found a segment that does not match its checksum"));
     }
     Ok(Bytes::from(bytes).slice(RECORD_HEAD_BYTES..))
 }

@@ -139,7 +139,7 @@ impl<M: Medium> LogReader<M> {
         let body = start + u64::from(FRAME_HEADER_BYTES);
         read_padded(file, size, body, &mut payload).map_err(failed(&name, "read"))?;
         if !header.covers(salt, position.offset, &payload) {
-            return Err(damaged("a record that does not match its checksum"));
+            return Err(damaged("found a record that does not match its checksum"));
         }
         Ok((header.kind, payload))
     }

@@ -228,7 +228,7 @@ impl Check<'_> {
             head.iter().position(|byte| *byte != 0)
         };
         if let Some(offset) = flaw {
-            let what = "a spare file contains non-zero bytes";
+            let what = "a spare file contains non-zero bytes, but it should be zero-filled";
             let is_tail = offset < head.len();
             self.problem(name.into(), offset as u64, what.into(), is_tail);
         }

@@ -103,9 +103,9 @@ impl Part {
         };
         let mut effects = event.result.value.split(' ').map(str::parse);
         for (key, value) in &transaction.changes {
-            let effect = effects
-                .next()
-                .unwrap_or(Err("the operation's result does not list its effect"));
+            let effect = effects.next().unwrap_or(Err(
+                "the operation's result does not list its effect on this key",
+            ));
             let Some((owner, place)) = Place::of(key).filter(|(owner, _)| is_wanted(owner)) else {
                 continue;
             };
@@ -133,7 +133,8 @@ impl Part {
         };
         let wrong = |why: String| PartError::new(owner, place, why);
         let version = entry.version.as_ref();
-        let version = version.ok_or_else(|| wrong("that version is no longer retained".into()))?;
+        let version = version
+            .ok_or_else(|| wrong("that version is no longer retained by the ledger".into()))?;
         let stamp = Stamp {
             height: version.height,
             time_us: version.time_us,

@@ -103,7 +103,8 @@ impl Votes {
         let before = *self.signed.entry(place).or_insert(digest);
         if before != digest {
             return Err(format!(
-                "{kind:?} in regency {regency} is for {digest}, but an earlier one is for {before}"
+                "conflicting votes in one leader term: {kind:?} in regency {regency} is for \
+                 {digest}, but an earlier one is for {before}"
             ));
         }
         Ok(Vec::new())
@@ -134,14 +135,17 @@ impl Votes {
         }
         match self.headers.get(&height) {
             Some((of, header)) if *of != view => Err(format!(
-                "PERSIST in view {view} is for header {header}, which belongs to view {of}"
+                "the vote names the wrong view: PERSIST in view {view} is for header {header}, \
+                 which belongs to view {of}"
             )),
             Some((_, header)) if *header == digest => Ok(Vec::new()),
             Some((_, header)) => Err(format!(
-                "PERSIST is for header {digest}, but the stored one is {header}"
+                "the vote does not match the stored block: PERSIST is for header {digest}, \
+                 but the stored one is {header}"
             )),
             None => Err(format!(
-                "PERSIST is for header {digest}, which is not stored"
+                "the vote has no matching block: PERSIST is for header {digest}, \
+                 which is not stored"
             )),
         }
     }
@@ -251,7 +255,7 @@ pub(super) fn fault((context, views): (&Context, &Views), fault: &Fault) -> Look
     let (height, _) = evidence.place();
     let id = evidence.view();
     let view = views.get(id).ok_or_else(|| {
-        let what = format!("evidence from view {id}, which no earlier block started");
+        let what = format!("the log has evidence from view {id}, which no earlier block started");
         (height, what)
     })?;
     let law = Law {

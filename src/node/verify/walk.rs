@@ -375,8 +375,9 @@ impl<'a> Walk<'a> {
         let (height, ours) = (block.header.height, *self.context.founders.chain());
         if block.header.chain != ours {
             let found = block.header.chain;
-            let what =
-                format!("a block of chain {found}, but the genesis file defines chain {ours}");
+            let what = format!(
+                "found a block of chain {found}, but the genesis file defines chain {ours}"
+            );
             self.findings.clear();
             self.findings.at(position, height, what);
             (self.is_foreign, self.compare) = (true, None);
@@ -520,7 +521,7 @@ impl<'a> Walk<'a> {
         let looked = match checks {
             Err(what) => Err(format!("a certificate: {what}")),
             Ok(_) if ballot.kind != Kind::Persist => {
-                Err("a block certificate without PERSIST votes".into())
+                Err("found a block certificate without PERSIST votes, which it requires".into())
             }
             Ok(checks) => match self.votes.header(height) {
                 Some((_, header)) if header == ballot.digest => Ok(checks),
@@ -531,7 +532,9 @@ impl<'a> Walk<'a> {
                 // This certificate is for the block that started a view. The member copied it to a
                 // newer log file, so its block need not precede it.
                 None if self.views.is_opening(&ballot) => Ok(checks),
-                None => Err("a certificate is for a block that is not stored before it".into()),
+                None => Err(
+                    "a certificate is for a block that is not stored before it in the log".into(),
+                ),
             },
         };
         match looked {

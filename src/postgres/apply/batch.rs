@@ -87,7 +87,8 @@ impl Batch {
     ) -> Result<(), Halt> {
         for ((owner, table), rows) in &self.tables {
             let schema = sources.get(owner).and_then(|it| it.schemas.get(table));
-            let lacking = format!("{owner} shared rows of {table} without its schema");
+            let lacking =
+                format!("{owner} shared rows of {table} without its schema (column definitions)");
             let copy = Copy {
                 schema: schema.ok_or_else(|| stop_at(owner, lacking, FILL_AGAIN))?,
                 client,

@@ -132,7 +132,7 @@ async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
         client.batch_execute("ROLLBACK").await?;
         sleep(AGAIN).await;
     }
-    let what = "this database has no copies, or they are not at the end of a block";
+    let what = "this database has no copies of shared tables, or apply is partway through a block";
     let next = format!("let consortium apply catch up; if that does not help, {FILL_AGAIN}");
     Err(Halt::stop(what, next))
 }

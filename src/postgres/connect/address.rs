@@ -234,7 +234,9 @@ fn of_url(rest: &str) -> Result<BTreeMap<String, String>, String> {
 fn of_pairs(mut text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut pairs = BTreeMap::new();
     while !text.trim().is_empty() {
-        let (key, rest) = text.split_once('=').ok_or("a parameter is missing its =")?;
+        let (key, rest) = text
+            .split_once('=')
+            .ok_or("a parameter is missing its = sign; write name=value")?;
         let rest = rest.trim_start();
         let quoted = rest.strip_prefix('\'');
         let (value, rest) = match quoted {
@@ -242,7 +244,9 @@ fn of_pairs(mut text: &str) -> Result<BTreeMap<String, String>, String> {
             None => until(rest, char::is_whitespace),
         };
         let ended = quoted.is_none().then_some("");
-        text = rest.or(ended).ok_or("a quote is not closed")?;
+        text = rest
+            .or(ended)
+            .ok_or("a quote is not closed in the connection string")?;
         pairs.insert(key.trim().into(), value);
     }
     Ok(pairs)

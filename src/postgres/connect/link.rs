@@ -75,7 +75,10 @@ impl Link {
     /// Performs the TLS handshake. The inner error says why TLS could not be negotiated.
     async fn secure(socket: TcpStream, address: &Address) -> Result<Result<Self, String>, Halt> {
         let Ok(name) = ServerName::try_from(address.host().to_owned()) else {
-            return Ok(Err("the host is not a valid name for a certificate".into()));
+            return Ok(Err(
+                "the host is not a valid name for a certificate; use a DNS name or an IP address"
+                    .into(),
+            ));
         };
         let connector = TlsConnector::from(Arc::new(tls::config(address)?));
         let stream = match connector.connect(name, socket).await {

@@ -157,7 +157,8 @@ impl Follower<'_, '_> {
                 let (count, shared) = (0, if lsn < due { u64::MAX } else { changes });
                 if lsn > due {
                     return Err(Halt::stop(
-                        "the replication stream skipped a transaction that is only partly shared",
+                        "the replication stream skipped a transaction that is only partly shared \
+                         on the ledger",
                         COMPARE_AGAIN,
                     ));
                 }

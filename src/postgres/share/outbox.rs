@@ -234,7 +234,8 @@ impl<'a> Outbox<'a> {
     pub(super) async fn set_schema(&mut self, table: &str, schema: Schema) -> Result<(), Halt> {
         let json = serde_json::to_vec(&schema).expect("a schema must serialise to JSON");
         if json.len() + KEY_BYTES_MAX > self.room().min(VALUE_BYTES_MAX) {
-            let what = format!("the columns of {table} do not fit into one operation");
+            let what =
+                format!("the columns of {table} do not fit into one operation on the ledger");
             return Err(Halt::stop(
                 what,
                 "create a publication with fewer columns, and pass it with --publication",
@@ -375,7 +376,7 @@ fn judge(told: &Submitted) -> Result<(), Halt> {
              docs/use/records.md for the limits",
         )),
         Some(_) | None => Err(Halt::passing(
-            "the replication position stored on the ledger has changed",
+            "the replication position stored on the ledger has changed unexpectedly",
         )),
     }
 }

@@ -53,7 +53,7 @@ pub(crate) struct Admitted {
 pub(crate) fn key(rng: &mut Rng) -> [u8; 2] {
     [
         b'k',
-        u8::try_from(rng.below(KEYS)).expect("a key's number must fit in u8"),
+        u8::try_from(rng.below(KEYS)).expect("the index of a key must fit in u8"),
     ]
 }
 

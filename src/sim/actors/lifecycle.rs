@@ -83,7 +83,7 @@ impl Ground {
         } = disk.recover(&root, app);
         let options = self.replica_options(me, identity, now);
         let mut replica = Consortium::new(options, restored, now)
-            .expect("the founders must form a valid first view");
+            .expect("the founding members must form a valid first view");
         self.introduce(&mut replica, now);
         let running = Running::new(replica, app);
         Booted {
@@ -469,7 +469,7 @@ impl World {
             }
             Change::Diverged { ours, .. } => {
                 let what = format!(
-                    "the snapshot of member {index} at height {} differs from the other members'",
+                    "member {index} and other members have different snapshots at height {}",
                     ours.height
                 );
                 self.oracle.breaks("agreement", what);
@@ -492,7 +492,8 @@ impl World {
         }
         let highest = self.counts.regencies;
         if regency > highest + 1 {
-            let what = format!("member {index} skipped from regency {highest} to {regency}");
+            let what =
+                format!("member {index} skipped from regency (leader term) {highest} to {regency}");
             self.oracle.breaks("regencies", what);
         }
         if regency > highest {

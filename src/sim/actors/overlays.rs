@@ -34,7 +34,7 @@ impl Ground {
         }
         assert!(
             out.is_empty(),
-            "a machine must not have outputs before it starts"
+            "a state machine must not emit outputs before it starts"
         );
     }
 
@@ -52,7 +52,7 @@ impl Ground {
         }
         assert!(
             out.is_empty(),
-            "a machine must not have outputs before it starts"
+            "a state machine must not emit outputs before it starts"
         );
         Some(overlay)
     }

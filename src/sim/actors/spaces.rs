@@ -141,7 +141,7 @@ impl Spaces {
     }
 
     fn space(&self, rng: &mut Rng) -> u8 {
-        u8::try_from(rng.below(self.asked.into())).expect("a space's number must fit in u8")
+        u8::try_from(rng.below(self.asked.into())).expect("the index of a key space must fit in u8")
     }
 }
 

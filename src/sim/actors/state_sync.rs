@@ -471,7 +471,8 @@ impl World {
             Output::Emit(_) | Output::Arm { .. } | Output::Cancel(_) => None,
         };
         if let Some(what) = again {
-            let what = format!("newcomer {index} fetched {what} again, although its disk had it");
+            let what =
+                format!("newcomer {index} fetched {what} again, although it was already on disk");
             self.oracle.breaks("resumption", what);
         }
     }

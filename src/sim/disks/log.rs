@@ -298,7 +298,7 @@ impl Disk {
         let durable = self.durable;
         if read.get(..durable) != Some(&self.records[..durable]) {
             let what = format!(
-                "read {} records, which do not match the {durable} synced ones",
+                "the {} records read from the log differ from the {durable} synced records",
                 read.len()
             );
             return Err(Unreadable::Deceived(what));
@@ -367,7 +367,7 @@ impl Disk {
             block: &|height| self.block(height),
             secret: &|view| root.secret(view),
         });
-        let restored = restored.expect("the blocks that start views must have been applied");
+        let restored = restored.expect("each block that starts a view must already be applied");
         Recovered {
             restored,
             app,
@@ -517,7 +517,8 @@ impl Root<'_> {
     fn batch(&self, bytes: &Bytes) -> Verified<CheckedBatch> {
         let bounds = self.genesis.parameters.bounds();
         let decoded = CheckedBatch::decode(bytes.clone(), self.view.chain(), &bounds);
-        let (batch, _) = decoded.expect("a batch in the log must be valid, because it was checked");
+        let (batch, _) =
+            decoded.expect("a batch must be valid, because it was checked before it was logged");
         Verified::vouch(batch)
     }
 }

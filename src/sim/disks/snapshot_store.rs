@@ -118,7 +118,7 @@ impl Snapshot {
         let register = Some(content.register);
         let ledger = Ledger::restore(root.genesis, content.parts, register, content.memory);
         (
-            ledger.expect("a snapshot of a valid ledger must restore"),
+            ledger.expect("restoring a snapshot of a valid ledger must succeed"),
             app,
         )
     }
@@ -257,7 +257,7 @@ impl SnapshotStore {
         }
         assert!(
             self.floor <= self.base,
-            "the blocks above the snapshot that recovery starts from must be retained"
+            "recovery starts from a snapshot, so all later blocks must be retained"
         );
     }
 

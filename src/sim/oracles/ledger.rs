@@ -410,7 +410,7 @@ impl Oracle {
                     );
                 }
                 if executed.height != height {
-                    return Err("its result names a different block");
+                    return Err("the transaction's result names a different block");
                 }
                 self.executed.insert(name, executed.clone());
                 Ok(())
@@ -429,7 +429,7 @@ impl Oracle {
             Verdict::Expired => match self.expiries.get(&name) {
                 Some(expiry) if (height..=most).contains(expiry) => Err("it expired too early"),
                 Some(_) => Ok(()),
-                None => Err("it expired but was never submitted"),
+                None => Err("a transaction was reported as expired but was never submitted"),
             },
             Verdict::NotListed => Err(
                 "the transaction was rejected because its client is not registered, but this \
@@ -481,7 +481,8 @@ impl Oracle {
         let height = ballot.height;
         let is_sample = height.0.is_multiple_of(SAMPLE);
         let Some(view) = self.views.get(&ballot.view) else {
-            let what = format!("member {member} has a certificate of an unknown view at {height}");
+            let what =
+                format!("member {member} has a certificate of an unknown view at height {height}");
             return self.breaks("certificate", what);
         };
         // The oracle computes the quorum itself, so that a bug in the code under test cannot hide.
@@ -503,7 +504,7 @@ impl Oracle {
             Some(block) if block.digest == ballot.digest => {}
             _ => self.breaks(
                 "certificate",
-                format!("member {member} certified a wrong block at {height}"),
+                format!("member {member} certified a wrong block at height {height}"),
             ),
         }
         self.certified = self.certified.max(height);

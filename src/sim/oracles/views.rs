@@ -39,9 +39,9 @@ impl World {
         certificate: Option<Certificate>,
     ) -> Result<(), String> {
         let opening = view.opening();
-        let block = block.ok_or("the block that opened it is missing")?;
+        let block = block.ok_or("the block that started this view is missing")?;
         let (header, Body::Reconfiguration(body)) = (block.header, block.body) else {
-            return Err("the block that opened it is not a reconfiguration".into());
+            return Err("the block that started this view is not a reconfiguration".into());
         };
         let before = view.id().0.checked_sub(1).map(ViewId);
         let before = before.and_then(|id| self.oracle.view_of(id));
@@ -55,14 +55,14 @@ impl World {
         let certificate = certificate.ok_or("its certificate is missing")?;
         let ballot = (certificate.ballot.height, certificate.ballot.digest);
         if ballot != (opening.height, opening.digest) {
-            return Err("its certificate is for a different block".into());
+            return Err("the view's certificate is for a different block".into());
         }
         let signers: BTreeSet<_> = certificate.signers.iter().collect();
         let needed = quorum(before.seats().len());
         let verifier = &self.ground.verifier;
         if signers.len() < needed || certificate.verify(before, verifier).is_err() {
             return Err(format!(
-                "the previous view did not certify it (signers: {signers:?})"
+                "the previous committee did not certify this view (signers: {signers:?})"
             ));
         }
         self.oracle.judge_answer(before.id(), &body)?;
@@ -123,7 +123,10 @@ impl World {
         let faulty = (seats & self.suspects()).count_ones() as usize;
         let n = view.seats().len();
         if 2 * quorum(n) <= n + faulty {
-            let what = format!("view {}: {faulty} of {n} seats are faulty", view.id());
+            let what = format!(
+                "view {}: {faulty} of {n} committee members are faulty",
+                view.id()
+            );
             self.breaks("quorums", what);
         }
     }

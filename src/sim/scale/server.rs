@@ -164,7 +164,10 @@ impl Server {
 
     fn synced(&mut self, upto: usize, around: &mut Surroundings) {
         let is_durable = self.disk.synced(upto);
-        assert!(is_durable, "a sync must not fail in a scale experiment");
+        assert!(
+            is_durable,
+            "a disk sync must not fail in a scale experiment"
+        );
         self.running.syncs = false;
         let mut leaving = Vec::new();
         self.running.release(&self.disk, &mut leaving);
@@ -278,7 +281,7 @@ impl Server {
         let place = open.position(|(_, request)| request.submission.1.digest == *group);
         let (_, request) = self
             .open
-            .remove(place.expect("a rejected request must be among the member's unanswered ones"));
+            .remove(place.expect("a member must reject only requests that are still pending"));
         self.charge(Work::Answer, around);
         around.tally.refusals += 1;
         let rest_ms = match denied {

@@ -69,7 +69,7 @@ impl Partition {
         let whole = |groups: Vec<u8>| {
             groups
                 .try_into()
-                .expect("a partition must include every machine")
+                .expect("a network partition must include every machine")
         };
         grown.into_iter().map(whole).map(Self).collect()
     }
@@ -89,7 +89,7 @@ impl Partition {
                 names.push(*group);
                 names.len() - 1
             });
-            *group = u8::try_from(name).expect("the number of a partition's side must fit in u8");
+            *group = u8::try_from(name).expect("a network partition must have at most 256 sides");
         }
         Self(groups)
     }
@@ -159,7 +159,8 @@ impl Space {
         let digit = |rest: &mut u64, base: u64| {
             let digit = *rest % base;
             *rest /= base;
-            usize::try_from(digit).expect("a digit of a scenario's number must fit in usize")
+            usize::try_from(digit)
+                .expect("an index decoded from the scenario number must fit in usize")
         };
         let mut rest = number;
         let doubled = digit(&mut rest, stage::SEATS as u64);

@@ -276,7 +276,7 @@ fn work(ordered: Height) -> Work {
 fn secret(seat: usize) -> SecretKey {
     let seed = Digest::of(
         Domain::Audit,
-        &[u8::try_from(seat).expect("the committee size must be small")],
+        &[u8::try_from(seat).expect("a committee index must fit in u8")],
     );
     SecretKey::simulated(seed.0, Digest::ZERO)
 }

@@ -257,7 +257,7 @@ pub(crate) fn draw_newcomers(options: &Options, count: usize) -> BTreeMap<usize,
 /// Creates the strategy of `kind` for member `n`.
 pub(crate) fn cast(kind: VillainKind, seed: u64, n: usize) -> Box<dyn Villain> {
     let made = every_kind().find(|(name, _)| *name == kind.0);
-    let (_, make) = made.expect("every Byzantine strategy must be in one of the tables");
+    let (_, make) = made.expect("every Byzantine strategy must be registered under its name");
     make(Rng::new(seed, 100 + n as u64))
 }
 

@@ -77,7 +77,8 @@ impl Garbler {
                 let next = regency.next();
                 let none = (Height(0), digest);
                 let data = tools.stop_data(next, none, u64::MAX, claims.collect());
-                let data = data.expect("the claims must be sorted and from an earlier leader term");
+                let data = data
+                    .expect("the reported votes must be sorted and from an earlier leader term");
                 Message::Order(fsm::Message::StopData(data, Vec::new()))
             }
         }

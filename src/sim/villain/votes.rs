@@ -194,9 +194,9 @@ pub(super) struct Forger {
 impl Forger {
     fn forged(&self, tools: &mut Toolbox<'_>, vote: &Vote) -> Vec<Message> {
         let seats =
-            u64::try_from(tools.view.seats().len()).expect("the committee size must be small");
+            u64::try_from(tools.view.seats().len()).expect("the committee size must fit in u64");
         let seat =
-            Seat(u16::try_from(tools.rng.below(seats)).expect("the committee size must be small"));
+            Seat(u16::try_from(tools.rng.below(seats)).expect("a committee index must fit in u16"));
         let in_name = Vote { seat, ..*vote };
         // Forge two votes. One has the contents of our vote with another member's signature. The
         // other has the contents of that member's vote with our signature.

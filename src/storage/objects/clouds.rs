@@ -187,7 +187,10 @@ fn azure(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore
     let is_named = builder.get_config_value(&Azure::AccountName).is_some();
     if !is_emulated && !is_named && !address.contains('@') {
         let next = "set AZURE_STORAGE_ACCOUNT_NAME, or AZURE_STORAGE_CONNECTION_STRING";
-        return Err(wrong(Refusal::lasting("no storage account is set", next)));
+        return Err(wrong(Refusal::lasting(
+            "no storage account is set for Azure",
+            next,
+        )));
     }
     let asked = Transport::new(permission, Peer::Credentials);
     let asked = builder.clone().with_http_connector(asked).build()?;

@@ -54,7 +54,11 @@ pub fn remove_tables(dir: &Path) -> io::Result<usize> {
         // Mark the tables as damaged before deleting them. After a power loss, an engine might
         // otherwise open the partly deleted files. Continue even if the mark cannot be written,
         // because the disk may be full and deleting frees space.
-        note(dir, "the removal of the tables was interrupted").ok();
+        note(
+            dir,
+            "the removal of the tables was interrupted, so the database is incomplete",
+        )
+        .ok();
     }
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

@@ -29,7 +29,7 @@ pub(super) fn check(
         Ok(text) => {
             let marker = Marker::parse(&text).ok_or_else(|| TableError::Damaged {
                 place: path.display().to_string(),
-                what: "the marker does not match its checksum".into(),
+                what: "the marker file does not match its checksum".into(),
             })?;
             marker.admit(dir, engine, version)?
         }
@@ -76,7 +76,7 @@ pub(super) fn read(dir: &Path) -> Result<Option<String>, TableError> {
         Some(marker) => Ok(Some(marker.engine)),
         None => Err(TableError::Damaged {
             place: path.display().to_string(),
-            what: "the marker does not match its checksum".into(),
+            what: "the marker file does not match its checksum".into(),
         }),
     }
 }

@@ -21,7 +21,7 @@ const STRETCH_BYTES: usize = 64 * 1024;
 const SEALED_BYTES_MAX: u64 = 4 << 30;
 
 /// The description of a file that is not listed in the seal.
-const UNSEALED: &str = "the file was not there when the tables were closed";
+const UNSEALED: &str = "the file was not there when the tables were closed, so it has no checksum";
 
 /// The size and checksums of one file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -87,7 +87,9 @@ fn check_copy(dir: &Path, engine: &str) -> Option<String> {
     match panic::catch_unwind(AssertUnwindSafe(check)) {
         Ok(Ok(_rows)) => None,
         Ok(Err(error)) => Some(error.to_string()),
-        Err(_) => Some(format!("engine '{engine}' panicked while reading it")),
+        Err(_) => Some(format!(
+            "engine '{engine}' panicked while reading the database"
+        )),
     }
 }
 

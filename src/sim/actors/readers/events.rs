@@ -41,7 +41,10 @@ impl Readers {
         match self.verify_and_deliver(world, batch) {
             Ok(()) => {}
             Err(_) if is_liar => world.count("false events rejected"),
-            Err(error) => world.breaks("events", format!("a true event was rejected: {error}")),
+            Err(error) => world.breaks(
+                "events",
+                format!("a client rejected a genuine event: {error}"),
+            ),
         }
         self.delivered > before
     }
@@ -60,7 +63,7 @@ impl Readers {
         let mut chain = self
             .rules
             .proved()
-            .expect("the client's rules must include a genesis document");
+            .expect("the client's verification rules must include a genesis document");
         let known = chain.newest().view.id().0 as usize;
         let new = steps.get(known..).unwrap_or_default();
         let walked = chain.walk(new, &Verifier::ed25519());
@@ -87,7 +90,10 @@ impl Readers {
     pub(super) fn deliver(&mut self, world: &mut World, event: &DetailedEvent) {
         let expected = self.history.events.get(self.delivered);
         if expected.is_none_or(|(_, expected)| expected != event) {
-            let what = format!("a follower accepted a false event {}", self.delivered);
+            let what = format!(
+                "an event subscriber accepted a false event {}",
+                self.delivered
+            );
             world.breaks("events", what);
         }
         self.delivered += 1;

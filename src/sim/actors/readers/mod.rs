@@ -48,7 +48,7 @@ pub(crate) struct Readers {
 impl Readers {
     /// Creates the clients of a ledger in which the member with the index `liar` lies.
     pub(crate) fn new(genesis: &Genesis, liar: usize, rng: Rng) -> Self {
-        let rules = Rules::of(genesis).expect("the founders must form a valid first view");
+        let rules = Rules::of(genesis).expect("the founding members must form a valid first view");
         Self {
             history: History::new(genesis),
             liar: Liar::new(liar),
@@ -106,7 +106,7 @@ impl World {
         }
         let (delivered, total) = (readers.delivered, readers.history.events.len());
         if delivered != total && self.goes_on() {
-            let what = format!("the follower received only {delivered} of {total} events");
+            let what = format!("the event subscriber received only {delivered} of {total} events");
             self.oracle.breaks("events", what);
         }
         self.readers = Some(readers);

@@ -60,7 +60,10 @@ impl Readers {
             }
             match verify(response) {
                 Ok(value) => drop(freshest.add(value)),
-                Err(error) => world.breaks("read", format!("a true proof was rejected: {error}")),
+                Err(error) => world.breaks(
+                    "read",
+                    format!("a client rejected a genuine proof: {error}"),
+                ),
             }
         }
         if let Some(read) = freshest.into_newest() {
