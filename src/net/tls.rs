@@ -30,7 +30,7 @@ use zeroize::Zeroizing;
 use super::{Lane, NetError, Refusal};
 use crate::crypto::{Digest, PublicKey, SecretKey};
 
-/// The version of the framing protocol. Ends with different versions cannot connect.
+/// The version of the framing protocol. Peers with different versions cannot connect.
 const WIRE_VERSION: u8 = 1;
 
 /// An overlay's name is truncated to this length, because an ALPN name has at most 255 bytes.

@@ -166,7 +166,7 @@ fn one_liar_changes_nothing() {
     assert_eq!(hearer.behind(100), None, "the next view has just begun");
     hearer.pass(1_000, 100);
     let why = hearer.behind(100).expect("they are past ours");
-    assert!(why.contains("past view 0"), "{why}");
+    assert!(why.contains("a view after view 0"), "{why}");
     hearer.view = view(9, 4);
     assert_eq!(hearer.behind(100), None);
 }
