@@ -2,12 +2,12 @@
 //!
 //! A page can point its own domain name at 127.0.0.1 (DNS rebinding). The browser then treats the
 //! member as part of the page's site, but it still sends the page's domain in the `Host` header. So
-//! the server accepts only hosts that a stranger cannot register: IP addresses, names without a
-//! dot, and the names in the `api_hosts` setting.
+//! the server accepts only hosts that a stranger cannot register: IP addresses, names without a dot
+//! (such as `localhost`), and the names in the `api_hosts` setting.
 //!
-//! Without rebinding, a page cannot read responses, but it can still send a write. The server
-//! therefore also checks the `Origin` header of a write. If the header is present, it must name the
-//! member itself or an origin that the operator has allowed.
+//! A page that does not use rebinding cannot read the member's responses, but it can still send a
+//! write. The server therefore also checks the `Origin` header of a write. If that header is
+//! present, it must name the member itself or an origin that the operator has allowed.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -26,8 +26,8 @@ const SHOWN_CHARS_MAX: usize = 80;
 /// The host names under which a member may be reached.
 #[derive(Debug, Default)]
 pub(crate) struct AllowedHosts {
-    /// The `api_hosts` setting. If the setting is absent, a request that fails the host check is
-    /// logged but still served.
+    /// The host names from the `api_hosts` setting. If the setting is absent, a request with an
+    /// unexpected `Host` or `Origin` header is logged but still served.
     names: Option<Vec<String>>,
     warned: Mutex<BTreeSet<String>>,
 }
@@ -84,8 +84,9 @@ impl AllowedHosts {
         })
     }
 
-    /// Returns whether a web page from `origin` may send writes. The `Host` check accepts any IP
-    /// address, but this check does not, because anybody can serve a page from an IP address.
+    /// Returns whether a web page from `origin` may send writes. Any IP address is allowed in the
+    /// `Host` header. An origin, however, is not trusted merely because it is an IP address, since
+    /// anybody can serve a page from one.
     fn allows_origin(&self, origin: &HeaderValue, host: Option<&HeaderValue>) -> bool {
         let origin = origin.to_str().ok().and_then(|it| it.split_once("://"));
         origin.is_some_and(|(_, authority)| {

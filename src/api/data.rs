@@ -148,8 +148,8 @@ pub struct Submitted {
     /// The stage that the transaction has reached: ordered, executed or durable.
     pub persistence: Wait,
     /// The certificate of the transaction's block or of a later block, or `None` until the
-    /// transaction is durable. Inside [`Answers`], this field is always `None`, because
-    /// [`Answers::certificate`] covers all the transactions.
+    /// transaction is durable. In a response to several transactions ([`Answers`]), this field is
+    /// always `None`, and they all share the one certificate in [`Answers::certificate`].
     pub certificate: Option<Certificate>,
     /// The member's signature over the result, or `None` until the transaction has executed.
     pub reply: Option<Reply>,
@@ -157,7 +157,8 @@ pub struct Submitted {
 
 /// A member's signed statement of a transaction's result.
 ///
-/// Matching replies from f + 1 members prove the result, because at least one of them is correct.
+/// Matching replies from f + 1 members prove the result, because at least one of those members is
+/// not faulty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply {
     /// The member that signed.
@@ -508,8 +509,8 @@ pub struct FaultEntry {
 /// The maximum number of views (epochs) in one response to `GET /v1/views`.
 pub const PAGE_VIEWS_MAX: u32 = 100;
 
-/// One page of the history of views (epochs). The whole history leads from the genesis file to the
-/// current committee.
+/// One page of the history of views (epochs). Taken together, all pages list every committee from
+/// the founders in the genesis file to the current committee.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Views {
     /// The newest view that the member can prove.
@@ -518,7 +519,7 @@ pub struct Views {
     pub views: Vec<ViewEntry>,
 }
 
-/// A view (epoch), with a proof that can be verified with the previous view's committee keys.
+/// A view (epoch), with the proof that the previous view's committee approved it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ViewEntry {
     /// The number of the view.
@@ -596,7 +597,8 @@ pub struct BallotEntry {
     pub kind: String,
     /// A description of the change, including the proposed value.
     pub what: String,
-    /// The member that the ballot concerns. If it admits a member, this is the new member.
+    /// The member that the ballot concerns. For a ballot on admitting a member, this is the
+    /// candidate.
     pub member: Option<MemberId>,
     /// The name that the new member chose.
     pub name: Option<String>,

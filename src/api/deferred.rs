@@ -22,7 +22,8 @@ const IS_JSON: &str = "a response should serialize to JSON";
 /// [`ProvedAnswers`] in which some results have not been loaded yet.
 pub struct DeferredAnswers {
     pub(crate) answers: ProvedAnswers,
-    /// Futures that load the missing results, by the transaction's position in the request.
+    /// Futures that load the missing results. Each map key is the position of a transaction in the
+    /// request.
     pub(crate) results: BTreeMap<usize, Answer<'static, Outcome>>,
 }
 

@@ -17,8 +17,8 @@ use crate::crypto::{Digest, PublicKey};
 /// The maximum length of `MEMBER/CLIENT`: two names of 64 bytes and a slash.
 const NAME_BYTES_MAX: usize = 129;
 
-/// An executed transaction with its time, its signer's name, and the application key that it acts
-/// on.
+/// An executed transaction with its block time, its signer's name, and the key that it reads or
+/// writes in the application's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DetailedEvent {

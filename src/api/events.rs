@@ -1,14 +1,14 @@
 //! `GET /v1/events`: streams executed transactions as server-sent events.
 //!
-//! The format is that of `EventSource` in the HTML standard. The ID of a message is the event's
-//! sequence, so a client can resume at any member with `Last-Event-ID`. A filtered stream reports
-//! skipped events with a message that has only an ID, which advances an `EventSource` without
-//! firing an event.
+//! The stream has the format that the HTML standard defines for `EventSource`. The ID of a message
+//! is the event's sequence number, so a client can resume at any member with `Last-Event-ID`. When
+//! a filter skips events, the stream sends a message that has only an ID. An `EventSource` then
+//! updates its last event ID without firing an event.
 //!
 //! Invariants:
-//! - The IDs cover all sequences in order, without gaps.
-//! - The next event is requested from the host only after the client has accepted the previous
-//!   chunk, so a slow client cannot make events pile up in memory.
+//! - Events are delivered or reported as skipped in sequence order, without gaps.
+//! - The server reads the next event from the member only after the client has accepted the
+//!   previous chunk, so a slow client cannot make events pile up in memory.
 //! - When the server ends a stream, it first sends an `error` event that says why.
 
 use std::convert::Infallible;
@@ -36,7 +36,8 @@ use super::slots::{Caller, Slot};
 use crate::blocks::{Chance, WithChance};
 use crate::crypto::Digest;
 
-/// Events that are ready at once are combined into chunks of about this size.
+/// If several events are ready at the same time, they are sent together in chunks of about this
+/// size.
 const PIECE_BYTES: usize = 16 << 10;
 /// The first chunk. It shows that the stream is open and sets a browser's reconnection delay.
 const OPENING: &str = "retry: 1000\n\n";
@@ -113,8 +114,9 @@ async fn open(
 
 /// Returns the error response for a stream that cannot be opened.
 ///
-/// An `EventSource` reconnects when a 200 response ends, but gives up permanently after any other
-/// status. A temporary error is therefore sent to it as a short stream with status 200.
+/// A browser's `EventSource` reconnects when a 200 response ends, but gives up permanently after
+/// any other status. To make such a client retry after a temporary error, the server responds with
+/// status 200 and a short stream that contains the error.
 pub(super) fn refuse(headers: &HeaderMap, problem: Problem) -> Response {
     match wants_stream(headers) && problem.passes() {
         true => (HEADERS, come_again(&problem)).into_response(),

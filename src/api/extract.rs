@@ -20,8 +20,8 @@ use super::problem::Problem;
 use crate::blocks::SignedGroup;
 use crate::crypto::{Digest, PublicKey, Signature};
 
-/// The size of the fields that a signed group of transactions (`SignedGroup`) has besides the
-/// transactions: the client's key, a length and the signature.
+/// The number of bytes that a signed group of transactions (`SignedGroup`) needs in addition to the
+/// transactions. These bytes hold the client's key, a length and the signature.
 pub(super) const GROUP_FRAME_BYTES: usize = 32 + 8 + 64;
 
 /// Extracts the query parameters.
@@ -30,8 +30,9 @@ pub(super) struct Ask<T>(pub(super) T);
 impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Ask<T> {
     type Rejection = Problem;
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        // Reject invalid UTF-8 here. The parser would replace it with U+FFFD, and we would then
-        // read the wrong key.
+        // Reject invalid UTF-8 here. Without this check, the query parser would replace the invalid
+        // bytes with U+FFFD, and the member would look up a different key than the client asked
+        // for.
         let raw = parts.uri.query().unwrap_or_default();
         if percent_encoding::percent_decode_str(raw)
             .decode_utf8()

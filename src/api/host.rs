@@ -27,8 +27,8 @@ use crate::crypto::PublicKey;
 
 /// The future that a [`Host`] method returns.
 ///
-/// The server may drop it at any await point. Dropping it must not cancel a submission that is
-/// already in progress.
+/// The server may drop the future at any await point. A transaction that was already submitted must
+/// still be processed after that.
 pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, Refusal>> + Send + 'a>>;
 
 /// A stream of executed transactions in ledger order, without gaps.
@@ -46,8 +46,9 @@ pub type ChosenEvents = Pin<Box<dyn Stream<Item = Result<Chosen, Refusal>> + Sen
 
 /// The operations that the HTTP server needs from a running member.
 ///
-/// The server enforces timeouts by dropping the returned futures, which must not block their
-/// thread. A method that must "respond from memory" must not wait for the disk or the network.
+/// The returned futures must not block their thread, because the server enforces timeouts by
+/// dropping them. If a method's documentation says "must respond from memory", the method must not
+/// wait for the disk or the network.
 pub trait Host: Send + Sync + 'static {
     /// Returns the facts that do not change while the member runs.
     fn about(&self) -> About;
@@ -228,8 +229,9 @@ pub trait Host: Send + Sync + 'static {
     /// Returns the reason why this member's state may be out of date, or `None` if the state is
     /// current. Must respond from memory.
     ///
-    /// While the state may be out of date, the server serves only certified reads. It also does not
-    /// report an unknown transaction as missing.
+    /// While the state may be out of date, the server responds with 503 to reads of the latest
+    /// state, unless they ask for a proof. A lookup of an unknown transaction also gets 503 instead
+    /// of 404, because the transaction may be in a block that this member lacks.
     fn behind(&self) -> Option<String> {
         None
     }
@@ -250,7 +252,7 @@ pub trait Host: Send + Sync + 'static {
     fn membership(&self, history: bool) -> Answer<'_, Membership>;
 
     /// Returns up to `limit` views (epochs) with their proofs, starting at the view `from`. The
-    /// page may be shorter, but it must not be empty if views remain.
+    /// host may return fewer views than requested, but must return at least one if any remain.
     fn views(&self, from: ViewId, limit: u32) -> Answer<'_, Views>;
 
     /// Returns the member's snapshots and how much of the ledger it retains.

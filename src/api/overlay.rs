@@ -1,8 +1,11 @@
 //! `/v1/overlay` and `/v1/overlay/events`: the state of the gossip overlay, and user events.
 //!
 //! A *user event* is a short message that an operator broadcasts to all members, outside the
-//! ledger. These responses are one member's own observations. Only the accusations are signed, and
-//! no response contains a secret key.
+//! ledger.
+//!
+//! The responses of both routes are one member's own observations, and a client cannot verify them.
+//! The exception is an *accusation*, in which a member signs that a peer did not respond. No
+//! response contains a secret key.
 
 use std::collections::BTreeMap;
 
@@ -46,7 +49,7 @@ pub struct KeyEntry {
     pub id: String,
     /// The number of datagrams encrypted since the key was installed or the member started.
     pub encrypted: u64,
-    /// The number of datagrams decrypted in the same period.
+    /// The number of datagrams decrypted since the key was installed or the member started.
     pub decrypted: u64,
 }
 

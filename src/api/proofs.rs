@@ -1,7 +1,7 @@
 //! `GET /v1/proofs`: proves the values of many keys with one certificate.
 //!
-//! The Merkle paths are in the order of the requested keys. A response may cover only the first
-//! keys, but it covers at least one.
+//! A response has one Merkle path per key, in the order of the request. If not all paths fit, the
+//! response omits the keys at the end of the request. It always proves at least the first key.
 
 use axum::Json;
 use axum::extract::State;
@@ -19,8 +19,8 @@ use crate::committee::Certificate;
 /// The maximum number of keys in one request.
 pub const PROOFS_KEYS_MAX: usize = 256;
 
-/// Proofs of several keys in the same state. They share a header, its certificate, and the history
-/// of committees that is needed to verify the certificate.
+/// Proofs of several keys in the same state. The proofs share one block header, its certificate,
+/// and the committee history with which a client verifies that certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StateProofs {

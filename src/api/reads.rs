@@ -162,8 +162,8 @@ pub(super) async fn transaction(
     let mut found = ask().await;
     if was_behind && matches!(&found, Err(problem) if problem.status == 404) {
         // Catch up before responding with 404, because the transaction may be in a block that this
-        // member lacks. After a wrong 404, the client might submit the operation as a new
-        // transaction, and the operation would execute twice.
+        // member lacks. If the member wrongly responded with 404, the client might submit the
+        // operation as a new transaction, and the operation would execute twice.
         level(&door).await?;
         found = ask().await;
     }

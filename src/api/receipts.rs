@@ -22,8 +22,8 @@ use crate::crypto::Digest;
 /// The maximum number of events that one request may ask to have proved.
 pub(crate) const RECEIPTS_MAX: usize = 1024;
 
-/// A proof that links events to a certified header. It may cover only a prefix of the requested
-/// events, but always covers the first one.
+/// A Merkle proof that links events to a certified header. It proves the first requested event and
+/// possibly more, in order. The events at the end of the request may be left out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct EventProof {

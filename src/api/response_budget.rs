@@ -1,11 +1,12 @@
 //! Bounds the memory of large responses that clients have not read yet.
 //!
 //! A request of a few bytes can ask for a block or a list of several megabytes, and the response
-//! stays in memory until the client has read it. Large responses therefore share one budget. Only
-//! reads count against the budget, because a client can simply repeat a rejected read.
+//! stays in memory until the client has read it. Large responses therefore share one memory budget,
+//! and a response that does not fit is replaced by an error. The budget applies only to read
+//! requests, because a client can safely repeat those.
 //!
 //! Half of the budget is reserved for callers that have no large response in progress, so one
-//! caller that reads slowly cannot lock the others out.
+//! caller that reads slowly cannot lock other callers out.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -21,8 +22,9 @@ use super::slots::Caller;
 
 /// The maximum total size of the large responses that clients have not read yet.
 const BUDGET_BYTES: u64 = 64 << 20;
-/// The part of the budget that is open to callers with a large response already in progress. Such a
-/// caller gets another large response only if the total for all callers stays within this size.
+/// A caller that is already receiving a large response gets another one only if the large responses
+/// of all callers together stay within this size. The rest of the memory budget is reserved for the
+/// other callers.
 const SHARED_BYTES: u64 = BUDGET_BYTES / 2;
 /// Responses up to this size do not count against the memory budget. The connection limit already
 /// bounds their total size.

@@ -240,9 +240,9 @@ async fn connection(
 async fn turn_away(mut stream: TcpStream, _place: OwnedSemaphorePermit, most: usize) {
     let problem = Problem::too_many_connections(most);
     let told = async {
-        // Read and discard the request. A client ignores a response that arrives before it has sent
-        // its request, and closing a socket with unread data would reset the connection before the
-        // client has read the response.
+        // Read and discard the request before responding, for two reasons. A client ignores a
+        // response that arrives before it has sent its request. Also, closing a socket with unread
+        // data resets the connection, so the client might never see the response.
         let mut dropped = [0; 4096];
         let count = stream.read(&mut dropped).await?;
         if count == 0 {

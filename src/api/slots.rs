@@ -1,9 +1,10 @@
-//! Shares a fixed number of connections or event streams fairly between callers.
+//! Shares a fixed number of connections or event streams fairly between callers. Each connection or
+//! stream occupies one *slot*.
 //!
-//! A fixed quota for each address would throttle a reverse proxy, whose clients all arrive from one
-//! address. Instead, a caller may take every free slot. When no slot is free, the caller with the
-//! most slots loses its newest one to the requesting caller. This continues until the two have
-//! equal shares.
+//! A fixed quota for each IP address would throttle a reverse proxy, whose clients all arrive from
+//! one address. Instead, a caller may take every free slot. When a request finds no free slot, it
+//! gets the newest slot of the caller that has the most. A caller can take slots in this way only
+//! until the two callers have equal shares.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};

@@ -92,8 +92,8 @@ pub enum BootstrapStage {
     Open,
     /// Fetching and verifying the history of committees.
     Walk,
-    /// Asking the newest committee to sign its latest certified block, to prove that the block is
-    /// recent.
+    /// Asking the members of the newest committee to sign their latest certified block together
+    /// with a random nonce. The nonce proves that their responses are recent.
     Anchor,
     /// Fetching the checkpoint block.
     Checkpoint,

@@ -186,8 +186,9 @@ impl Reconfiguration {
         check_distinct("member", self.members.iter().map(|member| member.identity))?;
         let keys = self.seats.iter().filter_map(|seat| seat.fresh.as_ref());
         let identities = self.members.iter().map(|member| member.identity);
-        // Check for duplicates across identity keys and consensus keys together. This ensures that
-        // no identity key is used for voting and that no two committee members share a key.
+        // Look for duplicates in one combined list of identity keys and consensus keys. This
+        // ensures that no identity key is used for voting and that no two committee members share a
+        // key.
         check_distinct("key", identities.chain(keys.map(|proof| proof.key)))
     }
 }

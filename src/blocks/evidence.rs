@@ -234,9 +234,9 @@ fn is_twice(a: &Vote, b: &Vote) -> bool {
 /// member's earlier commit vote (ACCEPT), which proves that it held the lock.
 pub fn forgets(vote: &Vote, data: &StopData) -> bool {
     let ballot = vote.ballot;
-    // `base` is the height of the member's latest block certificate, and locks up to that height
-    // need not be reported. Above it, the member may report a decision or a later lock in place of
-    // this lock.
+    // A member's report to a new leader (STOP-DATA) must list its locks only above `base`, the
+    // height of its latest block certificate. A report that omits this lock is still valid if it
+    // lists a decision or a later lock for the same height.
     let is_due = vote.seat == data.seat
         && ballot.kind == Kind::Accept
         && ballot.view == data.view

@@ -159,8 +159,8 @@ impl Bounds {
 
 impl Parameters {
     /// Returns the recommended parameters for a new ledger. They differ from
-    /// [`Parameters::default`], which cannot change because existing genesis documents rely on it
-    /// for omitted fields.
+    /// [`Parameters::default`], which supplies the fields that a genesis document omits. Changing
+    /// those defaults would change the meaning of existing documents.
     pub fn of_new_ledgers() -> Self {
         Self {
             // Members remember each transaction until it expires, and clients choose an expiry of
@@ -172,9 +172,9 @@ impl Parameters {
         }
     }
 
-    /// Returns the maximum number of members that this ledger's consensus engines support, if they
-    /// support fewer than the general limit. The ledger enforces this maximum. With more members,
-    /// the engine could never order another reconfiguration block.
+    /// Returns the maximum number of members that this ledger's consensus engines support, or
+    /// `None` if only the general limit applies. The ledger admits no members beyond this maximum.
+    /// If it did, the engine could never order another reconfiguration block.
     pub(crate) fn members_max(&self) -> Option<usize> {
         let bounds = [
             (&self.committee_engine, LEADERLESS_MEMBERS_MAX),
@@ -228,8 +228,8 @@ pub struct Genesis {
     pub parameters: Parameters,
     /// The members of view 0, in committee order.
     pub founders: Vec<Founder>,
-    /// If this ledger replaces one that permanently lost its quorum, the old ledger whose state it
-    /// inherits.
+    /// The old ledger whose state this ledger inherits. It is set only if this ledger replaces one
+    /// that permanently lost its quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub successor_of: Option<Predecessor>,
 }

@@ -48,8 +48,8 @@ pub struct Header {
     pub body: Digest,
     /// The state of the receipt log after this block.
     pub receipts: ReceiptRoot,
-    /// The root of the application's authenticated map. It is present only in blocks that get their
-    /// own certificate, and only if the application has such a map.
+    /// The Merkle root of the application's state. It is present only if the committee signs this
+    /// header directly, and only if the application keeps its state in a Merkle map.
     pub state: Option<Digest>,
     /// The block time in microseconds since the Unix epoch. It strictly increases along the chain.
     pub timestamp_us: u64,

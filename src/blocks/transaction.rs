@@ -38,8 +38,8 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Returns the digest of the operation. If a sequence number is reused, the digest
-    /// distinguishes a retry from a conflict.
+    /// Returns the digest of the operation. If a client reuses a sequence number, the same digest
+    /// means a retry, and a different digest means a conflicting transaction.
     pub fn digest(&self) -> Digest {
         Digest::of(Domain::Operation, &self.operation)
     }
@@ -116,8 +116,8 @@ impl SignedGroup {
         Digest::of(Domain::Group, &self.bytes)
     }
 
-    /// Returns the client's signature over these transactions, as a check that the caller must
-    /// verify. `chain` is the ledger's chain ID.
+    /// Returns the client's signature over these transactions as a [`Check`], which the caller must
+    /// still verify. `chain` is the ledger's chain ID.
     pub fn check(&self, chain: &Digest) -> Check {
         self.check_of(chain, &self.digest())
     }

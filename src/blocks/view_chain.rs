@@ -232,7 +232,8 @@ impl ViewChain {
         self.members_count
     }
 
-    /// Returns the number of signatures verified by successful walks.
+    /// Returns the total number of signatures that successful calls to [`ViewChain::walk`] have
+    /// verified.
     pub fn signatures(&self) -> u64 {
         self.signatures
     }

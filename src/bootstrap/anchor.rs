@@ -24,9 +24,9 @@ use crate::mutants::{self, Mutant};
 const PATIENCE: Span = Span::from_ms(1_000);
 /// The maximum number of times that the timeout doubles.
 const DOUBLINGS_MAX: u32 = 5;
-/// The interval at which the request for a recent block is resent within one attempt. A committee
-/// member waits a minimum time between two responses to the same joining member, so this interval
-/// is longer than that time.
+/// The interval at which the request for a recent block is resent within one attempt. Committee
+/// members rate-limit their responses to each joining member, so this interval is chosen to be
+/// longer than their minimum time between responses.
 const AGAIN: Span = Span::from_ms(300);
 
 /// One attempt to have a quorum of the committee report their latest certified blocks.
@@ -136,8 +136,8 @@ impl Bootstrap {
         self.begin_find(now, highest, out);
     }
 
-    /// Returns the number of responses needed for a quorum. We count as one of the quorum if we are
-    /// on the committee and still have our consensus key.
+    /// Returns how many other committee members must respond to form a quorum. That is one fewer
+    /// than the quorum if we are on the committee ourselves and still have our consensus key.
     fn anchors_needed(&self) -> usize {
         let view = &self.chain.newest().view;
         let seat = view.seat_of(&self.options.me);

@@ -23,8 +23,8 @@ const AGAIN: Span = Span::from_ms(400);
 /// How long to search for the checkpoint block. After that, the bootstrap starts over and looks for
 /// newer committees.
 const PATIENCE: Span = Span::from_ms(10_000);
-/// How many earlier requests for checkpoint blocks are remembered. Without them, a late response
-/// would look like a peer sending the wrong block.
+/// How many earlier requests for checkpoint blocks are remembered. Without this record, a late
+/// response to an earlier request would look like a peer sending the wrong block.
 const SOUGHT_MAX: usize = 8;
 
 /// The search for one checkpoint block.

@@ -68,8 +68,8 @@ pub struct Options {
     pub me: MemberId,
     /// The genesis document, which is the root of trust.
     pub genesis: Genesis,
-    /// A view (epoch) that the operator has pinned as trusted, if any. Earlier views are accepted
-    /// only if the pinned view descends from them.
+    /// A view (epoch) that the operator has pinned as trusted, if any. An earlier view is accepted
+    /// only if it is on the chain that leads to the pinned view.
     pub pin: Option<Pin>,
     /// The signature verifier.
     pub verifier: Verifier,
@@ -167,9 +167,10 @@ pub enum Command {
 /// Progress that is saved so that it need not be fetched again after a restart.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
-    /// The next verified reconfiguration block. The driver may already have stored a different
-    /// block for the same view. That block contradicts the view that the operator pinned, so the
-    /// driver must discard it and all later stored blocks.
+    /// The next verified reconfiguration block, to be stored. If the driver has already stored a
+    /// different block for the same view, the stored block is not on the chain to the view that the
+    /// operator pinned as trusted. The driver must then discard the stored block and all blocks
+    /// after it.
     Step(Bytes),
     /// The snapshot to download, replacing any earlier target.
     Target(Box<Target>),

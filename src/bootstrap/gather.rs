@@ -62,9 +62,9 @@ impl Gather {
         self.looked = now;
     }
 
-    /// Returns whether at most f committee members of `view` still claim to have the snapshot. In
-    /// that case, all of those members may be faulty, and they could prolong the download
-    /// indefinitely.
+    /// Returns whether at most f committee members of `view` still claim to have the snapshot. The
+    /// download should then be abandoned, because all of those members may be faulty and could
+    /// prolong it indefinitely.
     fn is_stale(&self, view: &View) -> bool {
         let seats = view.seats().iter();
         let bare = seats.filter(|seat| self.bare.contains(&seat.member));

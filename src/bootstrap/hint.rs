@@ -61,9 +61,9 @@ impl Bootstrap {
     /// Returns the peers that should get no requests now, because the failure detector suspects
     /// them.
     ///
-    /// Suspicions are ignored in three cases: the download is stalled, no other peer can serve it,
-    /// or more than a third of the peers are suspected. So many suspicions mean that our own
-    /// network is at fault or that attackers are trying to isolate us.
+    /// Suspected peers are still asked if the download is stalled or no other peer can serve it.
+    /// They are also asked if more than a third of all peers are suspected, because that suggests
+    /// that our own network is at fault or that attackers are trying to isolate us.
     pub(super) fn passed_over(&self, now: Time) -> BTreeSet<MemberId> {
         let State::Gather(gather) = &self.state else {
             return BTreeSet::new();

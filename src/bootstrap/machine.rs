@@ -41,8 +41,9 @@ pub(super) struct Peer {
     /// The number of solicited responses that it has sent.
     answers: u32,
     strays: u32,
-    /// Our pending request to this peer for reconfiguration blocks, as a view and a time. We asked
-    /// at that time for the blocks that follow that view.
+    /// Our pending request to this peer for reconfiguration blocks. The first element is the view
+    /// (epoch) after which the requested blocks begin, and the second is the time at which we
+    /// asked.
     pub(super) steps: Option<(ViewId, Time)>,
     /// The highest certified height that it has claimed.
     seen: Height,
@@ -66,8 +67,9 @@ pub(super) type Out = Outbox<Bootstrap>;
 /// The state machine that brings a new or lagging member up to a recent snapshot.
 pub struct Bootstrap {
     pub(super) options: Options,
-    /// The verified views (epochs). If the operator pinned a view that the saved views do not
-    /// reach, the saved views are set aside and this chain starts again from view 0.
+    /// The verified views (epochs). It normally begins with the views that an earlier run saved. If
+    /// the operator pinned a later view as trusted, the saved views go into `aside` instead, and
+    /// this chain starts with only view 0.
     pub(super) chain: ViewChain,
     /// The views from genesis to the pinned view, once a peer has supplied them.
     pub(super) trail: Option<ViewChain>,
@@ -418,10 +420,10 @@ impl Bootstrap {
             }
             Some(_) | None => {
                 self.stray(now, from, out);
-                // The peer has sent more responses than we requested. This response may still be
-                // one that we need, because an earlier duplicate may have been counted in its
-                // place. Pass snapshot segments and manifest pages on to the assembler, which knows
-                // what is missing.
+                // The peer has sent more responses than we requested. We may still need this one,
+                // because the peer may have sent an earlier response twice, and we counted both
+                // copies. So pass snapshot segments and manifest pages on to the assembler, which
+                // knows which ones are missing.
                 let is_light = matches!(answer, Answer::Segment(..) | Answer::Page(..));
                 if !is_light || !self.peers.contains_key(&from) {
                     return;

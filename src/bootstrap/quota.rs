@@ -135,10 +135,10 @@ impl Quota {
     }
 }
 
-/// Returns how long a snapshot of size `bytes` is protected from pruning after a request. The
-/// duration includes the time that the joining member needs to restore the snapshot. While
-/// restoring, the member sends no requests, but it will still need the blocks that follow the
-/// snapshot.
+/// Returns how long a snapshot of size `bytes` is protected from pruning after a joining member's
+/// last request. The duration includes the time needed to restore the snapshot. During that time
+/// the member sends no requests that would renew the protection, but afterwards it needs the blocks
+/// that follow the snapshot.
 fn lasting(bytes: u64) -> Span {
     let restored = Span::from_ms(bytes.saturating_mul(1_000) / RESTORED_PER_SECOND);
     Span(LEASE.0.saturating_add(restored.0)).min(LEASE_TOTAL_MAX)

@@ -81,8 +81,8 @@ pub fn answer(source: &dyn SnapshotSource, ask: &Ask) -> Vec<Message> {
     answers.into_iter().map(Message::Answer).collect()
 }
 
-/// Builds the response to [`Ask::Anchor`] from our signed `vote`, or returns `None` if its header
-/// is not stored.
+/// Builds the response to a request for our latest block ([`Ask::Anchor`]). `vote` is our signed
+/// report of that block. Returns `None` if the block's header is not stored.
 pub fn anchor(
     source: &dyn SnapshotSource,
     vote: AnchorVote,

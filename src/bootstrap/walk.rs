@@ -254,8 +254,9 @@ impl Bootstrap {
         match self.chain.examine(first, &self.options.verifier) {
             Ok(()) => Found::Fork(Box::new(first.clone())),
             // The block is invalid on our chain, but it may be valid on a fork that began earlier.
-            // Ask the peer for earlier blocks to find that fork. This is unnecessary if the
-            // response began with a block that matches ours.
+            // Ask the peer for earlier blocks to find that fork. If the response began with a block
+            // that matches ours, the chains cannot have forked earlier, so the next arm treats the
+            // peer as faulty.
             Err(_) if common == 0 && makes <= asked && makes > ViewId(1) => {
                 Found::Earlier(ViewId(makes.0 - 1))
             }

@@ -629,7 +629,8 @@ fn with_variables(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| match arg.get_long() {
         Some(long) => {
             let name = format!("CONSORTIUM_{}", long.to_uppercase().replace('-', "_"));
-            // Docker Compose passes an unset variable as an empty one.
+            // Ignore an empty environment variable, because Docker Compose passes an unset variable
+            // as an empty one.
             let is_empty = std::env::var_os(&name).is_some_and(|given| given.is_empty());
             let named = |arg: clap::Arg| arg.env(clap::builder::Str::from(name));
             if is_empty { arg } else { named(arg) }.hide_env_values(true)

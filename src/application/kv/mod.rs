@@ -1,10 +1,11 @@
 //! The `kv` application: put, get, delete and compare-and-set on an authenticated [`Map`].
 //!
 //! The whole state is kept in memory. A block's changes are collected and applied to the map
-//! together, and the root is computed only for blocks whose header the committee signs. An
-//! operation whose code is not `Done` changes nothing.
+//! together. The Merkle root is computed only for blocks whose header the committee signs. An
+//! operation changes the state only if its result code is `Done`.
 //!
-//! This module defines the results of operations. They are certified, so they must never change.
+//! The result that this module returns for a given operation and state must be the same in every
+//! release, because block certificates commit to results.
 
 mod handler;
 pub(super) mod json;
@@ -43,9 +44,10 @@ pub const STATE_BYTES_MAX: u64 = 4 << 30;
 /// end of the block.
 const WAITING_BYTES_MAX: u64 = 4 << 20;
 
-/// The fixed overhead that each entry counts towards [`STATE_BYTES_MAX`], in addition to its key
-/// and value. It roughly equals the real memory overhead of a long entry, and is four times the
-/// overhead of a short entry. Results depend on this number, so it must not change.
+/// The number of bytes that is added to the size of each entry's key and value when the state is
+/// measured against [`STATE_BYTES_MAX`]. A long entry really needs about this much extra memory,
+/// and a short entry about a quarter of it. This number must not change, because it determines
+/// which puts fail with `Full`.
 pub const ENTRY_BYTES: u64 = 320;
 
 /// The maximum number of past states that are retained for proofs. The oldest is released first.

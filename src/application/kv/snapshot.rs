@@ -1,8 +1,9 @@
 //! The snapshot format of the `kv` application.
 //!
-//! A state has exactly one encoding, so all members produce the same segments. Each piece is the
-//! largest subtree of the trie that fits, so changing an entry affects only the piece that contains
-//! it. Decoding is streamed, and needs little memory besides the map.
+//! A state has exactly one encoding, so all members produce the same snapshot segments. Each
+//! segment holds the largest subtree of the trie that fits in it, so changing an entry affects only
+//! the segment that contains the entry. Decoding is streamed, and needs little memory besides the
+//! map.
 //!
 //! The stream consists of the version (u8), the height (u64), the number of entries (u64), and the
 //! entries in the order of their keys' digests. Each entry is a key and a value, both prefixed with

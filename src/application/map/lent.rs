@@ -1,7 +1,8 @@
-//! A cache that lets `Map::get` return `&Bytes` for short values, which are stored packed.
+//! A cache that lets `Map::get` return `&Bytes` for short values. The map packs several short
+//! values into one allocation, so they have no `Bytes` of their own to borrow.
 //!
-//! Each value is copied on first use. Entries are only ever added, so this works through a shared
-//! reference. The map discards the cache whenever it changes.
+//! Each value is copied into the cache on first use. Entries are never changed or removed, so the
+//! cache can be filled through a shared reference. Any change to the map discards the whole cache.
 
 use std::sync::OnceLock;
 

@@ -34,8 +34,8 @@ const PLACE: usize = 4 + 2 + 2;
 /// A flag in a key's end offset, which says that only the value's digest is stored.
 const IS_DIGEST: usize = 1 << 15;
 
-/// A block of zeros. A new `Part` is initialized by copying a slice of this block, so creating it
-/// needs only one allocation.
+/// A block of zeros. A new `Part` starts as a copy of a slice of this block. Without the block,
+/// creating a `Part` would need a second allocation for a temporary buffer.
 static BLANK: [u8; HEAD + ENTRIES_MAX * (PLACE + 32) + BYTES_MAX] =
     [0; HEAD + ENTRIES_MAX * (PLACE + 32) + BYTES_MAX];
 
@@ -309,9 +309,11 @@ fn hash_forks(entries: &[Entry<'_>], forks: &mut [[u8; 32]]) -> Digest {
             entries[below.at].hash()
         }
     };
-    // A stack of the branch points whose right subtree is still being read. The bits that they test
-    // increase towards the top. If the next entry differs at an earlier bit than a branch point
-    // tests, the entry lies outside that subtree, so the branch point is complete.
+    // A stack of the branch points whose right subtree is still being read. Each branch point tests
+    // one bit of the key digest, and the bit indexes increase towards the top of the stack. When
+    // the next entry differs from the previous one at a lower bit index than a branch point tests,
+    // that entry lies outside the branch point's subtree. The subtree is then complete and can be
+    // hashed.
     let mut open: Vec<Low> = Vec::with_capacity(ENTRIES_MAX);
     let mut above = Digest::ZERO;
     for (place, entry) in entries.iter().enumerate() {

@@ -145,9 +145,10 @@ fn read_head(body: &Bytes) -> Result<Head, Missing> {
 /// Looks up the version that a key had at a given moment.
 struct Past<'a> {
     walk: &'a Walk,
-    /// If this ledger was restored from an earlier ledger, the time of this ledger's first block.
-    /// Versions written before that time contain block heights of the earlier ledger. A query by
-    /// height therefore treats them as older than every block of this ledger.
+    /// The time of this ledger's first block, if the ledger was restored from an earlier ledger. A
+    /// version of a key that was written before that time records a block height of the earlier
+    /// ledger. Heights of the two ledgers cannot be compared, so a query by height treats such a
+    /// version as older than every block of this ledger.
     succeeded_us: u64,
 }
 

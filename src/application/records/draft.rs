@@ -30,8 +30,8 @@ pub const ROWS_BYTES_MAX: u64 = 64 << 30;
 const WAITING_BYTES_MAX: u64 = 4 << 20;
 /// The maximum number of versions of one key that are dropped in one step.
 const DROPPED_MAX: u64 = 16;
-/// Each block checks this many keys for expired versions, plus one key for each operation in the
-/// block.
+/// The maximum number of keys whose expired versions are dropped before a block executes. The limit
+/// is raised by one for each operation in the block.
 const EXPIRED_MAX: usize = 64;
 
 /// The two Merkle trees of the state at one point in time. Cloning it takes constant time.
@@ -165,8 +165,8 @@ impl Draft {
         }
     }
 
-    /// Drops versions whose retention time has passed. It runs before each block, and does more
-    /// work if the block has more `operations`.
+    /// Drops the old versions of keys whose retention time has passed. This runs before each block,
+    /// and processes at most `EXPIRED_MAX + operations` keys.
     pub(super) fn expire<'a>(
         &mut self,
         (now_us, operations): (u64, usize),
@@ -198,8 +198,9 @@ impl Draft {
             self.drop_oldest(key, &mut head);
             next = self.expiry(key, &head, keep);
         }
-        // If a deleted key lies outside every space (owned key prefix), remove it with all its
-        // history. Otherwise short-lived keys would eventually fill the state.
+        // Remove a deleted key completely once its history has expired, unless the key is in a
+        // space (an owned key prefix). Without this, the deletion markers of short-lived keys would
+        // eventually fill the state.
         if next.is_none() && space.is_none() && head.version.value.is_none() {
             return self.purge(key, head);
         }

@@ -22,8 +22,8 @@ use super::rows::{self, ENTRY, Head, SPACE, Version};
 use super::space::{Keep, Space};
 use crate::crypto::{Digest, PublicKey};
 
-/// The maximum number of deleted keys under a prefix that is to become a space (an owned key
-/// prefix). Creating the space purges those keys, and this limit bounds that work.
+/// Creating a space (an owned key prefix) purges the history of the deleted keys under its prefix.
+/// To bound that work, the creation fails if there are more deleted keys than this.
 const DELETED_MAX: usize = 1024;
 
 /// The context in which one operation executes.
@@ -99,7 +99,8 @@ impl Step<'_> {
         }
         let mut value = self.draft.head(key)?.version.value?;
         if value.len() <= LEAF_BYTES_MAX {
-            // Copy a short value. A slice would keep its whole tree page in memory.
+            // Copy a short value. Without the copy, the value would be a slice of its B+ tree page
+            // and would keep that whole page in memory.
             value = Bytes::copy_from_slice(&value);
         }
         self.returned.insert(key.to_vec(), value.clone());

@@ -2,8 +2,10 @@
 //! digest, called the *stand-in*. Members store the value itself separately, so that they can erase
 //! it.
 //!
-//! Without the salt, the digest reveals nothing about the value. The digest also covers the key, so
-//! a copy of the digest under another key does not match the value and cannot prevent its erasure.
+//! Without the salt, the digest reveals nothing about the value.
+//!
+//! The key is hashed into the digest too. Otherwise someone could copy the digest to a second key,
+//! and members would have to keep the value for that key after its owner had asked to erase it.
 
 use bytes::Bytes;
 

@@ -128,8 +128,8 @@ impl Records {
     }
 }
 
-/// The methods that need no state handle the [`Operation`]s of `records` themselves, and pass all
-/// other input to the `kv` application.
+/// The stateless methods, such as `check`, decode the operations that `records` adds
+/// ([`Operation`]). They delegate any other input to the `kv` application.
 impl Application for Records {
     fn check(&self, operation: &[u8]) -> Result<(), CheckError> {
         match Operation::is_meant(operation) {

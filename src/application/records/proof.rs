@@ -93,9 +93,9 @@ fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
         value => return Err(unknown("proof version", value).into()),
     }
     let (digest, query) = (cursor.digest()?, cursor.bytes(PART)?);
-    // Check the query's digest to detect any edit to the query in a proof file. The tree pages
-    // alone might not reveal an edit, because they can also answer a similar query, such as one
-    // with another limit.
+    // Compare the query with the digest stored in the proof, to detect an edited query in a proof
+    // file. Without the digest, an edit could go unnoticed, because the same tree pages can also
+    // answer a similar query, such as one with another limit.
     demand(
         digest == query_digest(query),
         "the query does not match its digest",

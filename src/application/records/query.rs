@@ -152,8 +152,8 @@ impl Query {
         }
     }
 
-    /// Returns whether the query asks about a time after `time_us`. If so, a later block could
-    /// still change its result.
+    /// Returns whether the query asks about a time after `time_us`, the time of the state that is
+    /// read. If so, blocks that follow that state could still change the query's result.
     pub fn looks_beyond(&self, time_us: u64) -> bool {
         let is_beyond = |moment| matches!(moment, Some(Moment::Time(time)) if time > time_us);
         self.moments().into_iter().any(is_beyond)

@@ -1,9 +1,9 @@
-//! The key prefix that is reserved for database tables that members share, and the results of
-//! writes under it.
+//! Members can share database tables through the ledger. This module reserves the key prefix
+//! `_tables/` for them, and defines the results of writes under that prefix.
 //!
-//! Only the multi-key `Transact` operation can write keys under `_tables/MEMBER/`, and only after
-//! that member has created a space (an owned key prefix) for them. So no one can claim or fill
-//! another member's prefix. The `tables` module defines what the keys mean.
+//! A key under `_tables/MEMBER/` can be written only by the multi-key `Transact` operation, and
+//! only after MEMBER has claimed that prefix as a space (an owned key prefix). So no one can claim
+//! or fill another member's prefix. The `tables` module defines what the keys mean.
 
 use std::fmt;
 use std::str::FromStr;

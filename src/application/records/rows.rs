@@ -25,8 +25,8 @@ pub(super) const SUCCEEDED: &[u8] = b"m";
 /// The first byte of the row for a space. The space's key prefix follows, and the body is its owner
 /// and rules.
 pub(super) const SPACE: u8 = b's';
-/// The first byte of the row for a scheduled expiry check. The time (big-endian u64) and the key
-/// follow, and the body is empty.
+/// The first byte of a row that schedules the removal of a key's expired versions. The scheduled
+/// time (big-endian u64) and the key follow, and the row's body is empty.
 pub(super) const DUE: u8 = b'x';
 
 /// Returns the row key for `key` with the prefix `kind`.
@@ -46,7 +46,8 @@ pub(super) fn earlier(key: &[u8], number: u64) -> Bytes {
     parts.concat().into()
 }
 
-/// Returns the row key that schedules an expiry check of `key` at `time_us`.
+/// Returns the key of the row that schedules the removal of the expired versions of `key` at
+/// `time_us`.
 pub(super) fn due(time_us: u64, key: &[u8]) -> Bytes {
     [&[DUE], &time_us.to_be_bytes()[..], key].concat().into()
 }
@@ -127,7 +128,7 @@ pub(super) struct Head {
     pub(super) oldest: u64,
     /// The values of the versions up to this number have been erased.
     pub(super) forgotten: u64,
-    /// Whether an expiry check is scheduled for the key, as a [`DUE`] row.
+    /// Whether a [`DUE`] row schedules the removal of this key's expired versions.
     pub(super) is_due: bool,
     pub(super) version: Version,
 }

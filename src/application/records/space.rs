@@ -199,8 +199,8 @@ impl Mode {
     }
 }
 
-/// How long the earlier versions of a key are retained. The newest version is always retained, and
-/// 0 means no limit.
+/// Limits on how many earlier versions of a key are retained, and for how long. A field with the
+/// value 0 sets no limit. The newest version is always retained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Keep {
     /// The number of versions to retain, including the current one.
@@ -217,7 +217,7 @@ impl Keep {
         seconds: 30 * 86_400,
     };
 
-    /// Returns whether these rules retain at least the versions that the rules `other` retain.
+    /// Returns whether these retention rules keep every version that the rules `other` would keep.
     pub(super) fn covers(self, other: Self) -> bool {
         // Subtracting one with wraparound turns 0, which means no limit, into the highest value.
         let covers = |ours: u32, theirs: u32| ours.wrapping_sub(1) >= theirs.wrapping_sub(1);

@@ -1,8 +1,10 @@
-//! Lets the member find out which forgettable values it must store and which it must erase.
+//! Lets a member find out which erasable (forgettable) values it must store and which it must
+//! erase.
 //!
-//! The member has only a [`Reader`], so it reads raw rows through a private request. Nothing here
-//! changes the state or affects results. Each call reads a bounded amount, such as one key's
-//! history or one page of keys. The values themselves are managed by `node::forgettable`.
+//! The member can access the application's state only through a [`Reader`]. This module therefore
+//! adds an internal query that returns raw rows of the B+ tree. Nothing here changes the state or
+//! affects results. Each call reads a bounded amount, such as one key's history or one page of
+//! keys. The values themselves are managed by `node::forgettable`.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -125,8 +127,8 @@ impl Prefixes {
         }
     }
 
-    /// Updates the set of prefixes from `changes`, which must be sorted by key. Returns the changed
-    /// keys whose values are erasable.
+    /// Updates the set of key prefixes with erasable values from `changes`, which must be sorted by
+    /// key. Returns the changed keys that lie under one of those prefixes.
     pub(crate) fn touched(&mut self, changes: &[Change]) -> Vec<Bytes> {
         let of_kind = |kind: u8| {
             let first = changes.partition_point(|(row, _)| row.first() < Some(&kind));

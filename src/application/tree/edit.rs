@@ -20,7 +20,8 @@ use super::page::{Page, Row, row_bytes};
 pub(crate) const LEAF_BYTES_MAX: usize = 4095;
 /// The maximum number of children of an inner page.
 pub(super) const CHILDREN_MAX: usize = 16;
-/// Neighbours are merged if the result is at most half full, so that it is not split again soon.
+/// Two neighbouring leaves are merged if together they have at most this many bytes, which is half
+/// a page. A fuller page would soon be split again.
 const LEAF_BYTES_JOINED: u64 = 2048;
 const CHILDREN_JOINED: usize = 8;
 

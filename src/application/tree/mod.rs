@@ -70,8 +70,9 @@ impl Tree {
         found.expect("a member's own tree must have no missing page")
     }
 
-    /// Returns the size of the leaf that `key` belongs in, if that leaf is oversized because it
-    /// holds one long row. Returns 0 for a leaf of normal size. This does not read the disk.
+    /// Estimates the cost of reading a long value, without reading the disk. A row that is too long
+    /// for a normal leaf gets an oversized leaf of its own. Returns the size of the leaf in which
+    /// `key` belongs if that leaf is oversized, and 0 otherwise.
     pub(crate) fn long_row_bytes(&self, key: &[u8]) -> usize {
         let mut node = &self.root;
         while node.level() > 0 {

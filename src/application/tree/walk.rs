@@ -27,8 +27,8 @@ pub(crate) struct Walk {
     /// The total size of `pages`.
     bytes: Cell<usize>,
     /// The size limit for the tree pages that are recorded for the proof. Once `bytes` exceeds the
-    /// limit, reads open no more pages. The exception is a scan that has not yet returned its first
-    /// row.
+    /// limit, a read that needs another page fails. The limit is enforced only after a scan has
+    /// returned its first row, so that every proof contains at least one row.
     bytes_max: usize,
     has_answer: Cell<bool>,
 }

@@ -212,7 +212,8 @@ impl<N: Nodes> ReceiptTree<N> {
     pub(crate) fn adopt(&mut self, mut completed: &[Digest]) {
         while !completed.is_empty() {
             let index = self.frontier.size;
-            // The leaf completes one subtree for each trailing one bit of its index.
+            // Appending a leaf completes as many subtrees as its index has trailing 1 bits. For
+            // example, leaf 3 (binary 11) completes a subtree of two leaves and one of four.
             let joined = index.trailing_ones() as usize;
             let (nodes, rest) = completed.split_at(joined + 1);
             for (level, node) in (0u8..).zip(nodes) {

@@ -70,8 +70,9 @@ pub struct Assembler {
     missing: Bits,
     /// The missing segments that have no outstanding request.
     todo: Bits,
-    /// For each segment, the number of servers that have it. Servers that have the complete
-    /// snapshot are not counted, because they make no segment rarer than another.
+    /// For each segment, the number of servers that have it, which is used to request the rarest
+    /// segments first. Servers with the complete snapshot are not counted, because they would add
+    /// one to every count and not change the order.
     rarity: Vec<u16>,
     servers: BTreeMap<MemberId, Server>,
     /// Disconnected servers, whose responses may still arrive after they reconnect.
@@ -481,10 +482,10 @@ impl Assembler {
         wants
     }
 
-    /// Chooses which segments to request from the server `who`. They total at most `most` bytes,
-    /// but one segment is always allowed. The search starts at that server's cursor and prefers the
-    /// rarest segments. If `who` is idle and every missing segment is already requested, this
-    /// chooses a segment that is overdue at another server.
+    /// Chooses which segments to request from the server `who`. The chosen segments total at most
+    /// `most` bytes, except that a single segment may be larger. The search starts at that server's
+    /// cursor and prefers the rarest segments. If `who` is idle and every missing segment is
+    /// already requested, the function chooses a segment that another server is late in delivering.
     fn choose(
         &mut self,
         now: Time,

@@ -12,9 +12,9 @@ use crate::machine::{Span, Time};
 
 /// The maximum number of outstanding requests to one server.
 pub const ASKS_MAX: usize = 16;
-/// The maximum number of requested bytes that may be outstanding at one server. This is the
-/// capacity of the server's send queue to us (see `net`), so the server would drop responses beyond
-/// it.
+/// The maximum number of requested bytes that may be outstanding at one server. It equals the
+/// capacity of the server's send queue to us (see `net`). If we requested more, the server would
+/// drop responses.
 pub const WINDOW_BYTES_MAX: u64 = 6 << 20;
 /// The initial limit on the bytes that may be outstanding at one server.
 const WINDOW_START: u64 = 64 << 10;
@@ -138,8 +138,8 @@ impl Server {
         }
     }
 
-    /// Returns whether we gave up waiting for `segment` from this server too recently to ask the
-    /// server for it again.
+    /// Returns whether we must still wait before asking this server for `segment` again, because we
+    /// recently gave up on an earlier request for it.
     pub(super) fn is_late(&self, segment: u32, now: Time) -> bool {
         let given_up = self.late.get(&segment);
         given_up.is_some_and(|at| now - *at < AGAIN)
