@@ -14,8 +14,9 @@ use super::{output, system_errors, terminal};
 use crate::api::Problem;
 use crate::client::ClientError;
 
-/// Advice for an operation that is too large. The advice names the size limit for operations,
-/// because a long value exceeds that limit before it exceeds the limit for values.
+/// Advice for an operation that is too large. The ledger limits the size of both operations and
+/// values. The advice names only the operation limit, because a growing value reaches that limit
+/// first.
 pub(super) const SIZE_LIMIT: &str = "a whole operation must fit into transaction_bytes_max of the \
                                      genesis file (131072 bytes by default). The size of a put \
                                      counts the key, the value and 9 more bytes";
@@ -86,7 +87,8 @@ impl Failure {
         } else {
             system_errors::of(error).unwrap_or_else(|| "check the path".into())
         };
-        // The advice runs commands such as `df` on the path, so it must exist.
+        // The advice suggests commands such as `df`, which need a path that exists. If the file is
+        // missing, use its nearest existing parent directory.
         let existing = path.ancestors().find(|path| path.exists());
         let next = next.about(existing.unwrap_or(Path::new(".")));
         Self::refused(format!("{}: {error}", path.display()), next)

@@ -580,7 +580,8 @@ pub(crate) fn founder_dirs(dir: &Path, genesis: &Genesis) -> Vec<PathBuf> {
     genesis.founders.iter().enumerate().map(folder).collect()
 }
 
-/// Returns the directory that the first member would have if `dir` contains a whole ledger.
+/// Returns the first member's subdirectory of `dir`, assuming that `dir` contains all members of a
+/// test ledger.
 pub(crate) fn first_member_dir(dir: &Path) -> PathBuf {
     let genesis = super::target::read_genesis(&dir.join(node::init::GENESIS_FILE)).ok();
     let first = genesis.and_then(|genesis| founder_dirs(dir, &genesis).into_iter().next());

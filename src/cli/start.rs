@@ -330,7 +330,8 @@ fn listen_to_talk(config: &Config) -> Result<(), Failure> {
         .with_env_filter(filter)
         .with_writer(move || writer(is_terminal))
         .with_ansi(is_terminal)
-        // Reporting a failed write would itself write to the closed standard error, and panic.
+        // Do not report a failure to write a log line. If standard error is closed, the report
+        // would go there too, and that would panic.
         .log_internal_errors(false);
     // Only tests initialize logging twice, and the first subscriber then stays.
     let _already = talk.try_init();

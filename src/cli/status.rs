@@ -307,8 +307,8 @@ impl Report {
         let borne = newest.map(|status| status.order.faults_tolerated);
         let spoken = voice(serving);
         // If possible, take the committee list and the ledger's condition (live, stalled or dead)
-        // from the same member's status. The members shown as having lost their keys then match
-        // that condition.
+        // from the same member's status. Otherwise the output could contradict itself, because the
+        // list shows which members have lost their keys, and the condition depends on that.
         let seats = spoken.filter(|s| newest.is_some_and(|n| n.order.view == s.order.view));
         let seats = seats.or(newest);
         let silent_count = answers.iter().filter(|answer| answer.is_err()).count();

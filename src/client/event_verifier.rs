@@ -415,8 +415,8 @@ impl EventVerifier {
         Rejected::Unsupported(format!("the members disagree about block {height}"))
     }
 
-    /// Returns the fault threshold f, but at least 1. If f appears to be 0, a faulty member may be
-    /// hiding from us that the committee has grown.
+    /// Returns the fault threshold f, but at least 1. We do not rely on f = 0, because the
+    /// committee may have grown and a faulty member may be hiding that change from us.
     pub(super) fn faults(&self) -> usize {
         let listed = Sizes::of(self.doors.0.len().max(1)).f;
         self.rules.faults().max(listed).max(1)
@@ -438,7 +438,8 @@ impl Memory {
 /// A block that has been checked against proofs and other members, without finding a contradiction.
 pub(crate) struct CheckedBlock {
     pub(crate) block: DetailedBlock,
-    /// Whether proofs or other members confirm its header and all its transactions.
+    /// Whether the block's header and all its transactions were confirmed, either by proofs or by
+    /// other members.
     pub(crate) is_verified: bool,
 }
 

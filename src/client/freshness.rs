@@ -156,7 +156,7 @@ pub(super) struct Read<'a> {
 /// The state that a read asks for.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum State {
-    /// The newest state. The client has already seen this height.
+    /// The newest state. The field is the greatest height that the client has seen so far.
     Newest(Height),
     /// The state at a height that the request specifies. Freshness does not matter then, so any
     /// answer with a valid proof will do.

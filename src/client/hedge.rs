@@ -31,7 +31,8 @@ const OTHERS_LEAST: Duration = Duration::from_millis(350);
 /// A member counts as slow if its response time exceeds that of other members by this factor.
 const TIMES: u32 = 4;
 
-/// What earlier requests have shown about the members.
+/// What the client has learned from earlier requests: which member to ask first, and how long
+/// responses take.
 #[derive(Debug, Default)]
 struct Learned {
     /// The member that is asked first.

@@ -124,7 +124,8 @@ impl Ask {
         Self { query, state: None }
     }
 
-    /// Returns the state to read, for a client that has seen the height `known`.
+    /// Returns which state to read: the height that the request specifies, or else the newest
+    /// state. `known` is the greatest height that the client has seen.
     fn state(&self, known: Height) -> State {
         self.state.map_or(State::Newest(known), |_| State::Pinned)
     }

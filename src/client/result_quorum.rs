@@ -374,9 +374,11 @@ impl<'a> ResultQuorum<'a> {
     }
 }
 
-/// Returns the result if at least `need` members report it. All reports in `words` must have the
-/// same position in the chain and the same result digest. If the client verifies certificates
-/// (`is_checked`), a single certificate is enough to mark the result as durable.
+/// Returns a transaction's result if at least `need` members report it. The caller must pass only
+/// reports (`words`) that agree on the position in the chain and on the result digest.
+///
+/// If the client verifies certificates (`is_checked`), one report with a certificate is enough to
+/// mark the agreed result as durable.
 fn agreed(words: &[&Word], need: usize, is_checked: bool) -> Option<Submitted> {
     if words.len() < need {
         return None;

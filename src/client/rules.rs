@@ -394,8 +394,9 @@ fn shown(proof: &Proof, genesis: &Genesis, checked: &Checked) -> Result<Shown, C
                 .map_err(unproved)?;
             if plugin.name == records::PLUGIN.name && proof.key.is_empty() {
                 // A query's result must have been computed at the height of the certified header.
-                // The application's proof check cannot verify that, so call `Page::of`, which does.
-                // Unchecked rules are enough here, because the certificate was verified above.
+                // The application's proof check does not compare these heights, but `Page::of`
+                // does. We pass it `Rules::unchecked`, which skips the certificate, because the
+                // certificate was verified above.
                 let rules = Rules::unchecked(header.chain, 1);
                 Page::of(Proof::State(proof.clone()), &rules)?;
             }

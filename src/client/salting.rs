@@ -28,7 +28,7 @@ pub(super) struct Salted {
     pub(super) is_once: bool,
 }
 
-/// The state of rewriting one operation.
+/// The working state while the erasable values in one operation are replaced with salted digests.
 struct Salting<'a> {
     client: &'a Client,
     spaces: &'a [Space],

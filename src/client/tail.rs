@@ -98,8 +98,8 @@ struct Current {
     member: usize,
     stream: EventStream,
     opened: Instant,
-    /// Whether we switched to this stream from a working one, because this stream's member claimed
-    /// to have newer events.
+    /// Whether we left a working stream for this one. We do that when another member claims to have
+    /// newer events.
     is_replacement: bool,
     batch: Batch,
     /// The error that ended the stream. It is handled after the events that arrived before it.

@@ -104,7 +104,8 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Reads `key` from one member, with a proof if `is_certified` is set.
     ///
-    /// [`Client::get`](super::Client::get) fails without this method.
+    /// The default implementation returns an error. Override it to support
+    /// [`Client::get`](super::Client::get).
     fn value<'a>(
         &'a self,
         _member: usize,
@@ -119,7 +120,7 @@ pub trait Transport: Send + Sync + 'static {
     /// Requests proofs of several keys in one state. The response may cover only a prefix of
     /// `keys`.
     ///
-    /// Without this method, each key is read separately.
+    /// The default implementation returns an error, and the client then reads each key separately.
     fn proofs<'a>(
         &'a self,
         _member: usize,
@@ -132,7 +133,8 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Sends a query of the `records` application, given as the path of a `GET` request.
     ///
-    /// [`Client::query`](super::Client::query) fails without this method.
+    /// The default implementation returns an error. Override it to support
+    /// [`Client::query`](super::Client::query).
     fn records<'a>(
         &'a self,
         _member: usize,
@@ -143,7 +145,8 @@ pub trait Transport: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(AskError::Malformed(reason.into()))))
     }
 
-    /// Returns the members' HTTP APIs. Forgettable values are not supported if the list is empty.
+    /// Returns the members' HTTP APIs. The client needs them to read and write erasable
+    /// (forgettable) values, so an empty list disables that feature.
     fn doors(&self) -> &[Api] {
         &[]
     }

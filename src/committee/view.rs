@@ -44,8 +44,9 @@ impl KeyProof {
         })
     }
 
-    /// Creates the proofs for a consensus key in `view`. `assemble` is the digest of the block that
-    /// announced the committee, or zero for a key that is registered on admission.
+    /// Creates the two signatures that bind a consensus key to a member in `view`. `assemble` is
+    /// the digest of the block that announced the view's committee. It is zero if the member
+    /// registers the key while joining the ledger.
     pub fn make(
         chain: &Digest,
         view: ViewId,

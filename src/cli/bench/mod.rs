@@ -80,7 +80,8 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<ExitCode, F
         return Err(Failure::usage(what, "give a single number to --members"));
     }
     let mut signals = Signals::listen()?;
-    // Check the external tools first, so that a missing one does not waste a measurement.
+    // Check first that the external tools are installed, so that a missing tool does not waste a
+    // measurement.
     let version = { args.beside }
         .map(|Store::Etcd| etcd::version(&args.etcd))
         .transpose()?;

@@ -46,8 +46,8 @@ pub(crate) struct Reading {
 }
 
 impl Gauge {
-    /// Observes the members of `targets`. Processes and directories are known only in a `dev`
-    /// ledger.
+    /// Creates a reader of the resource usage of the members in `targets`. Their process ids and
+    /// directories are known only if the `dev` command started them.
     pub(crate) fn of(targets: &Targets) -> Self {
         let known = targets.members.iter().filter_map(|m| m.known.as_ref());
         let runs = |pid: &u32| {
@@ -61,7 +61,8 @@ impl Gauge {
         }
     }
 
-    /// Observes only these processes.
+    /// Creates a reader of the resource usage of the processes in `pids`. It reads no directories
+    /// or metrics.
     pub(crate) fn of_processes(pids: Vec<u32>) -> Self {
         Self {
             pids,

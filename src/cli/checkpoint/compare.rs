@@ -203,8 +203,8 @@ fn shared(heard: &[Voice]) -> BTreeMap<Height, Vec<(&Voice, &CheckpointEntry)>> 
     by_height
 }
 
-/// The segment list that a member returned for a snapshot. It is an error if the list does not
-/// match the size and digest that the member reported for that snapshot.
+/// The segment list that a member returned for a snapshot. The value is `Err` if the list does not
+/// match the snapshot's reported size and digest.
 type Shown = Result<Vec<Leaf>, String>;
 
 /// Fetches all pages of a snapshot's segment list and checks them against its manifest.

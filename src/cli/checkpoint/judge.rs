@@ -111,10 +111,12 @@ pub(super) fn judge(copies: &[Held], liars_max: usize) -> Option<Judged> {
     ))
 }
 
-/// Picks the correct snapshot. Each of `groups` contains the members that have the same snapshot.
-/// If there is only one group, it wins, and otherwise the group with more than f members does. Two
-/// groups can be that large if members run different program versions. Then the group with the
-/// certified snapshot wins.
+/// Picks the correct snapshot. Each element of `groups` is a set of members with identical
+/// snapshots.
+///
+/// If there is only one set, it wins. Otherwise the set with more than f members wins. Two sets can
+/// both be that large if members run different program versions. In that case, the set whose
+/// snapshot is certified wins.
 fn common<'a, 'b>(groups: &'a [Alike<'b>], liars_max: usize) -> Option<&'a Alike<'b>> {
     if let [all] = groups {
         return Some(all);

@@ -128,8 +128,9 @@ async fn restore_settings(targets: &Targets, folder: &Path) -> Result<(), Failur
     Ok(())
 }
 
-/// Returns the reason why no rejoin request is needed for `key`, or `None` if a request is needed.
-/// The returned boolean is true if an earlier request has already succeeded.
+/// Returns `None` if the member must send a rejoin request for its consensus key `key`. Otherwise
+/// returns the reason why no request is needed, and a flag that is true if an earlier request has
+/// already succeeded.
 async fn needless(
     targets: &Targets,
     folder: &Path,

@@ -30,7 +30,8 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Asks the members. Fails if none of them is a running member of this ledger.
+    /// Asks the members how many transactions they have executed. Fails if no running member of
+    /// this ledger responds.
     pub(crate) async fn ask(targets: &Targets) -> Result<Self, Failure> {
         let chain = targets.genesis.as_ref().map(Genesis::chain);
         let answers = targets.asks().ask_most(|api, limit| async move {

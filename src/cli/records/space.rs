@@ -221,7 +221,8 @@ async fn decide(
         submit(common, (prefix, operation), signing).await?;
         return Ok(ExitCode::SUCCESS);
     }
-    // Check the prefix now. Otherwise only the member that casts the last vote would see the error.
+    // Validate the prefix before opening the ballot. The operation executes only with the last
+    // vote, so without this check only the last voter would see the error.
     let reader = Reader::find(common, false).await?;
     let found = reader
         .first(Query::Spaces(Range::of(prefix.clone())))
@@ -253,7 +254,8 @@ async fn submit(
 ) -> Result<(), Failure> {
     let reader = Reader::find(common, false).await?;
     let query = Query::Spaces(Range::of(prefix));
-    // This query also fails with a clear error if the ledger does not run `records`.
+    // Read the current settings to find the owner. As a side benefit, this query gives a clear
+    // error if the ledger does not run the `records` application.
     let before = reader.first(query.clone()).await?.answer.spaces;
     note_unknown_names(&reader, &operation).await;
     let owner = before.first().and_then(|space| space.owner.member());

@@ -54,8 +54,8 @@ pub fn check(plugin: &EnginePlugin, seed: u64) -> Result<(), BrokenError> {
     Ok(())
 }
 
-/// Runs the suite with 1 to 1,000 `members`. If the engine runs no agreement protocol, only the
-/// fork scenarios are skipped.
+/// Runs the suite with 1 to 1,000 `members`. The fork scenarios are skipped for an engine that runs
+/// no agreement protocol. All other scenarios run for every engine.
 ///
 /// # Errors
 ///

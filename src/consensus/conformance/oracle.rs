@@ -11,11 +11,13 @@ use crate::committee::MemberId;
 use crate::consensus::{Agreed, Conflict, EngineFault, EngineFaultKind, Item, Mark};
 use crate::crypto::Digest;
 
-/// The memory that an engine may use per participant. To test this limit, the backlog scenario
-/// submits twice as much data as an engine with four participants may hold.
+/// The memory that an engine may use per participant. With four participants, an engine may
+/// therefore use four times this amount. The backlog scenario tests the limit by submitting twice
+/// that total.
 const HELD_BYTES_MAX: usize = 256 << 10;
 
-/// The history against which outputs are checked.
+/// The history of a simulation run. The oracle compares each engine output with this history to
+/// detect safety violations.
 pub(super) struct Oracle {
     scenario: Scenario,
     pub(super) twins: BTreeSet<MemberId>,

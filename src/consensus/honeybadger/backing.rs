@@ -127,8 +127,8 @@ impl Candidate {
 /// The items that each participant has signed, above the last finalized height.
 pub(super) struct Backings {
     by: BTreeMap<Index, BTreeMap<u64, Backing>>,
-    /// The finalized blocks that are known to be on this member's own chain. Each is stored as its
-    /// height plus one.
+    /// Identifies the finalized blocks that are known to be on this member's own chain. For a block
+    /// at height h, the set contains h + 1.
     pub(super) bases: BTreeSet<u64>,
 }
 

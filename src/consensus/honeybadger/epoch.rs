@@ -302,8 +302,8 @@ impl Distribution<Node> for Standard {
     }
 }
 
-/// A transaction queue for the hbbft crate. It puts all its contents into the first proposal, so
-/// the crate never makes a second proposal.
+/// A transaction queue for the hbbft crate. The first proposal takes all queued transactions. The
+/// queue is then empty, so the crate never makes a second proposal.
 #[derive(Debug, Default)]
 struct Once(Vec<Bytes>);
 

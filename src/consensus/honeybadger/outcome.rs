@@ -91,10 +91,12 @@ impl Tally {
         Outcome::assemble(self.vouched.as_ref()?, &self.parts)
     }
 
-    /// Returns whether 2f + 1 participants, including us, have finished this agreement. A `Past`
-    /// message (the sender has moved on) counts too. That is safe, because a correct participant
-    /// sends `Past` only after it has moved on. The first correct participant to move on must
-    /// therefore have counted only `Done` messages from the correct ones.
+    /// Returns whether 2f + 1 participants, including us, have finished this agreement.
+    ///
+    /// Both `Done` (the sender has stored the outcome) and `Past` (the sender has moved on) count
+    /// as finished. To see why counting `Past` is safe, consider the first correct participant that
+    /// moves on. No correct participant had sent `Past` by then, so it counted at least f + 1
+    /// correct participants that had stored the outcome.
     pub(super) fn lets_leave(&self, f: usize) -> bool {
         self.said.len() >= 2 * f
     }

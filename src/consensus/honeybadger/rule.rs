@@ -13,8 +13,8 @@ use super::outcome::{Outcome, name_of};
 use super::wire;
 use crate::consensus::{EngineOutput, Item, ItemJudge, Mark, PAYLOAD_BYTES_MAX, RECENT_PLACES_MAX};
 
-/// When the engine orders blocks for a leaderless committee, it accepts contributions at most this
-/// many heights above the last agreed height.
+/// Limits how far ahead a contribution may be: at most this many heights above the last agreed
+/// height. The limit applies only when the engine orders blocks for a leaderless committee.
 const PLACES_AHEAD_MAX: u64 = 16;
 
 /// How an agreed batch of contributions is turned into the engine's output.

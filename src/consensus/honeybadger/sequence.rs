@@ -221,9 +221,9 @@ impl Sequence {
             );
             out.extend(wire::bundles(epoch.said_to(to)).map(send));
         }
-        // Send the blocks that we have signed only if the peer is working on the same agreement as
-        // we are. Otherwise it could evade the rate limit by increasing the agreement number in
-        // each request. If the numbers differ, whoever is behind must catch up first.
+        // Send our signed blocks only to a peer that is working on the same agreement as we are.
+        // Without this condition, a peer could evade the rate limit by raising the agreement number
+        // in each request. If the numbers differ, the participant that lags must catch up first.
         if want == Want::Backings && slot == self.open.slot && slot != Slot::KEYS {
             let ours = self.items.backings.ours(&self.group);
             out.extend(ours.cloned().map(Body::Backs).map(send));
