@@ -54,8 +54,9 @@ pub enum Command {
     /// Responds to [`Event::Snapshot`] once the snapshot is durable. This command is also sent at
     /// startup for a stored snapshot that can still become a checkpoint.
     Taken(Taken),
-    /// Asks the replica to rewrite the records that it still needs, because old log files are about
-    /// to be deleted. The number identifies the request, and is returned in [`Event::Resaved`].
+    /// Asks the replica to write the records that it still needs to the log again, because old log
+    /// files are about to be deleted. The number identifies the request, and is returned in
+    /// [`Event::Resaved`].
     Resave(u64),
     /// Asks the replica to rewrite the log records that it would need after a restart. A restart
     /// can then skip the log files whose numbers are below the given one. The replica responds with
@@ -307,8 +308,8 @@ pub enum Event {
     /// with [`Command::Taken`] if the snapshot becomes durable before the next snapshot is due.
     Snapshot(Box<Base>),
     /// Responds to [`Command::Resave`] once the rewritten records are durable. Carries the digests
-    /// of all batches in the pool. Some of these batches may not have been rewritten, but the log
-    /// must retain them all.
+    /// of all batches in the pool. The replica rewrites only a limited amount of batches, so the
+    /// driver must keep any old log file that holds the only copy of a listed batch.
     Resaved(u64, Vec<Digest>),
     /// Responds to [`Command::Settle`] once the rewritten records are durable. The records are our
     /// votes, the recorded faults, and the proposals and decisions for uncertified heights. Batches

@@ -22,8 +22,8 @@ pub const FAULTS_MAX: usize = 1_000;
 pub const FAULTS_PER_MEMBER_MAX: usize = 100;
 /// The maximum total size of the evidence against one member.
 pub const EVIDENCE_BYTES_MAX: usize = 1 << 20;
-/// The maximum total size of all evidence. The total is limited because all evidence is saved again
-/// in each log file.
+/// The maximum total size of all stored evidence of faults. The limit is needed because we copy all
+/// of this evidence into each new log file.
 pub const EVIDENCE_ALL_BYTES_MAX: usize = 16 << 20;
 /// How many faults may be stored beyond [`FAULTS_MAX`]. This extra room is only for a member's
 /// first fault of each kind.

@@ -54,7 +54,8 @@ pub(crate) struct LogReplay {
 pub(crate) struct Beside<'a> {
     /// The ledger after the last block.
     pub(crate) ledger: Ledger,
-    /// The result of [`recent`] for each block at or above the height [`LogReplay::certified`].
+    /// The height and header digest of each block, and whether the committee signs its header (see
+    /// [`recent`]). The list starts at the newest certified height, [`LogReplay::certified`].
     pub(crate) recent: Vec<(Height, Digest, bool)>,
     /// The saved batches that are not in any block.
     pub(crate) batches: Vec<Verified<CheckedBatch>>,

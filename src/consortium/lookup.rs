@@ -57,8 +57,8 @@ impl<K: Eq + Hash, V> Lookup<K, V> {
 #[derive(Clone, Debug)]
 pub(crate) struct Finder<P>(Vec<HashTable<P>>);
 
-/// The number of shards in a [`Finder`]. A growing table rehashes all its keys, so sharding keeps
-/// each pause short.
+/// The number of hash tables (shards) in a [`Finder`]. A table that grows must rehash all its keys,
+/// which pauses the caller. Using many small tables keeps each pause short.
 const TABLES: usize = 64;
 
 impl<P> Default for Finder<P> {

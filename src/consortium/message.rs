@@ -370,9 +370,9 @@ impl FrameChecker {
         }
     }
 
-    /// Checks whether a rejected frame proves that the leader is faulty, and returns the fault if
-    /// so. It does if it contains an invalid proposal with the leader's signature. Other rejected
-    /// frames prove nothing to third parties, so the network layer deals with their senders.
+    /// Returns a fault if a rejected frame proves that the leader is faulty. A frame proves this if
+    /// it contains an invalid proposal that the leader has signed. Other rejected frames prove
+    /// nothing to third parties, so their senders are left to the network layer.
     pub fn convict(&self, frame: &[u8], refused: &HearError) -> Option<Fault> {
         if !matches!(refused, HearError::Proposal(_) | HearError::BadSignature) {
             return None;

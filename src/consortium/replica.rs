@@ -154,7 +154,7 @@ pub struct Consortium {
     /// Batches that we have acknowledged only to the leader so far. The pool's limits bound their
     /// number.
     pub(crate) untold: BTreeSet<Digest>,
-    /// The last workload report that was given to the consensus state machines.
+    /// The backlog and progress that we last reported to the consensus state machines.
     pub(crate) told: fsm::Work,
     /// Certificates of the heights that were decided while handling the current input. `settle`
     /// writes them to the log.
@@ -222,8 +222,8 @@ impl Consortium {
             named.extend(digests);
         }
         let open = restored.batches.into_iter();
-        // Without a leader, keep all batches, because only the engine knows which ones its journal
-        // refers to.
+        // If the committee is leaderless, keep all batches. The consensus engine's journal may
+        // refer to any of them, and only the engine can read that journal.
         let is_open = |batch: &CheckedBatch| leaderless.is_some() || named.contains(&batch.digest);
         for batch in open.filter(|batch| is_open(batch) || !ledger.has_settled(batch)) {
             pool.restore(batch, now);

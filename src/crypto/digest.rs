@@ -134,8 +134,8 @@ impl Domain {
     }
 }
 
-/// The hashed context strings, indexed like [`Domain::ALL`]. They are cached because computing one
-/// costs as much as hashing a short input.
+/// The hashes of the BLAKE3 context strings, in the order of [`Domain::ALL`]. They are cached
+/// because hashing a context string on every call would double the cost of hashing a short input.
 static CONTEXT_KEYS: LazyLock<[ContextKey; Domain::ALL.len()]> =
     LazyLock::new(|| Domain::ALL.map(|domain| hash_derive_key_context(domain.context())));
 

@@ -84,9 +84,9 @@ impl Core {
             }
         }
         for (height, instance) in self.instances.range(base.next()..) {
-            // Our report (STOP-DATA) may only contain decisions from earlier leader terms. We can
-            // safely omit a decision from this or a later term. A quorum had to reach that term to
-            // decide, and its members no longer vote in any earlier term.
+            // Our report (STOP-DATA) may only contain decisions from leader terms before `regency`.
+            // Omitting a newer decision is safe. A quorum had to enter the newer term to make that
+            // decision, and the members of that quorum no longer vote in any earlier term.
             let decision = instance.decision().filter(|c| c.ballot.regency < regency);
             if let Some(decision) = decision {
                 held.insert(*height, (true, decision.clone()));

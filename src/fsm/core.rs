@@ -65,12 +65,14 @@ pub(super) struct Core {
     pub(super) may_vote: bool,
     /// The longest time that a height took to decide since progress was last reported.
     pub(super) slowest: Option<Span>,
-    /// An activity counter, by which the resend timer detects that nothing has happened.
+    /// A counter that increases with protocol activity. If it is unchanged when the resend timer
+    /// fires, nothing has happened in the meantime.
     pub(super) moves: u64,
     /// The deadline of the resend timer, if it is running.
     pub(super) resend_due: Option<Time>,
-    /// The state of our startup check for a rolled-back log. This also stores the votes that other
-    /// members have sent us, because they ask for those votes when they run the same check.
+    /// The state of our startup check for a rolled-back log. It also stores the votes that other
+    /// members have sent us. When one of those members restarts, it asks us for its own votes, to
+    /// find out whether its log has lost any.
     pub(super) recall: Recall,
 }
 
@@ -122,8 +124,8 @@ impl Core {
     pub(super) fn holdings(&self) -> Vec<Record> {
         let promises = self.voter.iter().flat_map(Voter::records);
         // If our log was rolled back, keep the record of the rollback, so that voting stays
-        // disabled after a restart. The vote signer normally supplies its own records, but we
-        // dropped the signer when we detected the rollback. So add this record here.
+        // disabled after a restart. The vote signer would normally supply this record. We add it
+        // here because we dropped the signer when we detected the rollback.
         let lapse = self.recall.lapse().map(VoterRecord::Lapsed);
         let mut records: Vec<Record> = promises.chain(lapse).map(Record::Voter).collect();
         for (height, instance) in &self.instances {

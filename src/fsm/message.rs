@@ -37,7 +37,8 @@ pub struct Stop {
 }
 
 /// The message that starts a leader term (PBFT's new-view). It consists of the members' signed
-/// reports (STOP-DATA), so it proves itself and any committee member can forward it.
+/// reports (STOP-DATA). A receiver can therefore verify it without trusting the sender, so any
+/// committee member can forward it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sync {
     /// The current view.

@@ -106,11 +106,13 @@ pub enum Command {
     Certified(Certificate, Height),
     /// The current backlog and progress. The replica sends this whenever either may have changed.
     Work(Work),
-    /// Reports that this term's leader is censoring: it has ordered too many blocks that omit a
-    /// pending transaction. The member then asks for a new leader, as it would after a timeout. It
-    /// does so at most once per term, and ignores a report about an earlier term. New blocks
-    /// normally cancel a request for a new leader. They do not cancel this one for a while, because
-    /// a censoring leader still produces blocks.
+    /// Reports that the leader of the given term is censoring: it has ordered too many blocks that
+    /// omit a pending transaction. This member then asks for a new leader, at most once per term. A
+    /// report about an earlier term is ignored.
+    ///
+    /// Unlike a request after a timeout, this request for a new leader stays active for a while
+    /// even if new blocks arrive. That is necessary because a censoring leader still produces
+    /// blocks.
     Complain(Regency),
     /// The connection to a committee member went up (`true`) or down (`false`).
     Connected(Seat, bool),
@@ -441,7 +443,8 @@ impl Ordering {
                 out,
             };
             if may_vote {
-                // Until peers see our status, they do not count us as able to vote.
+                // Send our status, because peers do not count us as able to vote until they have
+                // seen it.
                 scene.say_status();
             }
             scene.advance_all();

@@ -96,7 +96,8 @@ impl Parameters {
         })
     }
 
-    /// Returns whether n − f ≤ k, in which case everyone is asked instead of a sample.
+    /// Returns whether each poll goes to all members instead of a sample. It does if the sample
+    /// size k is at least n − f.
     pub(super) fn asks_all(self, members: usize) -> bool {
         members - Sizes::of(members.max(1)).f <= self.k
     }

@@ -50,8 +50,9 @@ fn chance(parameters: Parameters, members: usize, threshold: usize) -> f64 {
     f64::from(ROUNDS_COVERED) * (2.0 * correct as f64 * decides_early + win_is_lost)
 }
 
-/// Returns the probability of drawing at least `least` marked elements. The sample has `drawn`
-/// elements, taken without replacement from `all` elements of which `marked` are marked.
+/// Returns the probability that a random sample contains at least `least` marked elements. The
+/// population has `all` elements, and `marked` of them are marked. The sample takes `drawn`
+/// elements without replacement.
 fn hypergeometric(all: usize, marked: usize, drawn: usize, least: usize) -> f64 {
     let possible = drawn.saturating_sub(all - marked)..=drawn.min(marked);
     tail(possible, least, |i| {

@@ -83,9 +83,9 @@ impl Census {
         self.tallies().map(Tally::held_bytes).sum()
     }
 
-    /// Journals our round 0 vote at a height that has two competing blocks. Without this record, a
-    /// restart would lose the vote. After a restart the replica submits only its newest block,
-    /// which may be above this height.
+    /// Writes our round 0 vote to the journal if two blocks compete for its height. Without this
+    /// record, a restart could lose the vote: the restarted replica submits only its newest block,
+    /// which may be at a greater height.
     fn save_first_vote(&mut self, voting: &Voting, out: &mut Out) {
         let contested = voting.contested().filter(|place| voting.is_open(*place));
         let Some(id) = contested.and_then(|place| voting.submitted_at(place)) else {
@@ -188,7 +188,8 @@ impl Census {
         }
     }
 
-    /// Emits the highest item that has a quorum, or requests its payload.
+    /// Outputs the highest block that has a quorum of votes. If we lack that block's payload,
+    /// requests the payload instead.
     fn decide_any(&mut self, voting: &mut Voting, out: &mut Out) {
         for id in self.items(voting).into_iter().rev() {
             self.decide(voting, id, out);

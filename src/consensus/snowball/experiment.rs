@@ -40,7 +40,8 @@ pub struct Outcome {
     pub undecided: u64,
     /// The largest number of rounds that any simulated fork took.
     pub rounds_max: u32,
-    /// The bound that the engine states for these parameters and this number of members.
+    /// The engine's computed error bound for these parameters and this number of members. The
+    /// probability of a wrong decision is at most `2^-error_bits`.
     pub error_bits: u32,
 }
 

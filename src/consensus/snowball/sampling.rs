@@ -146,7 +146,8 @@ impl Sampling {
         self.end_round(voting, out);
     }
 
-    /// Runs rounds until one has to wait for responses or no height is undecided.
+    /// Runs polling rounds. Stops when a round has to wait for responses, or when every height is
+    /// decided.
     fn advance(&mut self, voting: &mut Voting, out: &mut Out) {
         while let Some(place) = target(voting)
             && self.turn.is_none_or(|turn| turn.number < ROUNDS_COVERED)

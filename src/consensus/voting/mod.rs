@@ -208,8 +208,8 @@ impl Voting {
         }
     }
 
-    /// Requests the item that `voter` voted for, if that item would prove that two different items
-    /// exist at one height.
+    /// Requests the item `id`, for which `voter` voted, if we know a different item at the same
+    /// height. The two items together would prove a fork.
     pub(super) fn challenge(&self, voter: usize, id: ItemId, out: &mut Out) {
         let is_known = id == self.emitted || self.payload(id).is_some();
         if !is_known && !self.is_dead(id.place) && self.rival_of(id).is_some() {

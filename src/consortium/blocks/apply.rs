@@ -242,8 +242,8 @@ impl Consortium {
         let batches: Vec<Digest> = applied.block.body.batches().map(BatchRef::digest).collect();
         let transactions = applied.answers.len();
         let bytes = applied.block.body.batches().map(|b| self.bytes_of(b)).sum();
-        // Count a control block, such as a reconfiguration, as one transaction. It contains none,
-        // but must still count as progress by the leader.
+        // Count a control block, such as a reconfiguration, as one transaction. It contains no
+        // transactions, so without this, ordering it would not count as progress by the leader.
         let is_control = applied.block.body.is_control();
         let ordered = transactions as u64 + u64::from(is_control);
         self.chain.recent.insert(height, (digest, is_sealed));
@@ -433,8 +433,9 @@ impl Consortium {
         }
     }
 
-    /// Returns whether to propose a block of transactions now. If pacing delays it, sets a timer.
-    /// `is_alone` says that no earlier proposal is undecided.
+    /// Returns whether to propose a block of transactions now. If the leader should first collect
+    /// more batches, sets a timer and returns false. `is_alone` is true if all earlier proposals
+    /// are decided.
     fn is_time(&mut self, now: Time, is_alone: bool, out: &mut Out) -> bool {
         let ready = self.pool.ready_bytes();
         if ready == 0 || ready >= BLOCK_BYTES_GOAL {

@@ -208,8 +208,9 @@ impl Consortium {
     pub(crate) fn certify(&mut self, now: Time, certificate: Certificate, out: &mut Out) {
         let height = certificate.ballot.height;
         self.pacing.answered(height, self.pool.ready_bytes(), now);
-        // The certificate can be announced before it is saved, because anyone can verify it without
-        // us, and a quorum has already stored the block.
+        // We can announce the certificate before we have saved it, because a crash of this member
+        // would not invalidate it. Anyone can verify the certificate, and a quorum has already
+        // stored the block.
         self.spread(now, &certificate, out);
         out.emit(Event::Certified(certificate.clone()));
         out.save(Record::Certificate(certificate.clone()));

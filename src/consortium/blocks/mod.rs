@@ -1,4 +1,5 @@
-//! Proposing blocks, executing and certifying them, and distributing them beyond the committee.
+//! These modules propose, execute and certify blocks, and distribute them to the members outside
+//! the committee.
 
 pub(super) mod apply;
 pub(super) mod certify;

@@ -63,7 +63,8 @@ pub(super) struct Gathered {
 }
 
 impl Gathered {
-    /// Adds an applied block. After a gap, or at the limit, the earlier blocks are discarded.
+    /// Adds an applied block to those that wait to be broadcast. First discards the waiting blocks
+    /// if the new block does not directly follow them, or if their number has reached the limit.
     pub(super) fn add(&mut self, block: Block, batches: Vec<Bytes>) {
         let follows = |(last, _): &(Block, _)| last.header.height.next() == block.header.height;
         if !self.blocks.last().is_some_and(follows) || self.blocks.len() == EXTENT_BLOCKS_MAX {

@@ -23,8 +23,8 @@ use crate::committee::Height;
 use crate::consortium::lap_times::LapTimes;
 use crate::machine::{Span, Time};
 
-/// The backlog at which a block is proposed without delay, because the fixed cost of a block is
-/// small by comparison.
+/// The leader proposes a block without delay once this many bytes are waiting to be ordered. For a
+/// block of this size, the fixed cost per block hardly matters.
 pub(crate) const BLOCK_BYTES_GOAL: usize = 512 << 10;
 /// The longest time that the leader delays a proposal while waiting for its previous block to
 /// complete. A block completes when it is certified. A block that gets no certificate of its own

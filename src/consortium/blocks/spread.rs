@@ -32,8 +32,9 @@ use crate::membership::OverlayInput;
 pub(super) const CERTIFICATE_BYTES_MAX: usize = 64 << 10;
 /// The minimum interval between rounds of broadcasts, so that one round can cover several blocks.
 const SPREAD_EVERY: Span = Span::from_ms(50);
-/// How long to wait before a certificate is sent directly to observers as a reminder, which gives
-/// the broadcast of its blocks time to arrive. It is also the minimum interval between reminders.
+/// How long we wait before we send a certificate directly to the observers. The delay gives the
+/// broadcast of the certified blocks time to arrive first. This is also the minimum interval
+/// between two such direct messages.
 const REMIND_AFTER: Span = Span::from_ms(400);
 
 /// The blocks and certificates that are being sent or received through the overlay.

@@ -81,9 +81,9 @@ impl Consortium {
         }
     }
 
-    /// Returns whether we lag behind the newest known certificate by more blocks than are normally
-    /// waiting to execute. If so, other members may have executed the transactions in our pool long
-    /// ago.
+    /// Returns whether we are lagging, which means that the newest known certificate is unusually
+    /// far above our last applied block. If so, other members may have executed the transactions in
+    /// our pool long ago.
     pub(crate) fn is_lagging(&self) -> bool {
         let parameters = &self.options.genesis.parameters;
         let most = u64::from(parameters.ahead_max) + u64::from(parameters.window);
@@ -155,7 +155,8 @@ impl Consortium {
         self.catch_up(now, input, out);
     }
 
-    /// Reports a new batch, which may complete a waiting proposal.
+    /// Tells the catch-up state machine that a batch has arrived. It may be the last batch that a
+    /// proposal was waiting for.
     pub(crate) fn on_arrived(&mut self, now: Time, digest: &Digest, out: &mut Out) {
         let bytes = self.pool.get(digest).map_or(0, |batch| batch.bytes.len());
         let digest = *digest;

@@ -42,7 +42,7 @@ pub(crate) enum Input {
     Pushed,
     /// A range of new blocks has arrived.
     Blocks {
-        /// Whether no blocks were pending before.
+        /// Whether no other blocks were waiting to be applied when this range arrived.
         are_first: bool,
     },
     /// The fetched blocks are being applied, so the next range can be requested.

@@ -87,8 +87,9 @@ impl MissingBatches {
         !self.lacking.is_empty()
     }
 
-    /// Returns whether the response to the last request is complete, because all batches have
-    /// arrived or it has reached its size limit.
+    /// Returns whether the response to our last request is complete. It is complete once all
+    /// requested batches have arrived, or once the batches received so far reach the size limit of
+    /// a response.
     pub(super) fn is_answered(&self) -> bool {
         self.fetching.is_empty() || self.fetched >= FETCH_BYTES
     }

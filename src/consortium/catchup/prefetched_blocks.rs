@@ -79,7 +79,8 @@ pub struct PrefetchedBlocks {
     bytes: usize,
     /// [`PREFETCHED_BYTES_MAX`], or less in tests.
     pub(crate) bytes_max: usize,
-    /// Whether a frame did not fit, after which nothing more is requested.
+    /// Whether a received frame has failed to fit in the buffer. If so, we send no further
+    /// requests.
     is_full: bool,
     /// The outstanding request, if any.
     turn: Option<Turn>,

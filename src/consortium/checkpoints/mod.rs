@@ -156,8 +156,9 @@ impl Consortium {
     /// to be deleted.
     pub(crate) fn resave(&mut self, number: u64, out: &mut Out) {
         self.save_again(out);
-        // Rewrite the oldest batches first. A log file cannot be deleted while it has the only copy
-        // of a batch in the pool, and the oldest files are deleted first.
+        // Rewrite the oldest batches first, because they are in the oldest log files, which are
+        // next to be deleted. A file cannot be deleted while it holds the only saved copy of a
+        // batch that is still in the pool.
         let held: Vec<Digest> = self.pool.held().collect();
         let mut bytes = 0;
         for batch in held.iter().filter_map(|digest| self.pool.get(digest)) {

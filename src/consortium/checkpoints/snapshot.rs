@@ -185,8 +185,8 @@ impl State {
     }
 }
 
-/// The segments do not form a valid ledger. A quorum certified their manifest, so this indicates a
-/// bug, or that more than f committee members were faulty.
+/// The error for snapshot segments that do not decode to a valid ledger. A quorum has certified the
+/// list of these segments, so the cause is either a bug or more than f faulty committee members.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// A segment cannot be decoded.
@@ -283,8 +283,9 @@ impl Reader {
     }
 }
 
-/// Makes equal transaction results share one allocation. If many transactions read the same value,
-/// the segment contains a separate copy of the value for each of them.
+/// Saves memory by making equal transaction results share one allocation. Without this, if many
+/// transactions read the same value, decoding the segment would leave a separate copy of that value
+/// in memory for each transaction.
 fn share_results(run: &mut [(Name, Executed)]) {
     let mut distinct = BTreeSet::<Bytes>::new();
     for (_, executed) in run {

@@ -40,8 +40,8 @@ pub(crate) fn participants(listed: impl IntoIterator<Item = PublicKey>) -> Vec<P
 
 impl Gate {
     /// Returns whether the ledger's finality engine runs an agreement protocol. If it does, the
-    /// replica needs a [`Gate`] to drive it. The answer comes from a method of the engine, so we
-    /// create a temporary engine just to ask.
+    /// replica needs a [`Gate`] to drive it. Only an engine instance can answer this question, so
+    /// we create a temporary one.
     pub(super) fn is_wanted(&self, options: &Options, view: &View) -> bool {
         let keys = self.participants.iter().filter_map(|one| one.key);
         let setup = EngineSetup {

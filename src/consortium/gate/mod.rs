@@ -42,7 +42,8 @@ use crate::consensus::{Finality, JournalRecord, Participant};
 use crate::crypto::{Digest, Domain, Hasher, PublicKey};
 use crate::machine::{Time, To};
 
-/// How many of the newest certificates are examined after an input.
+/// After each input, the finality gate examines at most this many of the newest certificates to
+/// find a block that can advance towards finality.
 const CANDIDATES_MAX: usize = 64;
 
 /// Derives the chain ID that the finality protocol (the group engine) uses in `view`, so that its

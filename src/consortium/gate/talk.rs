@@ -22,7 +22,8 @@ use crate::machine::{Time, To};
 /// ones are dropped.
 const EARLY_MAX: usize = 1024;
 const EARLY_BYTES_MAX: usize = 4 << 20;
-/// How many ticks an engine may lag behind the certified block before it is replaced.
+/// Our consensus engine is replaced after it has been behind for this many timer ticks. It is
+/// behind if we have executed a final block that is higher than its last output.
 const OUTRUN_TICKS: u64 = 4;
 /// If a block that our engine has output is still not final after this many timer ticks, the engine
 /// is restarted once.

@@ -19,7 +19,7 @@ use crate::crypto::Digest;
 pub(super) const BYTES_MAX: usize = 63 << 10;
 /// The maximum number of batches in a contribution. Others wait for a later block.
 pub(super) const BATCHES_MAX: usize = 2 * BLOCK_BATCHES_MAX;
-/// The total size of batches after which no further one is added to a block.
+/// We stop adding batches to a block once their total size reaches this many bytes.
 const BLOCK_BYTES: u64 = 2 << 20;
 
 /// One committee member's input for the block at one height.
@@ -49,10 +49,12 @@ pub(super) fn timestamp_us(all: &[Contribution]) -> u64 {
     times.get(times.len() / 2).copied().unwrap_or_default()
 }
 
-/// Selects the batches that more than `faults` committee members have listed, and orders them. Each
-/// member lists batches by priority, so a batch has a position in each list that contains it. We
-/// ignore a batch's `faults` best positions and sort by the next best. Faulty members alone
-/// therefore cannot move a batch forward.
+/// Selects the batches that more than `faults` committee members have listed, and orders them.
+///
+/// Each member lists its batches by priority, so a batch has a position in each list that contains
+/// it. We ignore the batch's `faults` best positions and sort by the next best, so that faulty
+/// members alone cannot move it forward. For example, if `faults` is 1, a batch at positions 0, 4
+/// and 7 is sorted by position 4.
 pub(super) fn batches(all: &[Contribution], faults: usize) -> Vec<BatchRef> {
     let mut ranks: BTreeMap<(Digest, u64), Vec<usize>> = BTreeMap::new();
     for one in all {

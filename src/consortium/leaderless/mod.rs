@@ -335,9 +335,10 @@ impl Consortium {
             && self.chain.ledger.effective(body.clone()).is_control()
     }
 
-    /// After an empty block, retransmits the batches that a quorum has acknowledged. Faulty members
-    /// may have acknowledged a batch without storing it. Too few members would then propose the
-    /// batch for it to be included, and every later block would be empty too.
+    /// After an empty block, retransmits the batches that a quorum has acknowledged. This is needed
+    /// because faulty members may have acknowledged a batch without storing it. Without the
+    /// retransmission, too few members might propose that batch for it to be included, and every
+    /// later block would be empty too.
     fn spread_passed(&self, out: &mut Out) {
         for digest in named(&Body::Transactions(self.pool.pick(FETCH_BYTES, usize::MAX))) {
             if let Some(batch) = self.pool.get(&digest) {

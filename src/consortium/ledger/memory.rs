@@ -220,8 +220,9 @@ impl<'a> IntoIterator for &'a Memory {
     }
 }
 
-/// A source of remembered transactions for restoring a ledger: an iterator in any order, or a
-/// [`Memory`], which is used without copying.
+/// A source of already executed transactions, from which a ledger restores its duplicate detection
+/// table. The source can be an iterator in any order, or a [`Memory`]. A `Memory` is used without
+/// copying.
 pub trait Entries {
     /// Converts the entries to a [`Memory`].
     ///

@@ -50,7 +50,8 @@ use crate::membership::register::{self, Register, ThresholdKey};
 /// Identifies a transaction by its client and the sequence number that the client chose.
 pub type Name = (PublicKey, u64);
 
-/// The cap on proposed timestamps, which ensures that a later timestamp always exists.
+/// The highest timestamp that a leader can propose. Each block needs a later timestamp than its
+/// parent, so the limit leaves room for the blocks that follow.
 pub const TIMESTAMP_US_MAX: u64 = i64::MAX as u64;
 
 /// Returns whether a block is *sealed*, which means that its header includes the state root and is
@@ -131,9 +132,9 @@ pub struct Ledger {
     due: Option<Due>,
     /// The next committee's threshold key, once its generation has succeeded.
     made: Option<Arc<ThresholdKey>>,
-    /// If this ledger is the successor of an earlier ledger, the transactions that the earlier
-    /// ledger executed. Each is stored with a height. Up to that height, this ledger rejects the
-    /// transaction to prevent a replay.
+    /// The transactions that this ledger's predecessor executed, if it has a predecessor. Each
+    /// transaction is stored with a height. Up to that height, this ledger rejects the transaction
+    /// to prevent a replay.
     inherited: Arc<BTreeMap<Name, Height>>,
 }
 

@@ -73,9 +73,9 @@ impl Ledger {
 
     /// Returns whether ordering `batch` would have no effect.
     ///
-    /// After a restart, this check filters the batches that are restored from the log. A committed
-    /// batch looks uncommitted if it was written to the log after its block. Retransmitting such a
-    /// batch would be futile, because no other member would accept it again.
+    /// After a restart, we use this check to drop such batches instead of restoring them from the
+    /// log. Without it, a committed batch that was logged after its block would look uncommitted.
+    /// We would then keep retransmitting the batch, although no other member would accept it again.
     pub(in crate::consortium) fn has_settled(&self, batch: &CheckedBatch) -> bool {
         batch.groups.iter().all(|group| self.has_ended(group))
     }

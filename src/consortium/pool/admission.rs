@@ -132,8 +132,8 @@ impl Consortium {
         self.arm_spread(out);
     }
 
-    /// Builds batches from the queued transactions after a block was applied, because flow control
-    /// may have room again.
+    /// Builds batches from the queued transactions after a block was applied. That block may have
+    /// committed some of our earlier batches, so flow control may now allow us to send more.
     pub(crate) fn flush_more(&mut self, now: Time, out: &mut Out) {
         let is_due = !self.is_flush_armed || !self.pool.has_own();
         if is_due && self.pool.has_unsent() {

@@ -146,8 +146,8 @@ impl Admitted {
         }
     }
 
-    /// Estimates how much work from our own clients must commit until the transactions in `group`
-    /// are done. The result includes the work for those transactions.
+    /// Estimates how much of our own clients' work must commit before the transactions in `group`
+    /// have all committed. The result includes the work for `group` itself.
     pub(super) fn before(&self, signed: &SignedGroup, group: &Group) -> u64 {
         let (class, cost) = (
             self.class(&group.client),

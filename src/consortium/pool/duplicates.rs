@@ -246,9 +246,12 @@ impl Pool {
     /// Drops the batches that have become superfluous, meaning that ordering them would have no
     /// effect. Call this after each applied block.
     ///
-    /// It checks the batches that shared a group with a committed batch, unless an open proposal
-    /// needs them. A batch can also become superfluous in other ways, for example through a
-    /// conflicting transaction, so it checks the oldest unproposed batches too.
+    /// Two sets of batches are tested:
+    ///
+    /// - Batches that share transactions with a committed batch, unless a pending proposal refers
+    ///   to them.
+    /// - The oldest batches that have not been proposed. These may be superfluous for another
+    ///   reason, such as a conflict with an executed transaction.
     pub fn tidy(&mut self, ledger: &Ledger, now: Time) {
         for digest in std::mem::take(&mut self.doubtful) {
             if self.open_proposals.contains(&digest) && self.batch_store.get(&digest).is_some() {
@@ -266,8 +269,8 @@ impl Pool {
     }
 
     /// Drops a batch if ordering it would have no effect, and returns whether the batch was
-    /// dropped. We never drop the same batch twice. If we accepted it again after dropping it,
-    /// another member is waiting for it to be ordered.
+    /// dropped. A batch that we dropped earlier and then accepted again is kept, because another
+    /// member is waiting for it to be ordered.
     fn drop_superfluous(&mut self, digest: &Digest, ledger: &Ledger, now: Time) -> bool {
         let entry = self.batch_store.get(digest);
         let is_over = entry.is_some_and(|entry| ledger.has_settled(&entry.batch));

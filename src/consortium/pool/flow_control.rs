@@ -22,9 +22,9 @@ const TARGET: Span = Span::from_ms(60);
 /// The target latency is this many times the baseline latency, but at least [`TARGET`]. The
 /// baseline is the latency of a batch that did not queue behind our other batches.
 const LONES: u64 = 2;
-/// Multiplying the baseline latency by [`LONES`] never gives a target above this value. A very high
-/// baseline may be caused by waiting behind other members' batches. If every member then aimed for
-/// twice its baseline, the shared queue would keep growing.
+/// The cap on the target latency that we get from multiplying the baseline latency by [`LONES`]. A
+/// very high baseline may be caused by waiting behind other members' batches. Without the cap,
+/// every member would then aim for twice its baseline, and the shared queue would keep growing.
 const DOUBLED_MAX: Span = Span::from_ms(1_000);
 /// The highest target latency.
 const TARGET_MAX: Span = Span::from_ms(5_000);

@@ -10,8 +10,8 @@ use crate::committee::MemberId;
 /// The total size of batches at which a leader closes a block.
 pub const BLOCK_BYTES_TARGET: usize = 2 << 20;
 /// A lower bound on the average size of full blocks. A block is full when the next batch would take
-/// it over the target size. That batch goes into a later block, so blocks average at least half the
-/// target.
+/// it over the target size. That batch goes into a later block, so the two blocks together exceed
+/// the target and average at least half of it.
 const FULL_BLOCK_BYTES: u64 = BLOCK_BYTES_TARGET as u64 / 2;
 /// The base number of blocks that may leave out a batch before we suspect censorship. Counting
 /// starts when a quorum holds the batch. The actual limit adds two consensus windows, and the
@@ -34,9 +34,9 @@ impl Options {
     /// Returns how much of the pool one member's batches may use. The quota has room for several
     /// batches, however many members there are.
     ///
-    /// The quota is at least twice the amount that a member admits from its clients. A sender that
-    /// is ahead of us may already have seen its old batches commit. It then sends new batches while
-    /// the old ones are still in our pool.
+    /// The quota is at least twice the amount that a member admits from its clients. The extra room
+    /// is for a sender that is ahead of us. That sender has already seen its old batches commit, so
+    /// it sends new batches while the old ones are still in our pool.
     pub(super) fn share(&self) -> Weight {
         let members = self.members_count.max(1);
         let bytes = (2 * POOL_BYTES_MAX).min(ORIGINS_BYTES_MAX / members);

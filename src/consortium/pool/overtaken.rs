@@ -25,7 +25,8 @@ use crate::machine::{Span, Time};
 /// The maximum number of overdue batches that we retransmit after one block, as a reminder to the
 /// leader. Further batches wait for the next block.
 pub(super) const REMIND_MAX: usize = 8;
-/// How often we retransmit an overdue batch before we complain that the leader is censoring it.
+/// How many times we retransmit an overdue batch before we complain that the leader is censoring
+/// it.
 const REMINDERS: u32 = 2;
 
 /// The actions that the censorship check requires after a block.
@@ -49,7 +50,8 @@ pub(super) struct Allowance {
     pub(super) full: u64,
 }
 
-/// An applied block. It counts against the leader for every tracked batch that it left out.
+/// An applied block, as input to censorship detection. If the block omits a batch that we expect
+/// the leader to order, it counts as one omission of that batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Passing {
     pub(super) height: Height,
@@ -93,7 +95,7 @@ impl Watch {
     }
 
     /// Returns how many more blocks must leave out the batch before we complain about the leader.
-    /// `full` is the current count of full blocks.
+    /// `full` is the number of applied blocks so far that had no room for another batch.
     fn wants(&self, full: u64, block: &Passing) -> u64 {
         let (before, since, from) = self.reminded;
         let full = full - before;

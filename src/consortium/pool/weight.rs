@@ -1,5 +1,6 @@
-//! Measures of load. A [`Weight`] is checked against quotas, and its [`cost`] reduces it to one
-//! number for scheduling and rate estimates.
+//! Measures the load that transactions put on the pool. A [`Weight`] holds their size and count,
+//! which the pool compares with its quotas. The [`cost`] function combines both into one number,
+//! for scheduling and throughput estimates.
 
 use crate::blocks::{CheckedBatch, Group, SignedGroup};
 

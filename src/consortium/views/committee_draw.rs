@@ -97,9 +97,9 @@ impl Consortium {
         self.try_draw();
     }
 
-    /// Sends our share of the beacon signature, or the combined signature if we have it. Other
-    /// members may have too few shares to compute the combined signature themselves. Messages can
-    /// be lost, and a faulty member may have sent its share only to us.
+    /// Sends our share of the beacon signature, or the combined signature if we have it. We send
+    /// the combined signature because other members may have too few shares to compute it. For
+    /// example, a share may have been lost, or a faulty member may have sent its share only to us.
     pub(crate) fn share_again(&self, out: &mut Out) {
         let Some(draw) = &self.draw else { return };
         let beacon = draw.drawn.as_ref().and_then(|drawn| drawn.beacon.as_ref());

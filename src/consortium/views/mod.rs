@@ -235,8 +235,8 @@ impl Consortium {
         // Allow for one retransmission, because the keys or votes that the leader needs may reach
         // it later than they reached us.
         let patience = self.ordering.timeout().max(KEYS_EVERY);
-        // Keep counting over the leader's whole term. Otherwise a leader could reset the count by
-        // selecting one next committee after another without ever installing any of them.
+        // Count omitted control blocks over the leader's whole term. Otherwise a leader could reset
+        // the count by repeatedly selecting a new committee without ever installing it.
         let passed = &mut self.handover.passed;
         passed.run = if is_due { passed.run + 1 } else { 0 };
         if passed.run <= u64::from(self.options.genesis.parameters.window) {
@@ -347,7 +347,8 @@ impl Consortium {
         self.handover.lets_pass = true;
         let waits = self.handover.waits.saturating_add(1);
         self.handover.waits = waits;
-        // Every member sends to every other, so back off while no blocks are applied.
+        // Every committee member sends its beacon share to all other committee members. To limit
+        // this traffic, retransmit less and less often while no blocks are applied.
         if waits.is_power_of_two() || waits.is_multiple_of(16) {
             self.share_again(out);
             if let Some(key) = self.handover.own {

@@ -130,8 +130,9 @@ impl Terms<'_> {
         scheme::is_key(self.context, seat, point, proof).then(|| key.slice(..POINT_BYTES))
     }
 
-    /// Returns whether `dealing` is well formed and was created by `dealer`. The encrypted values
-    /// are not checked. This costs two pairings and f + 1 point decompressions.
+    /// Returns whether `dealing` is well formed and was created by `dealer`. This does not verify
+    /// that the encrypted values match the dealer's commitment. The function computes two pairings
+    /// and decompresses f + 1 points.
     pub fn is_dealing(&self, dealer: u16, dealing: &[u8]) -> bool {
         let parts = self.parts(dealing);
         parts.is_some_and(|parts| scheme::is_dealing(self.context, dealer, &parts))
@@ -139,7 +140,7 @@ impl Terms<'_> {
 
     /// Returns whether a receiver's complaint (`opening`) proves that the dealer sent it a wrong
     /// secret share. `place` is the receiver's index. The dealing must already have passed
-    /// [`Terms::is_dealing`]. This function takes about as long as that one.
+    /// [`Terms::is_dealing`]. Both functions take about the same time.
     pub fn convicts(&self, dealer: u16, dealing: &[u8], place: usize, opening: &[u8]) -> bool {
         let parts = self.parts(dealing).filter(|_| place < self.receivers.len());
         parts.is_some_and(|parts| scheme::convicts(self, (dealer, &parts), place, opening))
