@@ -71,7 +71,8 @@ pub enum Input<M: Machine + ?Sized> {
     },
     /// A timer has fired. The machine ignores it if it is no longer relevant.
     Timer(M::Timer),
-    /// A request from the code that drives the machine, or its response to an earlier event.
+    /// A request from the code that drives the machine, or that code's response to an event that
+    /// the machine emitted earlier.
     Command(M::Command),
 }
 

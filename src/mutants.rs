@@ -53,8 +53,8 @@ plants! {
     /// WRITE votes are not restored after a crash, so a member can sign a second one in the same
     /// leader term.
     WriteTwice = "write-twice",
-    /// A member's report to a new leader (STOP-DATA) is accepted for a later leader term than the
-    /// one it was signed for.
+    /// A member's report to a new leader (STOP-DATA) is accepted even though it was signed for an
+    /// earlier leader term.
     StopDataReused = "stop-data-reused",
     /// A WRITE certificate from an earlier leader term can replace a lock.
     LockLowered = "lock-lowered",
@@ -92,8 +92,8 @@ plants! {
     NoWindow = "no-window",
     /// The signatures of votes are not verified.
     UncheckedVote = "unchecked-vote",
-    /// A member's new consensus key is accepted even if it was created in response to a different
-    /// committee announcement than the current one.
+    /// A member's new consensus key is accepted even if the member created it for another
+    /// announcement of the next committee, and not for the current announcement.
     AnyCall = "any-call",
     /// A leader proposes a reconfiguration with only n − f − 1 fresh keys.
     FewFreshKeys = "few-fresh-keys",

@@ -85,8 +85,8 @@ pub(super) enum Event {
     Heard(Seat, Heard),
     /// The replica asks us to propose this payload at this height.
     Propose(Height, Payload),
-    /// The replica has checked the payload with this height and digest. The flag says whether it is
-    /// valid.
+    /// The replica has validated the payload with this height and digest. The flag is true if the
+    /// payload is valid.
     Checked(Height, Digest, bool),
     /// The resend timer fired.
     Resend,
@@ -99,7 +99,8 @@ pub(super) enum Event {
 pub(super) struct Normal {
     /// The number of events that did not apply in their state.
     pub(super) ignored: u64,
-    /// When we last retransmitted messages to each committee member, for rate limiting.
+    /// When we last retransmitted messages to each committee member. Used to limit how often we
+    /// retransmit.
     answered: BTreeMap<Seat, Time>,
     /// The value of the activity counter `Core::moves` when the resend timer was started.
     moves_seen: u64,
@@ -225,7 +226,8 @@ impl Normal {
         }
     }
 
-    /// Has halted because our state contradicts a certificate. An operator must repair it.
+    /// The member has halted, because its state contradicts a certificate. An operator must repair
+    /// the member.
     #[state]
     fn failed(&mut self) -> Outcome<State> {
         self.ignored += 1;
@@ -362,9 +364,9 @@ impl Normal {
             }
         }
         let is_ahead = status.decided > context.core.decided && !context.core.has_open();
-        // If a committee member is ahead of us, ask it for its status only once, until there is new
-        // activity or the resend timer fires. Its response is another status that is ahead of us,
-        // so asking every time would cause an endless loop.
+        // If a committee member is ahead of us, ask it for its status, but do not ask again until
+        // there is new activity or the resend timer fires. Without this limit, each response would
+        // again show that the member is ahead, and we would keep asking forever.
         if is_ahead && self.asked_at != Some(context.core.moves) {
             self.asked_at = Some(context.core.moves);
             let question = context.core.status(true);

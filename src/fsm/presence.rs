@@ -84,8 +84,8 @@ impl Presence {
         self.lost.contains(&seat)
     }
 
-    /// Returns the last time at which fewer than a quorum of members could vote. Returns `now` if
-    /// that is still the case.
+    /// Returns when the most recent period without a quorum of members that can vote ended. Returns
+    /// `now` if there is still no such quorum.
     pub(super) fn short_until(&self, now: Time) -> Time {
         if self.has_quorum() { self.since } else { now }
     }

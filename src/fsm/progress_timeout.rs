@@ -22,10 +22,11 @@ use crate::mutants::{self, Mutant};
 /// The number of latency measurements (laps) that are remembered. Each is the time between two
 /// consecutive decisions.
 const LAPS_MAX: usize = 100;
-/// Only latency measurements (laps) newer than this contribute to the percentile.
+/// The timeout is based on a high percentile of the measured times between decisions. Only
+/// measurements newer than this count towards that percentile.
 const RECENT: Span = Span::from_ms(10_000);
-/// The number of newest latency measurements that are always used, however old they are. A quiet
-/// ledger may have no recent ones.
+/// This many of the newest latency measurements are always used, however old they are, because a
+/// quiet ledger may have no recent ones.
 const LAPS_LEAST: usize = 4;
 /// The slowest of the last [`LAPS_LEAST`] latency measurements is discarded as an outlier if it
 /// took this many times as long as the next slowest.
@@ -143,8 +144,9 @@ impl ProgressTimeout {
             return;
         };
         let lap = since.map_or(Span(0), |since| now - since);
-        // Ignore the first measurement under a new leader. It includes recovering the old leader's
-        // work, so it would inflate the timeout and delay the detection of the next crashed leader.
+        // Ignore the first measurement under a new leader, because it includes the time spent
+        // recovering the old leader's work. Counting it would inflate the timeout and delay the
+        // detection of the next crashed leader.
         if std::mem::replace(&mut self.is_fruitful, true) {
             self.learn(now, lap.max(slowest));
         }

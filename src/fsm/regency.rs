@@ -134,8 +134,8 @@ pub(super) struct RegencyChange {
     pub(super) questioned_at: Time,
     /// When we first asked (with STOP) for the leader change that we are currently requesting.
     pub(super) asked_at: Time,
-    /// Until this time, we keep asking for a leader change (STOP) even if the leader makes
-    /// progress.
+    /// Until this time, we do not retract our request for a leader change (STOP), even if the
+    /// leader makes progress.
     pub(super) insists_until: Time,
     /// The number of events that did not apply in their state.
     pub(super) ignored: u64,
@@ -215,8 +215,9 @@ impl RegencyChange {
                 self.insist(context);
                 Handled
             }
-            // The leader is alive, so retract our STOP unless we sent it because of censorship or
-            // slowness.
+            // The leader has made progress, so retract our request for a new leader (STOP). Keep
+            // the request if we made it because the leader was censoring transactions or was too
+            // slow.
             Event::Progress(ordered, oldest) => {
                 self.progress(*ordered, *oldest, context);
                 if context.now < self.insists_until {

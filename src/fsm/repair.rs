@@ -112,9 +112,9 @@ impl Scene<'_> {
             .decision()
             .filter(|c| c.ballot.digest == *digest)
             .cloned();
-        // If the PROPOSE is from an old leader term, send only the payload. The receiver would drop
-        // the old PROPOSE together with its payload, but it may be a new leader that must propose
-        // this payload again.
+        // If the PROPOSE is from an old leader term, send the payload without it. Otherwise the
+        // receiver would drop the outdated PROPOSE together with the payload. The receiver may need
+        // the payload, because it may be a new leader that must propose it again.
         let is_current = |vote: &&Vote| {
             vote.ballot.digest == *digest && vote.ballot.regency == self.core.regency
         };
@@ -141,8 +141,9 @@ impl Scene<'_> {
         self.send_to(seat, Message::Sync(sync.clone()));
     }
 
-    /// Handles a fetched payload. It is accepted only if it has been proposed, has a quorum of
-    /// ACCEPT votes, or is required by the last leader change.
+    /// Handles a payload that we fetched from a peer. We accept the payload only if it has been
+    /// proposed, has a quorum of ACCEPT votes, or must be proposed again after the last leader
+    /// change.
     pub(super) fn on_payload(&mut self, height: Height, payload: &Payload) {
         if !self.core.is_open(height) {
             return;
@@ -185,8 +186,8 @@ impl Scene<'_> {
         }
     }
 
-    /// Queries a committee member that votes in a later leader term than ours, because we may have
-    /// missed a SYNC.
+    /// Asks a committee member for its status if it votes in a later leader term than ours. We may
+    /// have missed the message that started that term (SYNC).
     pub(super) fn note_regency(&mut self, from: Seat, regency: Regency) {
         let heard = self.core.rumours.get(&from).copied().unwrap_or_default();
         if regency > self.core.regency.max(heard) {

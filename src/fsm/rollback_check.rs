@@ -40,8 +40,9 @@ pub(super) struct Recall {
     is_fresh: bool,
     /// The evidence of a rollback, if one was detected.
     lapse: Option<Lapse>,
-    /// The latest vote of each kind from each committee member, retained even after its instance is
-    /// discarded.
+    /// The latest vote of each kind from each committee member. We keep it even after discarding
+    /// the consensus state of its height, so that we can show it to a signer that checks whether
+    /// its log was rolled back.
     newest: BTreeMap<(Seat, Kind), Vote>,
     /// The latest STOP-DATA from each committee member.
     stop_data: BTreeMap<Seat, StopData>,
@@ -52,7 +53,7 @@ pub(super) struct Recall {
 /// The effect of a response on our rollback check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The outcome has not changed.
+    /// The response neither completes the check nor reveals a new rollback.
     Same,
     /// A quorum has now responded. Each response lists statements that we signed earlier, and our
     /// log is consistent with all of them.
@@ -152,8 +153,9 @@ impl Core {
     fn unknown_of(&self, held: &Held) -> Option<Promised> {
         let voter = self.voter.as_ref()?;
         let own = voter.seat();
-        // Once the check has passed, compare with our current voting state and not the one from
-        // startup, because a late response may include votes that we have cast since then.
+        // A late response may include votes that we cast after the rollback check passed. In that
+        // case, compare the response with our current voting state. Against the state from startup,
+        // those votes would look like evidence of a rollback.
         let now = self
             .is_cleared()
             .then(|| Memory::of(voter, self.certified()));
@@ -170,7 +172,8 @@ impl Core {
         })
     }
 
-    /// Processes a response to our rollback check.
+    /// Processes a peer's response to our rollback check. The response lists statements that we
+    /// signed earlier. If our log cannot account for one of them, the log was rolled back.
     pub(super) fn recalled(&mut self, holder: Seat, number: u64, held: &Held) -> Verdict {
         let is_ours = number == self.recall.number && number > 0;
         if !is_ours || self.recall.lapse.is_some() {

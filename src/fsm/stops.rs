@@ -20,7 +20,8 @@ pub(super) struct Stops {
 }
 
 impl Stops {
-    /// Creates an empty count for STOPs that are retransmitted every `resend`.
+    /// Creates a tracker that has seen no STOP messages. `resend` is the interval at which members
+    /// retransmit a STOP.
     pub(super) fn new(resend: Span) -> Self {
         Self {
             words: BTreeMap::new(),

@@ -82,8 +82,8 @@ pub(super) fn settle(sync: &Sync, view: &View) -> Result<Settled, SyncError> {
     })
 }
 
-/// Returns the certificates from `proofs` that a SYNC message must include. They prove the claims
-/// that the members make in their reports, `set`.
+/// Selects the certificates from `proofs` that a new leader must include in its SYNC message. These
+/// certificates prove the claims in `set`, the reports that members sent to that leader.
 pub(super) fn needed(set: &[StopData], proofs: &[Certificate], view: &View) -> Vec<Certificate> {
     let mut needed = Vec::new();
     let base = base_of(set.iter(), proofs, view.opening().height);

@@ -163,8 +163,10 @@ impl ViewGeneration {
         here == named
     }
 
-    /// Returns whether the keys suffice for a valid reconfiguration: at least n − f are fresh, and
-    /// not too many current members keep their old keys.
+    /// Returns whether we have enough keys for a valid reconfiguration. At least n − f members of
+    /// the next committee must have sent a fresh key. In addition, at most f members of the current
+    /// committee may stay on with their old keys, where f is the smaller of the two committees'
+    /// fault limits.
     fn has_enough(&self) -> bool {
         let seats = self.seats();
         let next = Sizes::of(seats.len());

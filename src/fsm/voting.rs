@@ -52,7 +52,7 @@ impl Scene<'_> {
         instance.mark_valid(&payload.digest);
         instance.propose(vote.clone());
         // Save the payload before the PROPOSE record, because `try_write` assumes that the payload
-        // is saved whenever that record exists. One disk sync covers both records.
+        // is saved whenever that record exists. A single disk sync makes both records durable.
         if !mutants::is(Mutant::LateBytes) {
             self.out.save(Record::Payload(height, payload.clone()));
         }
@@ -66,7 +66,7 @@ impl Scene<'_> {
         let ballot = vote.ballot;
         let is_current = ballot.regency == self.core.regency && self.core.is_synchronised;
         if !is_current || !self.core.is_open(ballot.height) || ballot.digest != payload.digest {
-            return; // Drop the proposal. If it was only early, it will be retransmitted.
+            return; // Drop the proposal. If it merely arrived too early, it will be resent.
         }
         if vote.seat != self.core.leader() {
             return self.fault(vote.seat, None);
@@ -171,7 +171,7 @@ impl Scene<'_> {
         }
     }
 
-    /// Locks on a quorum of WRITEs and sends ACCEPT.
+    /// Once a quorum has sent WRITE for a payload, records a lock on that payload and sends ACCEPT.
     fn try_accept(&mut self, height: Height) {
         if !self.core.may_vote {
             return;

@@ -34,7 +34,7 @@ pub(crate) struct Experiment {
     pub(crate) run: fn(&mut Bench<'_>),
 }
 
-/// Limits that scale the experiments down, and their seed.
+/// The limits that scale the experiments down, and the random seed for the experiments.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
     /// The seed for all randomness.
@@ -97,7 +97,8 @@ impl Bench<'_> {
         full.min(self.options.members_max)
     }
 
-    /// Applies [`Bench::members`] to ascending sizes and removes duplicates.
+    /// Caps each of the ascending member counts in `full` at the configured maximum, and removes
+    /// the resulting duplicates.
     pub(crate) fn sizes(&self, full: &[usize]) -> Vec<usize> {
         let mut sizes: Vec<_> = full.iter().map(|full| self.members(*full)).collect();
         sizes.dedup();

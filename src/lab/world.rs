@@ -282,7 +282,7 @@ enum Event {
 /// are running.
 #[derive(Default)]
 struct Agenda {
-    /// The events in the current time slice, whose number is `slice`, and in earlier ones.
+    /// The events that are due in or before the current time slice.
     soon: BinaryHeap<Due>,
     later: BTreeMap<u64, Vec<Due>>,
     slice: u64,

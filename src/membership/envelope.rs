@@ -49,15 +49,16 @@ pub(super) struct Envelope {
     pub(super) signature: Signature,
 }
 
-/// A member's signed statement that another member did not respond. It is not tied to one overlay.
+/// A member's signed statement that another member did not respond. The signature does not include
+/// an overlay's name, so the statement is valid whichever overlay produced it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accusation {
     /// The member that signed the statement.
     pub accuser: MemberId,
     /// The member that did not respond.
     pub accused: MemberId,
-    /// The accused member's latest incarnation number (as in SWIM) that the accuser knew. The
-    /// accused refutes the accusation by signing a higher number.
+    /// The highest incarnation number (as in SWIM) that the accuser had seen from the accused
+    /// member. The accused refutes the accusation by signing a higher number.
     pub incarnation: u64,
     /// The signature by the accuser's identity key.
     pub signature: Signature,

@@ -165,8 +165,9 @@ pub struct OverlaySetup {
     /// The seed for all of the overlay's randomness, chosen by the program that runs it.
     pub seed: [u8; 32],
     /// The initial message counter. It must exceed every counter that this member has ever signed,
-    /// because peers drop a reused counter as a duplicate. The node passes its start time as
-    /// `milliseconds since the Unix epoch << 20`, which works even after the disk is lost.
+    /// because peers drop a reused counter as a duplicate. The node uses its start time, in
+    /// milliseconds since the Unix epoch, shifted left by 20 bits. That needs no stored state, so
+    /// it works even after the disk is lost.
     pub first_counter: u64,
 }
 
@@ -244,9 +245,9 @@ pub trait Overlay: Send {
         None
     }
 
-    /// Returns the signed accusations against the member `id` that it has not yet refuted. An
-    /// accusation states that the member did not respond. The result has at most one accusation per
-    /// accuser, and only from accusers on the membership list.
+    /// Returns the signed accusations that the member `id` has not yet refuted. Each accusation
+    /// states that `id` did not respond. The result has at most one accusation per accuser, and
+    /// only from accusers on the membership list.
     fn accusations(&self, _id: &MemberId) -> Vec<Accusation> {
         Vec::new()
     }

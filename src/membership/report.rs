@@ -23,9 +23,9 @@ pub struct Offers {
 }
 
 impl Offers {
-    /// Returns whether the overlay has no capability other than broadcast. Such an overlay's name
-    /// is left out of the connection handshake, so that members that run an older release can still
-    /// use it.
+    /// Returns whether the overlay has no capability other than broadcast. The connection handshake
+    /// omits the name of such an overlay, so that members on an older release can still exchange
+    /// overlay messages with us.
     pub(crate) fn is_plain(mut self) -> bool {
         self.broadcast = false;
         self == Self::default()

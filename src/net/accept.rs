@@ -231,8 +231,8 @@ impl Reader {
         }
     }
 
-    /// Waits until the peer has enough credit (its allowance of our memory) for a payload of
-    /// `length` bytes.
+    /// Waits until we may buffer another payload of `length` bytes from this peer. Each peer may
+    /// occupy only a limited amount of our memory.
     ///
     /// We wait before allocating the buffer, so the unread frame stays with its sender. Meanwhile
     /// we send pongs so that the sender does not time out.

@@ -21,9 +21,9 @@ pub(super) struct Path {
     pub(super) address: SocketAddr,
     /// The number of datagrams encrypted so far, which is also the last counter used.
     sent: u64,
-    /// How many datagrams we had sent at the time of the last ping. The next field, `judged`, holds
-    /// that count for the last ping that was answered.
+    /// How many datagrams we had sent at the time of the last ping.
     sent_at_ping: u64,
+    /// How many datagrams we had sent at the time of the last ping that was answered.
     judged: u64,
     /// The number of accepted datagrams that the peer last reported.
     taken: u64,
@@ -49,7 +49,8 @@ impl Path {
         self.strikes < STRIKES_MAX
     }
 
-    /// Returns whether a probe should be sent before the next ping.
+    /// Returns whether we are unsure that UDP reaches the peer. If so, a probe datagram should be
+    /// sent before the next ping.
     pub(super) fn is_in_doubt(&self) -> bool {
         self.strikes > 0
     }

@@ -95,8 +95,8 @@ pub(crate) struct DatagramStats {
 #[derive(Default)]
 struct Counted {
     key: Key,
-    /// `None` for the all-zero placeholder that is used without a keyring. In that case, the
-    /// connection's secret alone protects the datagrams.
+    /// The key's id. If no keyring is configured, an all-zero placeholder key is used, and its id
+    /// is `None`. The secret from the TLS connection then protects the datagrams on its own.
     id: Option<KeyId>,
     sealed: AtomicU64,
     opened: AtomicU64,
@@ -116,7 +116,8 @@ pub(super) struct Datagrams {
     loss_percent: u8,
     /// The keyring. It is never empty, and is replaced as a whole.
     keys: Mutex<Arc<[Arc<Counted>]>>,
-    /// At most one entry for each peer.
+    /// The state for receiving datagrams, indexed by the token that identifies their connection.
+    /// Each peer has at most one entry.
     inlets: Mutex<BTreeMap<Token, Inlet>>,
     fates: [AtomicU64; Fate::ALL.len()],
 }

@@ -33,7 +33,8 @@ use super::tls::Agreed;
 use super::{Lane, Refusal, Shared, lock, stopped, tls};
 use crate::crypto::{Digest, Domain, Hasher};
 
-/// The number of bytes that are gathered for one write.
+/// The target size of one write to the socket. Small payloads are combined up to this size, and
+/// large ones are split.
 const GATHER_BYTES: usize = 64 << 10;
 /// Payloads up to this size are copied into one buffer and written to the socket together. Larger
 /// ones are written directly.
@@ -138,7 +139,8 @@ impl Dialer<'_> {
                 Err(_) => why = Refusal::Timeout,
             }
         }
-        // If the lookup failed, the last working address is still our best guess, so keep it.
+        // No address worked. If the name lookup succeeded, forget the address that worked last
+        // time. If the lookup failed, keep that address, because it is still our best guess.
         if lock(&link.told).unknown.is_none() {
             *last = None;
         }
@@ -384,8 +386,8 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Succeeds if the peer has sent something that we have not read yet. That shows that it is
-    /// alive, although it is not reading at the moment.
+    /// Succeeds if the peer has sent bytes that we have not read yet. Such bytes show that the peer
+    /// is alive, even though it is not reading our data at the moment.
     async fn is_there(&mut self) -> Result<(), Lost> {
         let mut back = [0; BACK_BYTES];
         match timeout(Duration::ZERO, self.stream.read(&mut back)).await {

@@ -18,8 +18,8 @@ const LIVES_MAX: usize = 4;
 /// after a newer one appeared. A few such reconnections are normal after a restart, because
 /// handshakes from the dead process can arrive late.
 const RETURNS_MIN: u32 = 6;
-/// After we reject a second process that uses a peer's key, we keep warning the connected process
-/// about it for this long.
+/// When two processes use the same peer's key, we reject the second one. For this long afterwards,
+/// we keep warning the connected process about the duplicate.
 const WARNED_FOR: Duration = Duration::from_secs(10);
 
 /// Returns a number that identifies this process. It differs between restarts and between machines.

@@ -50,9 +50,9 @@ pub(super) struct LinkLane {
     pub(super) filled: Notify,
     /// Wakes the dialer when it should retry immediately.
     pub(super) retry: Notify,
-    /// How many more bytes of unprocessed payloads we will hold for this peer. This allowance
-    /// carries over to the next connection, so that a peer cannot use more of our memory by
-    /// reconnecting.
+    /// The number of additional bytes of unprocessed payloads that we are willing to buffer for
+    /// this peer. The count is not reset for a new connection, so that a peer cannot use more of
+    /// our memory by reconnecting.
     pub(super) credits: Arc<Semaphore>,
     pub(super) counters: Counters,
 }

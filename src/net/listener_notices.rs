@@ -14,8 +14,9 @@ use super::Lane;
 use super::frame::{HEADER_BYTES, Kind, WORD_BYTES, parse};
 use super::keyring::KeyId;
 
-/// The maximum number of pings for which the peer has not yet sent its clock time. Beyond that, we
-/// stop parsing the peer's responses and recording pings, so that memory use stays bounded.
+/// The maximum number of unanswered pings that we record. A ping is answered when the peer sends
+/// its clock time. At this limit, we stop recording pings and parsing the peer's responses, so that
+/// memory use stays bounded.
 const PINGS_MAX: usize = 64;
 /// Responses that take longer than this are too imprecise for estimating the clock offset.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(2);

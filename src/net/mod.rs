@@ -131,7 +131,8 @@ pub struct Inbound {
 pub enum Event {
     /// The connections for [`Lane::Votes`] are now open in both directions.
     Up(PeerId),
-    /// A connection for [`Lane::Votes`] has closed in at least one direction.
+    /// The peer is no longer connected in both directions, because one of its connections for
+    /// [`Lane::Votes`] has closed.
     Down(PeerId),
 }
 
@@ -324,8 +325,10 @@ impl Net {
             })
             .cloned()
             .collect();
-        // Publish the new list before disconnecting anyone. A handshake that finishes concurrently
-        // checks the list under the `inbound` lock, so it is either rejected or aborted below.
+        // Publish the new peer list before disconnecting the removed peers. A removed peer may be
+        // finishing a handshake right now. That handshake looks the peer up while holding the
+        // `inbound` lock, so either it sees the new list and fails, or its connection is aborted
+        // below.
         *self
             .shared
             .book
@@ -532,7 +535,7 @@ impl Shared {
         }
     }
 
-    /// Returns whether an incoming connection of this peer is still being read.
+    /// Returns whether one of our tasks is still reading from an incoming connection of this peer.
     fn is_read(&self, link: &Link) -> bool {
         let inbound = lock(&self.inbound);
         let mut readers = Lane::ALL

@@ -70,9 +70,9 @@ pub(crate) struct Census {
     pub(crate) in_views: f64,
     /// The percentage of faulty entries in their samples.
     pub(crate) in_samples: f64,
-    /// The number of correct members that are isolated if only views (lists of gossip peers) are
-    /// considered. Such a member has no correct member in its view, and is in no correct member's
-    /// view.
+    /// The number of correct members that are isolated in the graph of views (lists of gossip
+    /// peers). Such a member has no correct member in its view, and is in no correct member's view.
+    /// Its random sample of peers may still contain a correct member.
     pub(crate) out_of_views: usize,
     /// The number of correct members that are completely isolated. No view or sample connects such
     /// a member to another correct member.

@@ -49,8 +49,9 @@ pub(crate) fn with_tickets(members: usize, faulty_percent: usize) -> Attack<'sta
     }
 }
 
-/// Returns the percentage of faulty entries in views that mean-field analysis predicts: the fixed
-/// point of x = 0.45 f + 0.45 (2x - x²) + 0.1 f.
+/// Returns the percentage of faulty entries in views, as predicted by mean-field analysis. The
+/// prediction is the solution x of x = 0.45 f + 0.45 (2x - x²) + 0.1 f, where f is the fraction of
+/// members that are faulty.
 fn curve(faulty_percent: usize) -> f64 {
     let (pulled, rest) = (0.45, 0.55 * faulty_percent as f64 / 100.0);
     let linear: f64 = 1.0 - 2.0 * pulled;

@@ -47,8 +47,8 @@ pub(crate) struct Traffic {
     /// The number of suspicions reported.
     pub(crate) suspicions: u64,
     has_crashed: Vec<bool>,
-    /// Pairs of a member and a crashed peer to which it has sent a message. The member has not yet
-    /// been told that the link is broken.
+    /// Each pair is a member and a crashed peer. The member has sent a message to that peer, but
+    /// has not yet been told that the link is broken.
     broken: Vec<(usize, MemberId)>,
 }
 
@@ -64,12 +64,13 @@ pub(crate) struct Spread {
     /// The time until the last delivery.
     pub(crate) took: Span,
     began: Time,
-    /// For each member, the hop count of its first copy and whether it has the broadcast.
+    /// For each member, the number of hops that the first copy sent to it took, and whether the
+    /// member already has the broadcast.
     members: Vec<(u8, bool)>,
 }
 
 impl Spread {
-    /// Returns the relative message redundancy: the number of copies per delivery minus one.
+    /// Returns the relative message redundancy, which is (copies sent / deliveries) − 1.
     pub(crate) fn redundancy(&self) -> f64 {
         self.copies as f64 / self.delivered as f64 - 1.0
     }
@@ -189,8 +190,8 @@ impl Network {
         }
     }
 
-    /// Returns the number of missing deliveries at live members, for the broadcasts from index
-    /// `first` onwards.
+    /// Returns the number of missed deliveries. Each broadcast from index `first` onwards counts
+    /// once for every live member that did not receive it.
     pub(crate) fn missed(&self, first: usize) -> usize {
         let living = self.living();
         let missed = |spread: &Spread| living.iter().filter(|i| !spread.members[**i].1).count();
@@ -218,7 +219,7 @@ impl Network {
         ids.iter().map(|id| place(&self.group, id)).collect()
     }
 
-    /// Returns a member's whole sample.
+    /// Returns all peers in the random sample that the overlay of `member` maintains.
     pub(crate) fn sample(&mut self, member: usize) -> Vec<usize> {
         let mut ids = Vec::new();
         self.act(member, |machine, _, _| ids = machine.sample(usize::MAX));

@@ -227,8 +227,9 @@ fn first_trial(n: usize, living: usize, seed: u64, parameters: Parameters<'_>) -
     lasted
 }
 
-/// The numbers of members and periods in figure 4 of the paper.
+/// The number of members in figure 4 of the SWIM paper.
 const JOINERS: usize = 17;
+/// The number of protocol periods in figure 4 of the SWIM paper.
 const JOIN_PERIODS: usize = 87;
 
 /// Experiment 5: false failure detections under message loss.

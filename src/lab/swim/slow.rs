@@ -103,7 +103,7 @@ pub(super) fn stalls(
     }
 }
 
-/// Returns the number of periods from a crash until the first member declares it dead.
+/// Crashes a member, and returns the number of periods until another member first declares it dead.
 fn first_verdict(group: &Group, seed: u64, parameters: Parameters<'_>) -> f64 {
     let mut world = world(group, Links::LOCAL, seed, parameters);
     world.crash(0);

@@ -92,9 +92,9 @@ impl Slot {
 /// The BASALT state of one member.
 #[derive(Debug)]
 struct Basalt {
-    /// The number of slots, from the parameter [`VIEW`]. The next field holds the parameter
-    /// [`LIFE`].
+    /// The number of slots in the view, from the parameter [`VIEW`].
     size: usize,
+    /// The lifetime of a slot in rounds, from the parameter [`LIFE`].
     life: usize,
     ranker: Ranker,
     slots: Vec<Slot>,
@@ -108,8 +108,8 @@ struct Basalt {
 }
 
 impl Basalt {
-    /// Stores `id` in every slot of the view where it ranks lower than the current peer, provided
-    /// that `fits` accepts it.
+    /// Considers the peer `id` for every slot of the view. The peer replaces a slot's current peer
+    /// if it has a lower rank in that slot and `fits` returns true for it.
     fn offer(&mut self, id: MemberId, fits: impl Fn(&MemberId) -> bool) {
         let hash = self.ranker.rank(&id);
         for slot in &mut self.slots {

@@ -65,7 +65,8 @@ const VIEW_LEAST: usize = 4;
 const ROUNDS_APART_MAX: u64 = 2;
 /// The maximum number of recorded pushes. Further pushes are dropped.
 const PUSHES_MAX: usize = 16 * VIEW_MAX;
-/// The number of rounds before the size estimate is used. Until then too few ids have been seen.
+/// The number of rounds that must pass before we use our estimate of the number of members. Until
+/// then, we have seen too few ids for a good estimate.
 const SETTLED_AFTER: u64 = 30;
 /// The maximum size of the persisted state: the overlay's name, the secret and the sketch.
 const KEPT_BYTES: usize = 64 + 32 * SKETCH_MAX;
@@ -112,7 +113,7 @@ struct Brahms {
     /// Two collections of pushes. The set has all pushes of recent rounds, to detect duplicates.
     /// The vector has the pushes that have not been used to build a view yet.
     pushes: (BTreeSet<Push>, Vec<Push>),
-    /// The peers that have not responded to our pulls.
+    /// The peers that we have asked for their views and that have not responded yet.
     asked: Vec<MemberId>,
     /// One peer from each pull response.
     pulled: Vec<MemberId>,
@@ -160,8 +161,9 @@ impl Brahms {
         }
     }
 
-    /// Returns the number of pushes per member and round. If pushes are limited by tickets, this
-    /// number is derived from the certified membership list, so that all members agree on it.
+    /// Returns how many pushes each member may send in one round. If pushes are rate-limited by
+    /// tickets instead of proofs of work, the number is derived from the certified membership list,
+    /// so that all members agree on it.
     fn pushes_due(&self, post: &Post) -> usize {
         let size = match self.work_bits {
             0 => self.listed_size(post),
@@ -258,7 +260,8 @@ impl Brahms {
         for id in ids.iter() {
             self.sketch.offer(id, |id| probes.admits(id, post));
         }
-        // Take one peer per response, so that a long response has no extra weight.
+        // Take only one peer from each response, so that a sender cannot gain more influence on our
+        // view by listing more peers.
         let first = post.below(ids.iter().len());
         let mut ids = ids.iter().skip(first).chain(ids.iter().take(first));
         self.pulled.extend(ids.find(|id| probes.admits(id, post)));

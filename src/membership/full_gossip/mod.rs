@@ -50,8 +50,8 @@ pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
     make: |setup| Box::new(FullGossip::new(&setup)),
 };
 
-/// The maximum number of broadcast ids in one offer or request. It equals the number of missing
-/// broadcasts that we track for one offering member.
+/// The maximum number of broadcast ids in one offer or request. We track at most this many missing
+/// broadcasts from one member's offers, so a longer offer would be of no use.
 const NAMES_MAX: usize = wants::WANTS_MAX;
 
 /// The only timer. It triggers a round of offers and overdue requests.
@@ -89,8 +89,8 @@ struct Peer {
     identity: PublicKey,
     is_up: bool,
     is_suspected: bool,
-    /// A position in our message store. We have already told the peer about (offered it) all
-    /// broadcasts that are stored before this position.
+    /// A position in our message store. We have already offered the peer every broadcast that is
+    /// stored before this position.
     told: u64,
     /// The end of our message store at the time when the peer's link came up. The peer may have
     /// missed our own broadcasts before this position, so we offer it their ids. Our later
@@ -236,8 +236,9 @@ impl FullGossip {
             self.stats.refused += 1; // not a fault: the sender may have a newer list
             return;
         };
-        // Check the store as well, because a member that left the list and rejoined starts with an
-        // empty duplicate detection window, while its earlier broadcasts may still be stored.
+        // Also look for a duplicate in the message store. If the author left the membership list
+        // and rejoined, our record of its seen counters was reset, but its earlier broadcasts may
+        // still be stored.
         let name = (origin, envelope.counter);
         let is_known = !maker.seen.is_fresh(envelope.counter) || self.store.get(&name).is_some();
         if is_payload && is_known {

@@ -136,7 +136,8 @@ struct HyParView {
     /// The peers that rejected a request in this round.
     refused: Vec<MemberId>,
     tries: usize,
-    /// The peers sent in the last shuffle, which are evicted from the passive view first.
+    /// The peers whose ids we sent to another member in our last exchange of known peers (a
+    /// shuffle). They are the first to be evicted from the passive view.
     shuffled: Vec<MemberId>,
     round: u64,
     has_joined: bool,
@@ -390,8 +391,8 @@ impl Mesh for HyParView {
         }
         self.beat(post);
         self.shuffle(post);
-        // Try to fill the last free place in our active view only once per round. It may never be
-        // filled, because all other members' active views may be full.
+        // If only one place in our active view is free, try to fill it just once per round. More
+        // attempts could be wasted, because all other members' active views may be full.
         let is_short = self.active.len() + 1 < self.sizes.0 || self.active.is_empty();
         self.tries = if is_short { self.sizes.0 } else { 1 };
         self.fill(post);

@@ -44,7 +44,8 @@ const OFFER_AFTER: Span = Span::from_ms(150);
 /// id. The delay is longer so that the neighbour's offers arrive first. They usually show that the
 /// neighbour already has these broadcasts.
 const ANSWER_AFTER: Span = Span::from_ms(500);
-/// How long we wait for our parent to deliver a broadcast that another neighbour has offered.
+/// When a neighbour offers a broadcast that we lack, we wait this long for our parent in the
+/// broadcast tree to deliver it. After that, we request it.
 const PULL_AFTER: Span = Span::from_ms(250);
 /// The timeout for the response to a graft or prune.
 const PATIENCE: Span = Span::from_ms(1_000);
@@ -65,14 +66,15 @@ const ORIGIN_SHARE: Share = Share {
 /// limit.
 const SERVED_SHARE: Share = ORIGIN_SHARE;
 
-/// A control message between two peers. It identifies a tree by the id of any broadcast in it.
+/// A control message between two peers. To refer to a broadcast tree, a message gives the id of any
+/// broadcast that was sent along that tree.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Message {
     /// The sender has these broadcasts.
     Offer(Vec<Name>),
-    /// Requests the listed broadcasts, and makes the sender a child of the receiver in their
-    /// broadcast trees. Each id comes with a counter. From then on, the receiver forwards the
-    /// tree's broadcasts that have a higher counter.
+    /// Requests the listed broadcasts, and makes the sender a child of the receiver in each
+    /// broadcast's tree. Each id comes with a counter. From then on, the receiver forwards a
+    /// broadcast of that tree to the sender only if the broadcast's counter is higher.
     Graft(Vec<(Name, u64)>),
     /// The reply to a scout, the small message that announces a new tree. It makes the receiver our
     /// parent, and requests all broadcasts of the tree from its start.
@@ -300,8 +302,8 @@ impl Forest {
         if !post.holds(from, &envelope) {
             return true;
         }
-        // Mark the broadcast as seen even if the rate limit drops it, or we would pull it again on
-        // every offer.
+        // Mark the broadcast as seen even if the rate limit drops it. Otherwise we would request it
+        // again each time a peer offers it.
         let origin = self.origin(name.0);
         origin.seen.mark(name.1);
         origin.highest = origin.highest.max(name.1);
@@ -564,8 +566,9 @@ impl Forest {
     fn lacks(&self, name: &Name, post: &Post) -> bool {
         let origin = self.origins.get(&name.0);
         let is_fresh = origin.map_or(name.1 > 0, |origin| origin.seen.is_fresh(name.1));
-        // Check the store as well, because a member that left the list and rejoined starts with an
-        // empty duplicate detection window, while its earlier broadcasts may still be stored.
+        // Also look for a duplicate in the message store. If the author left the membership list
+        // and rejoined, our record of its seen counters was reset, but its earlier broadcasts may
+        // still be stored.
         is_fresh && name.0 != post.me && self.store.get(name).is_none()
     }
 

@@ -41,9 +41,9 @@ const LINK_SHARE: Share = Share {
     messages: 2048,
     bytes: 32 << 20,
 };
-/// The rate limit for random walks and probes that we forward on behalf of all other peers
-/// together. It is well below [`LINK_SHARE`], so a faulty peer cannot make us exceed another peer's
-/// rate limit.
+/// The rate limit for forwarding random walks and probes. All peers that ask us to forward share
+/// this one limit. It is well below [`LINK_SHARE`], so a faulty peer cannot make us forward so much
+/// that the recipient's rate limit for our link is exceeded.
 const ERRAND_SHARE: Share = Share {
     messages: 512,
     bytes: LINK_SHARE.bytes,

@@ -41,7 +41,8 @@ impl Wants {
         self.wants.len()
     }
 
-    /// Records an offer. A new entry is requested at `due`. Returns false if a limit is reached.
+    /// Records that the peer `from` has offered a broadcast that we lack. If this is the first
+    /// offer of it, we will request it at the time `due`. Returns false if a limit is reached.
     pub(super) fn offer(&mut self, name: Name, from: MemberId, due: Time) -> bool {
         if let Some(want) = self.wants.get_mut(&name) {
             let is_new = want.asked != Some(from) && !want.holders.contains(&from);

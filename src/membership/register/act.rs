@@ -54,16 +54,16 @@ pub struct Consent {
 }
 
 impl Consent {
-    /// Returns the bytes that a client signs to consent to being registered by `member` under
-    /// `name`.
+    /// Returns the bytes that a client signs to give its consent. The consent allows `member` to
+    /// register the client under `name`.
     pub fn statement(chain: &Digest, member: &str, name: &str) -> SignBytes {
         SignBytes::of_client(chain)
             .bytes(member.as_bytes())
             .bytes(name.as_bytes())
     }
 
-    /// Signs, with the client's key `secret`, its consent to being registered by `member` under
-    /// `name`.
+    /// Creates a client's consent, signed with the client's key `secret`. The consent allows
+    /// `member` to register the client under `name`.
     pub fn make(chain: &Digest, member: &str, name: &str, secret: &SecretKey) -> Self {
         Self {
             key: secret.public(),

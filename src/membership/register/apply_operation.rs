@@ -141,9 +141,9 @@ impl Register {
         Ok(self.standing_of(&ballot))
     }
 
-    /// Returns the pending request to evict so that the applicant `id` can ask to join, or `None`
-    /// if there is room. Only a request that nobody has voted on can be evicted, so this fails if
-    /// the table is full and every request has votes.
+    /// Chooses a pending request to evict, to make room for the applicant `id`'s request to join.
+    /// Returns `None` if there is already room. Only a request that nobody has voted on can be
+    /// evicted, so this fails if the table is full and every request has votes.
     fn giving_way(&self, height: Height, id: &MemberId) -> Result<Option<MemberId>, Refusal> {
         let stays = |asked: &Asked| !asked.is_over(height);
         let standing = self.requests.iter().filter(|(_, asked)| stays(asked));
@@ -402,7 +402,8 @@ impl Register {
             Some(id),
             Deed::Status(Status::CaughtUp),
         );
-        // The replaced member stays if it is the last candidate for a committee.
+        // The new member was admitted to replace an old one. Do not remove the old member if it is
+        // the last candidate for a committee.
         if let Some(old) = replaced
             && let Ok(member) = self.having_vote(&old, Refusal::NoMember)
             && self.check_rest(member.number).is_ok()

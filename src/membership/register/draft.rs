@@ -47,7 +47,8 @@ pub(crate) struct Draft<'a> {
     /// The position of the next transaction.
     next: Moment,
     drafted: Drafted,
-    /// Caches the previous signer, because most blocks contain long runs from one client.
+    /// The signer of the previous transaction. It is cached because most blocks contain many
+    /// consecutive transactions from the same client.
     last: Option<Signer>,
 }
 

@@ -53,8 +53,9 @@ impl Status {
     }
 }
 
-/// A member's consensus key as recorded on the chain. It includes the view and the block digest
-/// that were signed together with the key, which are needed to verify its proofs.
+/// A member's consensus key as recorded on the chain. The signatures that prove ownership of the
+/// key also cover a view and a block digest, so both are stored here for verifying those
+/// signatures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Certified {
     /// The key and its proofs.

@@ -81,11 +81,11 @@ pub struct Place<'a> {
     /// The digests of recent blocks. A joining member must cite one of them to show that it has
     /// caught up.
     pub marks: &'a Marks,
-    /// The size limits of proposals, needed to check evidence.
+    /// The size limits of proposals. They are needed to verify evidence that a member misbehaved.
     pub bounds: &'a Bounds,
     /// Each proposal carries the certificate of an earlier block. This is the maximum number of
-    /// blocks by which the proposal may be ahead of that certificate. It is needed to check
-    /// evidence of faults.
+    /// blocks by which the proposal may be ahead of that certificate. It is needed to verify
+    /// evidence that a member misbehaved.
     pub ahead_max: u32,
     /// The scheme used to verify signatures.
     pub verifier: &'a Verifier,
@@ -105,7 +105,8 @@ pub enum Done {
         /// The number of approvals needed to pass.
         needed: u32,
     },
-    /// The ballot failed, or a contribution to a threshold key was invalid.
+    /// The ballot failed, or the signer's contribution to generating a threshold key was invalid.
+    /// The operation itself was still accepted and recorded.
     Fell,
 }
 
@@ -286,7 +287,8 @@ impl Register {
         signer: &PublicKey,
         operation: &[u8],
     ) -> Outcome {
-        // One vote may settle several ballots, so execute first and roll back if needed.
+        // One vote may decide several ballots, so the resulting number of members is hard to
+        // predict. Execute the operation first, and undo it if there are then too many members.
         let is_near = self.members.len() + self.ballots.len() >= members_max;
         let before = is_near.then(|| self.clone());
         let outcome = self.execute(place, signer, operation);
@@ -366,9 +368,9 @@ impl Register {
         Majority::of(voters.count())
     }
 
-    /// Returns whether the key `client` may submit application operations. On a version 2 ledger, a
-    /// voting member's identity key always may. Giving a key a client name does not by itself allow
-    /// the key to submit.
+    /// Returns whether the key `client` may submit application operations. On a version 2 ledger,
+    /// the identity key of a voting member is always allowed to submit them. Registering a key
+    /// under a client name does not by itself allow the key to submit.
     pub fn is_client(&self, client: &PublicKey) -> bool {
         let listed = self.clients.as_ref();
         listed.is_none_or(|keys| keys.contains(client))

@@ -57,8 +57,8 @@ impl Register {
         }
     }
 
-    /// Returns the digest of the current membership list, for the block that freezes it before a
-    /// committee is drawn.
+    /// Returns the digest of the current membership list. A block includes this digest to fix the
+    /// list from which the next committee is drawn.
     pub fn digest(&self) -> Digest {
         self.slate(Height(0)).digest()
     }
@@ -142,9 +142,10 @@ impl Register {
             let Some(member) = self.members.get_mut(&seat.member) else {
                 continue;
             };
-            // Do not overwrite a newer key. The member may have rejoined with a new key after this
-            // committee's candidates were fixed, and it then no longer has the secret for the key
-            // in this block.
+            // Record the key from this block only if the member has not replaced its key in the
+            // meantime. The member may have rejoined with a newer key after this committee's
+            // candidates were fixed. In that case, it no longer has the secret for the key in this
+            // block.
             let stake = self.base.members.get_mut(&seat.member);
             let before = stake.map(|stake| std::mem::replace(&mut stake.key, fresh.key));
             if before.is_none() || before == member.consensus() {

@@ -84,8 +84,8 @@ pub enum Operation {
     Identity(PublicKey, KeyProof),
     /// Declares that the signer has applied the block with this height and header digest.
     CaughtUp(Height, Digest),
-    /// Gives the signer, which is already a member, a new consensus key. It must then catch up
-    /// again.
+    /// Gives the signer, which is already a member, a new consensus key. The member must then show
+    /// again that it has caught up with the chain.
     Rejoin(KeyProof),
     /// Requests a new consensus key for the signer, which must be on the committee. This triggers a
     /// view change.
@@ -93,7 +93,7 @@ pub enum Operation {
     /// Contributes to generating the threshold key of the next committee, to which the signer must
     /// belong.
     Threshold(Call, Step),
-    /// Requests a snapshot at the next opportunity.
+    /// Requests a snapshot of the ledger's state at the next opportunity.
     Snapshot,
 }
 

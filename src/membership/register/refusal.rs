@@ -72,7 +72,8 @@ refusals! {
     /// The member tried to change its identity key during a ballot to exclude or replace it. This
     /// is rejected so that it cannot escape the vote.
     UnderBallot = 277, "a ballot to exclude or replace this member is open";
-    /// No threshold key generation expects this contribution now, or it was already made.
+    /// The signer's contribution to a threshold key is not expected. Either no key generation is at
+    /// the stage that needs it, or the signer has already made it.
     NotAsked = 280, "no threshold key generation expects this contribution from this member";
     /// Only a committee member can request a new consensus key.
     NoSeat = 278, "the member has no seat in the current view";

@@ -23,7 +23,8 @@ impl Roster {
     pub(super) fn hash_into(&self, out: &mut Fields<'_>) {
         self.names.hash_into(out);
         out.number(self.ballots.len() as u64);
-        // A ballot's id is the digest of its operation, so the operation need not be hashed again.
+        // Hash each ballot's id but not its operation, because the id is already the digest of that
+        // operation.
         for (id, ballot) in &self.ballots {
             out.raw(id.as_bytes()).number(ballot.opened.0);
             out.number(ballot.by.into());

@@ -29,7 +29,8 @@ use crate::committee::{Height, MemberId, Sizes, ViewId, Voter};
 use crate::crypto::threshold::{Party, Receiver, Terms};
 use crate::crypto::{Digest, Domain, Hasher, PublicKey, SecretKey, SignBytes};
 
-/// The maximum total size of the dealings in one generation. The largest committee needs less.
+/// The maximum total size of the members' contributions (dealings) to one threshold key. Even the
+/// largest committee stays below this limit.
 pub const DEALINGS_BYTES_MAX: usize = 3 << 20;
 
 /// A new committee has a limited number of blocks in which to send its keys. If it must also
@@ -342,8 +343,9 @@ impl ThresholdKey {
     }
 
     /// Returns whether at least n − f members of the committee `seats` can use their share of this
-    /// key. A share is derived from the member's new consensus key. A member that joins the
-    /// committee with an older key no longer has that secret, so it does not count.
+    /// key. A member needs the secret of its new consensus key to derive its share. A member that
+    /// enters the committee with its old consensus key does not have that secret, so it does not
+    /// count.
     pub fn is_held(&self, seats: &[NextSeat]) -> bool {
         let sizes = Sizes::of(seats.len());
         let is_holder = |(seat, _): &(u16, &NextSeat)| self.holders.contains(seat);

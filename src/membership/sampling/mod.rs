@@ -83,7 +83,8 @@ impl Gossip {
     }
 }
 
-/// Concatenated member ids. A plain list would make the codec process each byte separately.
+/// A list of member ids, concatenated into one byte string. This is faster to encode than a `Vec`
+/// of ids, whose bytes the codec would process one at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Ids(Bytes);
 
@@ -118,8 +119,8 @@ pub(crate) fn word(digest: &Digest) -> u64 {
     u64::from_be_bytes(*digest.0.first_chunk().expect("a digest must have 32 bytes"))
 }
 
-/// A peer sampling protocol, which maintains a view and a sample. It must accept only peers that
-/// [`Probes::admits`].
+/// A peer sampling protocol, which maintains a view and a sample. It must accept a peer only if
+/// [`Probes::admits`] returns true for that peer.
 pub(crate) trait Sampler: Send {
     /// Runs one round, and returns the peers that did not respond to the previous round's pulls.
     fn round(&mut self, probes: &Probes, post: &mut Post) -> Vec<MemberId>;
@@ -153,7 +154,7 @@ pub(crate) trait Sampler: Send {
 pub(crate) struct Sampled {
     sampler: Box<dyn Sampler>,
     probes: Probes,
-    /// Each neighbour, and whether we chose it.
+    /// Our neighbours. The flag is true if we chose the neighbour ourselves.
     neighbours: BTreeMap<MemberId, bool>,
     round: u64,
     has_left: bool,

@@ -35,7 +35,8 @@ pub struct SharedList {
     setup: SharedListSetup,
     roster: Roster,
     round: Round,
-    /// The previous round keeps running, because other members may need our messages to finish it.
+    /// The consensus round that agreed on the current list. We keep it running, because other
+    /// members may need our messages to finish it.
     previous: Option<Round>,
     /// The latest [`CHANGES_KEPT_MAX`] agreed proposals by height, for members that lag.
     history: BTreeMap<u64, Bytes>,
@@ -230,8 +231,8 @@ pub struct SharedListSetup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListOutput {
     /// Make this record durable before performing any later action. After a restart, pass the saved
-    /// records to [`SharedList::start`]. Only those whose `place` (a list height) is above the
-    /// height of the initial list are needed.
+    /// records to [`SharedList::start`]. A record's `place` is a list height. Records at or below
+    /// the height of the list that you start from can be discarded.
     Save(JournalRecord),
     /// Send a message. Delivery need not be reliable.
     Send {

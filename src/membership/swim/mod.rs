@@ -170,8 +170,8 @@ impl Swim {
         self.group.is_member = members.place(&self.seal.me()).is_some();
         self.group.transmissions = self.settings.transmissions(members.len());
         self.group.members = members;
-        // Prune links only after installing the list, so that an observer that becomes a member
-        // keeps its link.
+        // Forget the links to unknown peers only after installing the new membership list.
+        // Otherwise an observer that has just become a member would lose its link.
         let linked = std::mem::take(&mut self.group.linked).into_iter();
         self.group.linked = linked.filter(|id| self.group.knows(id)).collect();
         if is_new {
@@ -222,8 +222,8 @@ impl Swim {
                     self.hear(now, id, &head, records, out);
                 } else if let Some(own) = records.into_iter().find(accuses) {
                     // Ignore gossip from an observer, unless it is an accusation against us. We
-                    // must refute such an accusation, and its author may have sent it only to this
-                    // observer.
+                    // must refute every such accusation, and the accuser may have sent it only to
+                    // this observer, so we might not hear of it otherwise.
                     self.merge(now, id, own, true, out);
                 }
                 if offers.is_empty() || self.may_check(now, id, 0) {

@@ -44,8 +44,8 @@ const PULL_BYTES: usize = 8 << 20;
 const BUSY: u64 = 6;
 /// The number of members that are told directly when this member leaves.
 const FAREWELLS: usize = 16;
-/// The number of signed statements and accusations that we accept from one signer in one period. It
-/// is twice the number that a correct member can produce with the highest `probes` setting.
+/// The maximum number of signed statements and accusations that we accept from one signer in one
+/// period. It is twice as many as a correct member can produce with the highest `probes` setting.
 const SIGNED_MAX: u64 = 36;
 
 /// The gossip state of this member.
@@ -139,8 +139,8 @@ impl Swim {
             }
             entry.record.word.clone_from(&record.word);
         }
-        // Take only one accusation from a record that we fetched from a peer's table, because it
-        // may be stale. Further accusations would count as confirmations and shorten the suspicion
+        // A record that we fetched from a peer's table may be stale, so take only one accusation
+        // from it. If we took more, they would count as confirmations and shorten the suspicion
         // timeout.
         let most = if is_news { self.accusers_max() } else { 1 };
         let known = entry.record.accusers.len();
@@ -164,7 +164,7 @@ impl Swim {
     }
 
     /// Returns whether the signature of `accuser` on `record` is valid. If `accuser` is `None`,
-    /// checks the signature of the member that the record describes. Also returns false if the
+    /// verifies the signature that the record's own member made instead. Also returns false if the
     /// sender or the signer is over its rate limit.
     fn has_signed(
         &mut self,
@@ -372,8 +372,9 @@ impl Swim {
         }
     }
 
-    /// Appends gossip about members to the packet `bytes` for as long as it fits in a datagram. The
-    /// members in `first` come first, followed by the queued updates.
+    /// Appends gossip records to the packet `bytes`, as long as the packet still fits in a
+    /// datagram. Records about the members in `first` are appended first, followed by the queued
+    /// updates.
     pub(super) fn riding_records(
         &mut self,
         to: Sender,

@@ -28,7 +28,8 @@ use crate::membership::{Liveness, OverlayOutput};
 const ERRANDS_EACH_MAX: usize = 16;
 /// The maximum number of concurrent indirect probes in total. Further requests are ignored.
 const ERRANDS_MAX: usize = 256;
-/// The maximum number of members waiting for an out-of-turn probe. Others wait for their turn.
+/// The maximum number of members that can be queued for an early probe, ahead of the round-robin
+/// order. If the queue is full, a further member is probed only when its regular turn comes.
 const URGENT_MAX: usize = 16;
 /// The maximum number of members that are considered in one period when choosing whom to probe. It
 /// bounds the work of skipping members that are dead or have left.
@@ -373,8 +374,9 @@ impl Swim {
         self.post(now, letter, out);
     }
 
-    /// Handles a new link. Tells the peer if we do not consider it alive, and offers it the recent
-    /// broadcasts that it may have missed.
+    /// Handles a new link to the peer `id`. If we do not consider the peer alive, tells it so,
+    /// which lets it refute that. Also offers the peer the recent broadcasts that it may have
+    /// missed.
     pub(super) fn greet(&mut self, now: Time, id: MemberId, out: &mut Out) {
         if self.table.liveness(&id) != Liveness::Alive {
             self.call(now, id, out);

@@ -76,8 +76,8 @@ struct Origin {
     seen: Seen,
     /// The counters of this author's broadcasts that we have already relayed down the tree.
     passed_on: Seen,
-    /// The counters and arrival times of this member's latest broadcasts. At most 64 are kept,
-    /// because an offer has a 64-bit mask.
+    /// The counters and arrival times of this author's latest broadcasts. At most 64 are kept,
+    /// because an offer lists broadcasts in a 64-bit mask.
     recent: VecDeque<(u64, Time)>,
     share: Budget,
 }
@@ -100,8 +100,9 @@ impl Relay {
 
     fn is_fresh(&self, name: &Name) -> bool {
         let origin = self.origins.get(&name.0);
-        // Check the store as well, because a member that left the list and rejoined starts with an
-        // empty duplicate detection window, while its earlier broadcasts may still be stored.
+        // Also look for a duplicate in the message store. If the author left the membership list
+        // and rejoined, our record of its seen counters was reset, but its earlier broadcasts may
+        // still be stored.
         let is_unseen = origin.map_or(name.1 > 0, |origin| origin.seen.is_fresh(name.1));
         is_unseen && self.store.get(name).is_none()
     }
@@ -175,8 +176,8 @@ impl Swim {
             return self.fault(now, from.id, OverlayFaultKind::BadSignature, out);
         } else {
             let known = self.relay.origin(origin);
-            // Mark the broadcast as seen even if the rate limit drops it below, or we would request
-            // it again.
+            // Mark the broadcast as seen even if the rate limit below drops it. Otherwise we would
+            // request it again when a peer offers it.
             known.seen.mark(envelope.counter);
             if !known.share.take(now, bytes.len(), ORIGIN_SHARE) {
                 self.stats.dropped += 1;
@@ -187,8 +188,8 @@ impl Swim {
             let bytes = envelope.content;
             out.push(OverlayOutput::Deliver { origin, bytes });
         }
-        // Relay duplicates too, because we may have fetched this broadcast from another peer before
-        // it arrived through the tree.
+        // Relay the broadcast even if we already have it. We may have fetched our first copy from a
+        // peer instead of receiving it through the tree, and a fetched copy is not relayed.
         if let Some(until) = until.filter(|_| from.is_member && self.group.is_member) {
             self.pass_on(name, until, out);
         }
@@ -260,9 +261,9 @@ impl Swim {
         }
     }
 
-    /// Returns the offers of broadcasts to piggyback on a packet to `to`. An observer is offered
-    /// the broadcasts of the most recent senders. Each offer is gossiped a limited number of times,
-    /// and packets to observers do not count towards that limit.
+    /// Returns the offers of broadcasts to piggyback on a packet to `to`. A member gets the queued
+    /// offers, each of which is sent a limited number of times. An observer instead gets offers
+    /// from the authors that broadcast most recently, and these do not count towards that limit.
     pub(super) fn riding_offers(&mut self, now: Time, to: Sender) -> Vec<Offer> {
         let (relay, before) = (&mut self.relay, Time(now.0.saturating_sub(RIPE.0)));
         if !to.is_member {

@@ -152,7 +152,8 @@ impl Table {
         self.summary
     }
 
-    /// Returns the summary of each bucket.
+    /// Returns the hash of each bucket of the table. Two members compare these hashes to find where
+    /// their tables differ.
     pub(super) fn buckets(&self) -> Box<[u64; BUCKETS]> {
         let mut buckets = Box::new([0; BUCKETS]);
         for (id, entry) in &self.entries {

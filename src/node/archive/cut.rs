@@ -28,9 +28,9 @@ use crate::storage::{LogReader, Position};
 /// block of a view.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cut {
-    /// The number of blocks.
+    /// The maximum number of blocks in one archive object.
     pub(crate) blocks: usize,
-    /// The number of bytes.
+    /// The size in bytes at which an archive object is complete.
     pub(crate) bytes: u64,
 }
 
@@ -94,7 +94,7 @@ pub(super) struct Cutter {
     /// The complete ranges of blocks that no certificate covers yet.
     waiting: VecDeque<Stretch>,
     batches: HashMap<Digest, Source>,
-    /// The newest certificate of a processed block.
+    /// The newest block certificate that we have seen for any of the processed blocks.
     certificate: Option<Certificate>,
 }
 
@@ -367,7 +367,8 @@ impl Cutter {
                 continue;
             }
             if view < ballot.view {
-                // Every view ends with a certificate, but this log no longer contains it.
+                // The last block of every view is certified, but this log no longer contains that
+                // certificate.
                 return Err(ArchiveError::Uncovered { height: last, view });
             }
             if last > ballot.height {
@@ -405,9 +406,9 @@ impl Cutter {
 }
 
 impl Stretch {
-    /// Marks this range of blocks as skipped, so that no blocks are added to it. Blocks that are
-    /// already archived are skipped, because their transaction batches may have been pruned from
-    /// the log.
+    /// Marks this range of blocks as skipped, so that no blocks are added to it. This is done for
+    /// blocks that are already archived. They cannot always be processed again, because their
+    /// transaction batches may have been pruned from the log.
     fn fall_asleep(&mut self) {
         self.bytes = 0;
     }
