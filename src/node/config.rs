@@ -170,8 +170,8 @@ pub struct Timing {
     pub progress_timeout_least_ms: u64,
     /// The upper bound of the progress timeout.
     pub progress_timeout_most_ms: u64,
-    /// How long the member waits without progress before it asks the others for their state, in
-    /// milliseconds.
+    /// How long the member waits without progress before it asks the other members for their state,
+    /// in milliseconds.
     pub resend_ms: u64,
 }
 

@@ -80,7 +80,7 @@ pub enum NodeError {
     /// The member was asked to stop while it was still starting. This is not a fault.
     #[error("the member was stopped while it was starting")]
     Ended,
-    /// There are two conflicting chains, and the operator must choose one.
+    /// This member has encountered two conflicting chains, and the operator must choose one.
     #[error(transparent)]
     Root(#[from] RootError),
     /// One of our snapshots, or their directory, is damaged.

@@ -62,7 +62,8 @@ pub(crate) fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Resul
         may(&data.join(file), Access::READ_OK)?;
     }
     FOLDERS.iter().try_for_each(|name| {
-        // Older log files and snapshot packs are only read.
+        // Only the database's files need write access. Older log files and snapshot files are never
+        // modified.
         let file = match *name == TABLES && purpose == Purpose::Run {
             true => Access::READ_OK | Access::WRITE_OK,
             false => Access::READ_OK,

@@ -96,7 +96,8 @@ impl MemberFiles {
         }
         let expected = match held.iter().flatten().next() {
             Some(key) => key.store,
-            // A member that has left the committee has no consensus key, but keeps its log.
+            // The consensus key normally tells us the data directory's id. A member that has left
+            // the committee has no such key, so read the id from the directory itself.
             None => Store::read_id(&data).or_else(|_| keys::consensus(dir).map(|key| key.store))?,
         };
         let store = Store::open(&data, expected)?;

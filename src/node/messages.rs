@@ -154,13 +154,13 @@ pub(crate) enum KeyWork {
     Answer(Call, Arc<Register>),
     /// A view has started.
     Enter(Box<View>),
-    /// A threshold key is being generated. Check the newest register for whether we must
-    /// contribute.
+    /// A threshold key is being generated. The thread must look at the newest membership state to
+    /// see whether this member has to contribute.
     Generate,
 }
 
-/// The capacity of the `keys` queue. It stays short, because the replica waits for the response to
-/// each key request or view change before it sends the next one.
+/// The capacity of the `keys` queue. Few messages are ever queued, because the replica waits for
+/// the response to each key request or view change before it sends the next one.
 pub(crate) const KEY_WORK_MAX: usize = 64;
 
 /// An update for the local database.

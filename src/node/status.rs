@@ -60,7 +60,7 @@ struct State {
     faults: Vec<Arc<Fault>>,
     /// If voting has stopped because of a divergence or a fork, the explanation and advice.
     halted: Option<String>,
-    /// The duration of the last snapshot, in seconds.
+    /// How long it took to write the last snapshot, in seconds.
     snapshot_seconds: f64,
     /// If signing has stopped because the log was rolled back, the explanation and advice.
     lapsed: Option<String>,
@@ -362,8 +362,8 @@ impl SharedStatus {
         });
     }
 
-    /// Records the leader whose proposals we reject because of their timestamps, and logs a warning
-    /// for each new one.
+    /// Records the leader whose proposals we reject because of their timestamps. Logs a warning
+    /// once for each such leader.
     pub(crate) fn refuses(&self, untimely: Option<Untimely>) {
         let before = std::mem::replace(&mut self.state().untimely, untimely);
         let told = before.map(|untimely| untimely.leader);
@@ -459,7 +459,7 @@ impl SharedStatus {
         self.state().halted.clone()
     }
 
-    /// Records the duration of a snapshot.
+    /// Records how long it took to write a snapshot.
     pub(crate) fn snapshotted(&self, seconds: f64) {
         self.state().snapshot_seconds = seconds;
     }

@@ -72,9 +72,9 @@ pub(crate) struct ExtentError {
     pub(crate) what: String,
 }
 
-/// Returns the maximum size of an archive object that contains blocks. In the worst case, the
-/// object is just below its size limit when a block of the largest size is added, and it also
-/// contains a proof.
+/// Returns the maximum size of an archive object that contains blocks. An object ends only after it
+/// has reached [`EXTENT_BYTES`], so its last block can exceed that target. The maximum is therefore
+/// the target, plus the largest possible block with its batches, plus a proof.
 pub(crate) fn extent_bytes_max(bounds: &Bounds) -> u64 {
     let batch = bounds.batch_bytes_max as u64 + 4;
     let body = (BODY_BYTES_MAX + HEADER_BYTES_MAX) as u64;

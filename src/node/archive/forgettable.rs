@@ -90,8 +90,8 @@ impl Mirror {
                 let bytes = match self.files.read(place, (number, digest)) {
                     Ok(Some(salted)) => salted.to_bytes(),
                     Ok(None) => continue,
-                    // Skip a damaged file, so that other values are still erased. `verify --dir`
-                    // reports the damage.
+                    // Skip a damaged file. Failing here would keep this round from deleting erased
+                    // values from the archive. `verify --dir` reports the damage.
                     Err(error) if error.kind() == io::ErrorKind::InvalidData => continue,
                     Err(source) => return Err(self.unreadable(source)),
                 };

@@ -267,7 +267,8 @@ impl Archiver {
         }
     }
 
-    /// Writes a proof. If one exists already, checks that it also covers the blocks in `stretch`.
+    /// Writes the proof for the range of blocks `stretch`. If the archive already has a proof with
+    /// this name, checks that the existing proof is for the same blocks.
     fn cover(
         &self,
         name: &str,

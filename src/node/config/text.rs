@@ -119,7 +119,8 @@ fn blamed<T: DeserializeOwned>(table: &Table, error: &toml::de::Error) -> String
 
 /// Returns `text` with its `pin` setting replaced, and all other lines unchanged.
 pub(super) fn with_pin(text: &str, pin: &Pin) -> String {
-    // The pin goes first, because a key after a table header would belong to that table.
+    // Put the `pin` setting on the first line, because TOML would treat a key after a `[table]`
+    // header as part of that table.
     let is_pin = |line: &&str| {
         let key = line.split_once('=').map(|(key, _)| key.trim());
         key == Some("pin")

@@ -90,7 +90,8 @@ impl Fetcher {
         is_asked
     }
 
-    /// Stops fetching `digest`. `now` must be the time that was just passed to `answered`.
+    /// Stops fetching the value with this `digest`. `now` must be the time that was just passed to
+    /// `answered`, because `answered` scheduled the next request under that time.
     pub(super) fn found(&mut self, now: Instant, digest: &Digest) {
         self.due.remove(&(now, *digest));
         self.sought.remove(digest);

@@ -24,7 +24,8 @@ use crate::application::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::application::records::{digest_in, stand_in};
 use crate::crypto::{Digest, Domain, Hasher};
 
-/// The name of the directory within a data directory, and within a chain's archive.
+/// The name of the subdirectory that holds erasable (forgettable) values. A data directory and an
+/// archive use the same name.
 pub(crate) const FOLDER: &str = "forgettable";
 /// The maximum size of a file.
 pub(crate) const FILE_BYTES_MAX: usize = 2 + KEY_BYTES_MAX + 32 + VALUE_BYTES_MAX;
@@ -260,7 +261,8 @@ impl Files {
             Name::Work => Ok(()),
             Name::Floor(_) => unless_absent(fs::remove_file(path)).map(drop),
             Name::Value(..) => {
-                // Rename first, because a concurrent reader would mistake the zeros for damage.
+                // Rename the file before overwriting it with zeros. Otherwise a concurrent reader
+                // could see the zeros and report the file as damaged.
                 unless_absent(fs::rename(path, &work))?;
                 wipe(&work)
             }

@@ -106,9 +106,9 @@ impl Holdings {
         self.files.path(&Place::of(key), name).exists()
     }
 
-    /// Erases the values of `key` that its owner has asked to forget. Unlike [`Holdings::settle`],
-    /// this does not read the key's earlier versions, and it writes nothing unless there is a value
-    /// to erase.
+    /// Erases the values of `key` that the key's owner has asked to forget. Unlike
+    /// [`Holdings::settle`], this method does not read the key's earlier versions. It writes
+    /// nothing to disk unless there is a value to erase.
     pub(crate) fn erase_forgotten(&self, key: &[u8]) -> io::Result<()> {
         let place = Place::of(key);
         let _lock = self.lock(&place);

@@ -71,7 +71,7 @@ impl Inbox {
             return false;
         }
         let Some(frame) = Frame::from_bytes(payload) else {
-            return false; // The verifier then counts it against its sender as malformed.
+            return false; // The caller then treats the frame as malformed.
         };
         let mut mail = self.mail();
         let frames = mail.frames.entry(from).or_default();

@@ -37,7 +37,8 @@ pub(crate) struct Carried {
     pub(crate) lacking: u64,
 }
 
-/// Returns the directory of values for the genesis file at `document`.
+/// Returns the directory that holds a new ledger's inherited erasable values. The directory is next
+/// to the ledger's genesis file `document`.
 pub(crate) fn folder(document: &Path) -> PathBuf {
     document.with_extension(FOLDER)
 }

@@ -44,8 +44,9 @@ const ANSWER_CHARGE_BYTES: usize = 8 << 10;
 /// microsecond. A quarter of a second of work therefore uses up the peer's allowance for one
 /// second.
 const CHARGE_BYTES_PER_US: usize = SERVED_BYTES_MAX / 250_000;
-/// The longest time spent checking the versions of keys before the thread goes back to erasing
-/// newly forgotten values.
+/// How long the thread may search changed application keys for obsolete or missing values in one
+/// step. The limit keeps this slow search from delaying the erasure of values that their owners
+/// have just asked to forget.
 const SETTLE_SLICE: Duration = Duration::from_millis(50);
 
 /// The dependencies of the `forgettable` thread.
@@ -218,7 +219,8 @@ impl Running {
                 self.worker.net.send(from, Lane::Bulk, answer);
             }
             Frame::Have(salted) => {
-                // We compute the digest ourselves, so wrong bytes match no request and are ignored.
+                // We compute the digest from the received value. If the peer sent a wrong value,
+                // its digest matches none of our requests, and the value is ignored.
                 let digest = salted.digest();
                 if self.fetcher.answered(now, &from, &digest) {
                     let taken = self.worker.holdings.take(&salted);

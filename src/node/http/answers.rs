@@ -98,8 +98,8 @@ fn words(
     unbound.filter_map(word).collect()
 }
 
-/// Returns whether any of the transactions had executed before this submission. If so, building the
-/// response needs to read from disk.
+/// Returns whether any of the submitted transactions had already executed before this submission.
+/// If so, the member must read from disk to build the response.
 pub(crate) fn is_old(settlement: &Settlement) -> bool {
     let mut all = settlement.transactions.iter();
     all.any(|(_, settled)| matches!(settled, Settled::Answered(Verdict::Repeated(_), _)))

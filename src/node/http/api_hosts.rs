@@ -92,7 +92,7 @@ impl ApiHosts {
         Self { api_hosts }
     }
 
-    /// Returns the check that the HTTP server applies.
+    /// Returns the list against which the HTTP server checks the host name of each request.
     pub(crate) fn allowed(self) -> AllowedHosts {
         AllowedHosts::new(self.api_hosts)
     }

@@ -41,7 +41,8 @@ impl BlockReaders {
         task.spawn(async move {
             let permit = self.0.acquire().await;
             let permit = permit.expect("the semaphore must never be closed");
-            // The blocking task continues if the request times out, so it must own the permit.
+            // Move the semaphore's permit into the blocking task. The task keeps running even if
+            // the request times out, and must count against the limit until it ends.
             let work = move || {
                 let _permit = permit;
                 work()

@@ -39,8 +39,8 @@ const GAPS_MAX: usize = 32;
 /// No further block is read for a proof once this many bytes of transactions have been read.
 const READ_BYTES_MAX: usize = 2 << 20;
 
-/// Proves as many events from the start of `sequences` as the limits allow. The sequence numbers
-/// must be ascending. It first waits until the first event is certified.
+/// Builds a proof for the events with the ascending sequence numbers `sequences`. If they do not
+/// all fit into one proof, the later events are left out. Waits until the first event is certified.
 pub(super) async fn prove(handle: &Handle, mut sequences: Vec<u64>) -> Result<EventProof, Refusal> {
     let status = &handle.parts.shared_status;
     let first = *sequences.first().ok_or_else(|| Refusal::Malformed {

@@ -19,7 +19,8 @@ use crate::node::handle::{Handle, Parts};
 use crate::node::store::index::Kept;
 use crate::node::store::proofs::{self, LookError};
 
-/// The most transactions of a block that a stream keeps. A larger block is read more than once.
+/// The most transactions of one block that an event stream keeps in memory. If a block has more,
+/// the stream reads the block again for the rest.
 const TRANSACTIONS_MAX: usize = 8192;
 /// A stream prepares events until their operations and results add up to this many bytes.
 const READY_BYTES: usize = 256 << 10;

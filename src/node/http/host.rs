@@ -234,7 +234,8 @@ impl api::Host for Handle {
     }
 
     fn behind(&self) -> Option<String> {
-        // A halted member must not serve reads either, because its state has diverged.
+        // A member that has stopped voting after a fork or a divergence must not serve reads,
+        // because its state may be wrong.
         let halted = self.parts.shared_status.halted();
         halted.or_else(|| behind(&self.parts))
     }

@@ -28,8 +28,8 @@ const OFF_MS: i64 = 60_000;
 pub(crate) enum Remark {
     /// This many members are connected to another process that has our identity.
     Twin(usize),
-    /// Our clock is this many milliseconds ahead of the others. A negative value means that it is
-    /// behind.
+    /// Our clock is this many milliseconds ahead of the other members' clocks. A negative value
+    /// means that our clock is behind.
     Clock(i64),
 }
 

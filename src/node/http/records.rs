@@ -54,7 +54,7 @@ struct State {
 }
 
 impl HeldStates {
-    /// Drops the expired states and returns the others.
+    /// Drops the expired states and returns the remaining states.
     fn held(&self) -> MutexGuard<'_, BTreeMap<Height, Held>> {
         let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         held.retain(|_, it| it.newest.elapsed() < HELD_FOR && it.first.elapsed() < HELD_MOST);

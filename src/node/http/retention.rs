@@ -98,9 +98,9 @@ fn next(parts: &Parts) -> NextSnapshot {
 
 /// Measures the retained data and caches the result for [`recent`].
 pub(crate) fn retained(parts: &Parts) -> Result<Retained, IndexError> {
-    // Read the tip before the index. If the index has no blocks, we report the height after the tip
-    // as the first retained block. A tip that was read later could skip a block that has just been
-    // applied.
+    // Read the tip (the newest block) before the index. If the index has no blocks, we report the
+    // height after the tip as the first retained block. With the opposite order, a block could be
+    // applied between the two reads, and we would wrongly report it as not retained.
     let tip = parts.shared_status.tip().header;
     let snapshot_store = parts.index.snapshot_store();
     let newest = snapshot_store.newest();

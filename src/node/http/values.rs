@@ -109,7 +109,8 @@ fn nothing(handle: &Handle) -> SignedGroup {
     let transaction = Transaction {
         sequence: NOTHING.wrapping_add(height.0),
         expiry: height.plus(EXPIRY_BLOCKS.min(who.genesis.parameters.expiry_blocks_max.into())),
-        // This operation is always rejected, because no block has the zero digest.
+        // The ledger always rejects this operation, because no block has the zero digest. The
+        // transaction therefore produces a block but changes no state.
         operation: Operation::CaughtUp(Height(0), Digest::ZERO)
             .to_bytes()
             .into(),

@@ -120,8 +120,9 @@ struct PendingReply {
 }
 
 impl PendingReply {
-    /// Returns whether every transaction has reached the stage that the client is waiting for. A
-    /// certificate may still be missing.
+    /// Returns whether every transaction has an outcome that is final enough for the stage that the
+    /// client chose. A client that waits for durability also needs a block certificate, which this
+    /// method does not check.
     fn is_settled(&self) -> bool {
         self.transactions.iter().all(|asked| match &asked.settled {
             None => false,
@@ -331,8 +332,9 @@ impl State {
         let covering = newest
             .filter(|newest| newest.ballot.height >= height)
             .cloned();
-        // If none of the transactions executed, respond without a certificate. Waiting for one
-        // could block forever on a new ledger.
+        // If none of the transactions executed, there is nothing to certify, so respond without a
+        // certificate. A new ledger may have no certificate yet, and waiting for one could block
+        // forever.
         let has_any = height > Height(0);
         if pending_reply.promise == Promise::Durable && has_any && covering.is_none() {
             let waiting = self.uncertified.entry(height).or_default();

@@ -67,7 +67,8 @@ impl DroppedFrames {
 
 /// Everything that is needed to validate frames and clients' transactions.
 pub(crate) struct Checks {
-    /// Checks formats, limits and signatures for the current view.
+    /// Checks that a frame is well formed and within the size limits, and that its signatures are
+    /// valid in the current view.
     frame_checker: RwLock<Arc<FrameChecker>>,
     /// The current committee's keys, decompressed for faster verification.
     seat_keys: RwLock<UnpackedKeys>,
@@ -175,7 +176,8 @@ impl Checks {
         Ok(opened)
     }
 
-    /// Caches our own vote's signature, because it will come back in certificates.
+    /// Adds the signature of our own vote to the cache of verified signatures, so that we need not
+    /// verify it when it comes back in a certificate.
     pub(crate) fn note_own(&self, vote: &Vote) {
         let check = vote.check(&self.frame_checker().view);
         self.signature_cache.note(check.iter().map(Check::name));

@@ -111,8 +111,8 @@ impl KeyWorker {
         }
     }
 
-    /// Creates our key for the next view. A failure is not fatal, because a member that provides no
-    /// key keeps its current one.
+    /// Creates our consensus key for the next view. A failure is not fatal, because a member that
+    /// provides no new key keeps its current key.
     fn answer(&mut self, call: Call, register: &Register) -> Option<Command> {
         if !self.keys.may_answer(register) {
             return None;

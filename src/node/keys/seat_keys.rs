@@ -31,8 +31,8 @@ pub(crate) struct SeatKeys {
     present: Option<Consensus>,
     /// The key for the next view.
     next: Option<Consensus>,
-    /// The keys that this process generated. They cannot have signed anything before the last
-    /// restart.
+    /// The keys that were generated since this process started. An earlier run of the member cannot
+    /// have signed anything with them.
     made: BTreeSet<PublicKey>,
 }
 

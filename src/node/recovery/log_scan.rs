@@ -58,8 +58,8 @@ impl LogScan {
         Ok(scan)
     }
 
-    /// Replays the stored certificates of the view changes at heights above `above` and up to
-    /// `upto`. They are needed for views whose blocks are not in the log.
+    /// Replays the stored certificates of the view changes whose heights are in the range
+    /// `(above, upto]`. These certificates are needed for views whose blocks are not in the log.
     pub(crate) fn feed(
         &mut self,
         (snapshot_store, progress): (&SnapshotStore, &Progress),

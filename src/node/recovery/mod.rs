@@ -185,8 +185,8 @@ fn recover_as_opened(
         ledger: start.ledger,
         application: start.application,
         open,
-        // Ignore the snapshot here if it is newer than the log's last block, because it may have
-        // been unreadable.
+        // Use the newest snapshot's height only if the log reaches that height. A newer snapshot
+        // may have been unreadable, in which case we did not restore it.
         base: { snapshot }
             .filter(|height| *height <= scan.top)
             .map_or(base, |height| height.max(base)),

@@ -189,12 +189,13 @@ impl Replay<'_> {
         Ok(batches)
     }
 
-    /// Returns the replica's summary of each applied block from `certified` on. Blocks at or below
-    /// a snapshot may be missing, and are not needed.
+    /// Returns the summary that the replica needs of each applied block from height `certified` on.
+    /// Blocks at or below a snapshot's height may be missing from the log, and are then skipped.
     fn recent(&self, certified: Height) -> Result<Vec<(Height, Digest, bool)>, ReplayError> {
         let (tip, base) = (self.ledger.tip(), self.base);
         let mut recent = Vec::new();
-        // Skip the heights that a snapshot replaces, because there may be many millions of them.
+        // Start at the first block in the log, or just after the snapshot. Without this, the loop
+        // could look up millions of pruned heights.
         let first = self.index.first_block()?.unwrap_or(base).min(base.next());
         let first = first.max(certified).max(Height(1));
         for height in (first.0..=tip.height.0).map(Height) {

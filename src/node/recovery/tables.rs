@@ -175,7 +175,8 @@ fn register(
         let piece = tables.get(index::META, key)?;
         rows[1].extend_from_slice(&piece.unwrap_or_default());
     }
-    // If only some rows are missing, they stay empty and fail to decode.
+    // A missing row is passed on as empty bytes. Decoding then fails, so a partly stored membership
+    // list is detected as damage.
     let register = Register::from_rows(chain, rows.each_ref().map(Vec::as_slice));
     Ok(register.map(Some))
 }

@@ -57,7 +57,7 @@ pub(crate) struct Mail {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Each former member with the block that ended its membership.
+    /// Maps each former member to the height of the block that ended its membership.
     former: BTreeMap<MemberId, Height>,
     mail: Mail,
 }

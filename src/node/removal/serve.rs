@@ -75,7 +75,9 @@ impl Archive for Truncated<'_> {
     }
 
     fn batch(&self, digest: &Digest) -> Option<Bytes> {
-        // A batch is logged before the block that contains it.
+        // Serve the batch only if it precedes the last permitted block in the log. A batch is
+        // always logged before its block, so this includes every batch that the removed member
+        // needs.
         let batch = self.index.batch_place(digest).ok()??;
         let last = self.index.block_place(self.last).ok()??;
         (batch < last).then(|| self.index.batch(digest))?

@@ -175,7 +175,8 @@ impl<P: Ports> Driver<P> {
         }
     }
 
-    /// Returns whether the held-back records should now be submitted.
+    /// Returns whether the buffered log records have waited long enough and should now be written
+    /// to the log.
     fn is_late(&self) -> bool {
         let is_over = |at: Time| self.clock.now() >= at;
         self.barrier.has_room() && self.lingers_until.is_some_and(is_over)

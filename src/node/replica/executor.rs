@@ -17,10 +17,10 @@ use crate::node::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplic
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::executor";
 
-/// The application's state at the previous certified block is normally kept for readers. It is
-/// released immediately if the next certified block is more than this many blocks later. Such a gap
-/// means that the member is catching up, and keeping all state versions in between would fill its
-/// memory.
+/// The application's state at the previous certified block is normally kept for readers. That state
+/// is released immediately if the next certified block is more than this many blocks later. Such a
+/// gap means that the member is catching up. Without this limit, the state versions in the gap
+/// would fill its memory.
 const VERSIONS_MAX: u64 = 16;
 
 /// The application's state after the last executed block, which any thread can read.

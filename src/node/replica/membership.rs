@@ -48,7 +48,8 @@ impl Membership {
         self.update_links();
     }
 
-    /// Gives the current peers to the mailbox and the network.
+    /// Passes the current peer list to the network, and the list of removed members to the filter
+    /// for incoming frames (`mailbox`).
     pub(crate) fn update_links(&self) {
         self.mailbox.set_former(self.peers.former());
         self.net

@@ -18,7 +18,8 @@ impl Wakeup {
         self.0.get_or_init(thread::current);
     }
 
-    /// Parks the owner until it is woken or `most` has passed. It must check its queues first.
+    /// Parks the owning thread until it is woken or the time `most` has passed. The thread must
+    /// check that its queues are empty before it calls this.
     pub(crate) fn sleep(&self, most: Duration) {
         thread::park_timeout(most);
     }

@@ -168,7 +168,8 @@ fn last_checkpoint(index: &Index, tip: &Header) -> Height {
     }
 }
 
-/// Returns the height of the previous checkpoint block, and the checkpoint at `height`.
+/// Reads the checkpoint block at `height`. Returns the height of the previous checkpoint block, and
+/// the checkpoint in this block's body.
 fn checkpoint_at(index: &Index, height: Height) -> Option<(Height, Checkpoint)> {
     let block = index.block_at(height).ok().flatten()?;
     match block.body {

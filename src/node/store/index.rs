@@ -458,7 +458,8 @@ impl Index {
             .load(&*self.tables, executed.height, digest)
     }
 
-    /// Returns whether [`Index::whole_result`] finds the result, if possible without loading it.
+    /// Returns whether this member has the whole result of the transaction `executed`. Unlike
+    /// [`Index::whole_result`], this avoids loading the result if it can.
     pub(crate) fn has_whole_result(&self, executed: &Executed) -> Result<bool, IndexError> {
         let digest = &executed.outcome_digest;
         let is_known = !is_truncated(executed) || self.read().long_results.contains_key(digest);

@@ -123,7 +123,8 @@ impl Grown {
         Ok(())
     }
 
-    /// Drops the nodes that are in the database, except for those of the newest leaves.
+    /// Frees memory by dropping the Merkle tree nodes that the database already has. The nodes that
+    /// are needed to prove the newest leaves stay in memory.
     fn thin(&mut self, index: &Index) -> Result<(), LookError> {
         let size = self.tree.frontier().size();
         if size >= self.thinned_at {

@@ -358,7 +358,8 @@ impl SnapshotStore {
         };
         for height in gone {
             self.write().held.remove(&height);
-            // Delete the proof first, because a leftover snapshot without a proof is never trusted.
+            // Delete the proof before the snapshot. A crash in between then leaves a snapshot
+            // without a proof, which is harmless because such a snapshot is never trusted.
             for name in [checkpoint_name(height), snapshot_name(height)] {
                 let path = self.snapshots.join(name);
                 match fs::remove_file(&path) {

@@ -153,7 +153,8 @@ struct Due {
     bytes: u64,
 }
 
-/// Returns the live entries of `tables` in key order, including tombstones.
+/// Returns the newest entry for each application key in `tables`, in key order. The entry of a
+/// removed key may be a tombstone.
 pub(crate) fn entries(tables: &dyn Tables) -> Result<Merged, TableError> {
     Merged::new(Named::read(tables)?.sources(), tables)
 }
@@ -175,9 +176,11 @@ pub(crate) struct StateRuns {
     merge: Option<Merge>,
     /// The runs to delete, which have been merged or were left by an interrupted merge.
     unused: Vec<Run>,
-    /// Whether [`STATE`] may contain rows that are no longer live.
+    /// Whether [`STATE`], the table of the old database format, may still contain obsolete rows
+    /// that have to be deleted.
     has_unused_rows: bool,
-    /// The size of the rows of [`STATE`], if they are live.
+    /// The total size in bytes of [`STATE`], the table of the old database format. The value is
+    /// used only until that table has been merged into a sorted run.
     rows_bytes: u64,
     /// [`ROOM_LEFT_BYTES`], unless a test overrides it.
     room_left_bytes: u64,

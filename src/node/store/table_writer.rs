@@ -79,7 +79,8 @@ pub(crate) struct Standing {
     pub(crate) parts: Parts,
     /// The file and offset of the last log record that the database covers.
     pub(crate) saved: (u64, u32),
-    /// The *open* batches, which are in the log but not in any applied block, with their positions.
+    /// The batches that are in the log but not in any applied block yet, each with its log
+    /// position. They are called *open* batches.
     pub(crate) open: Vec<(Digest, (u64, u32))>,
     /// Maps each log file to the height of the last block that needs a record in that file.
     pub(crate) needed: Vec<(u64, Height)>,
@@ -132,7 +133,8 @@ pub(crate) struct Files {
     pub(crate) settled: u64,
     /// See [`Standing::pruned`].
     pub(crate) pruned: (Height, u64),
-    /// The highest expiry of the remembered transactions, or `None` if it is unknown.
+    /// The highest expiry height among the executed transactions that have not expired yet, or
+    /// `None` if it is unknown.
     pub(crate) expiry: Option<Height>,
     /// The number of bytes of application entries that startup read.
     pub(crate) state_bytes: u64,
@@ -421,7 +423,8 @@ impl TableWriter {
         self.receipts.adopt(&block.nodes);
         for (digest, is_named) in &block.batches {
             let position = match self.open.remove(digest) {
-                // An earlier block also referred to this batch, which a faulty leader can cause.
+                // This batch is no longer waiting for a block, because an earlier block already
+                // referred to it. A faulty leader can cause that.
                 None if *is_named => self.index.batch_place(digest)?,
                 open => open,
             };

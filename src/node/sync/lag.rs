@@ -62,7 +62,8 @@ struct State {
     linked: BTreeMap<MemberId, Instant>,
     /// The height that each peer last claimed.
     said: BTreeMap<MemberId, Height>,
-    /// The peers that are in a later view, and since when.
+    /// Maps each peer that is in a later view than ours to that view, and to the time at which we
+    /// learned of it.
     later: BTreeMap<MemberId, (ViewId, Instant)>,
     /// The highest height that we know to exist.
     top: Height,

@@ -124,7 +124,8 @@ impl SyncServer {
         }) {
             let now = self.clock.now();
             let things = sync_request.things();
-            // Checked only now, because the member may have been removed while its request waited.
+            // Check for a removal when the request is served, and not when it is queued, because
+            // the member may be removed while its request waits.
             if let Some(removed_at) = self.mailbox.removed_at(&member) {
                 let bytes = self.serve_former(member, removed_at, &sync_request);
                 quota.spend(&member, things, bytes);
@@ -136,7 +137,8 @@ impl SyncServer {
                 }
                 SyncRequest::Wanted(wanted) => serve::answer(&*self.index, &wanted),
                 SyncRequest::Anchor(standing) => self.answer_anchor(*standing),
-                SyncRequest::LastCertificate => Vec::new(), // It has been admitted again.
+                // The removed sender has since rejoined.
+                SyncRequest::LastCertificate => Vec::new(),
             };
             let frames = messages.iter().map(|message| self.send(member, message));
             quota.spend(&member, things, frames.sum());

@@ -33,7 +33,7 @@ pub(super) struct Kept {
 
 impl Kept {
     /// Verifies the snapshot store in `data`. If the member is running, missing or damaged segments
-    /// are not reported here, because it may be deleting them.
+    /// are not reported here, because the member may be deleting them.
     pub(super) fn look(
         context: &Context,
         data: &Path,

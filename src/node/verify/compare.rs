@@ -242,7 +242,8 @@ impl Compare {
             .map_or(Height(0), |standing| standing.base.0)
     }
 
-    /// Handles the next record of the log.
+    /// Notes which database row should point to this log record. A block's row is compared now, and
+    /// the rows of certificates and batches are compared later.
     pub(super) fn record(&mut self, name: Name, position: Position) {
         if position > self.saved {
             return;
@@ -265,7 +266,8 @@ impl Compare {
         }
     }
 
-    /// Handles the next applied block. `replay` must be at the state after it.
+    /// Compares the database's rows for the next block with the results of replaying that block.
+    /// `replay` must have just executed the block.
     pub(super) fn applied(&mut self, applied: &Applied, replay: &Replay, findings: &mut Findings) {
         let height = applied.block.header.height;
         if height > self.height {
@@ -306,7 +308,8 @@ impl Compare {
         self.reached = Some((Arc::clone(ledger.register()), edge));
     }
 
-    /// Handles a block that is not executed because a snapshot covers it.
+    /// Notes the batches of a block that the replay skips because it starts from a later snapshot.
+    /// The database must still have rows for those batches.
     pub(super) fn passed(&mut self, height: Height, body: &Body) {
         if height > self.height || height <= self.floor() {
             return;
@@ -322,7 +325,7 @@ impl Compare {
         *needed = height.max(*needed);
     }
 
-    /// Compares the application's entries.
+    /// Compares the application's entries in the database with those in the replayed state.
     fn state(&mut self, replay: &Replay) {
         let found = match state_runs::entries(&*self.tables) {
             Ok(found) => found,
@@ -337,7 +340,7 @@ impl Compare {
         cursor.finish(&*self.tables, &mut self.found);
     }
 
-    /// Compares the ledger's state in the metadata.
+    /// Compares the ledger state in the database's metadata with the replayed `ledger`.
     fn parts(&self, ledger: &Ledger, findings: &mut Findings) {
         let Some(Standing { parts, .. }) = &self.standing else {
             return;
@@ -527,7 +530,8 @@ impl Compare {
         self.tell(self.height, findings);
     }
 
-    /// Compares the receipt log.
+    /// Compares the stored Merkle tree of receipts with `edge`, the Merkle frontier that the replay
+    /// produced.
     fn tiles(&mut self, edge: &Frontier, findings: &mut Findings) {
         let standing = self.standing.as_ref();
         let (base, receipts) = standing.map_or((Height(0), 0), |standing| standing.base);

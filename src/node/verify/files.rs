@@ -16,7 +16,8 @@ use crate::storage::{Store, StoreError, StoreId};
 
 const STORE: &str = "STORE";
 const LOCK: &str = "LOCK";
-/// The files that `tables/` may contain. The contents of an engine's subdirectory are not checked.
+/// The files that `tables/` may contain. The list does not include the files inside a storage
+/// engine's subdirectory, whose names are not checked.
 const TABLES: [&str; 5] = ["DAMAGED", "ENGINE", "REMADE", "SEAL", "tables.redb"];
 /// The number of names to try for the temporary directory.
 const SCRATCH_TRIES: u32 = 1000;

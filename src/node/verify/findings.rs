@@ -67,7 +67,8 @@ impl Findings {
         }
     }
 
-    /// Discards the faults so far, because the one that is about to be added explains them.
+    /// Discards the faults found so far. The caller uses this before it adds one fault that is the
+    /// cause of all the discarded faults.
     pub(super) fn clear(&mut self) {
         self.list.clear();
         self.beyond = 0;

@@ -57,7 +57,8 @@ impl Walk<'_> {
         let round = FinishedRound::from_bytes(&entry.bytes).ok()?;
         let height = Height(round.place);
         if self.views.get(entry.view).is_none() {
-            // This may be the first record that a new member wrote after fetching a snapshot.
+            // We do not know this record's view. A new member may have written the record just
+            // after fetching a snapshot, so try to continue from that snapshot.
             self.rebase(self.last.0.height.next().next());
         }
         let chain = engine_chain(self.context.founders.chain(), entry.view);

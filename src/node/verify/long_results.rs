@@ -23,7 +23,7 @@ impl Expected {
     /// Notes the long results of a block, and returns what the block's own rows must contain.
     pub(super) fn note(&mut self, tables: &dyn Tables, applied: &Applied) -> Vec<Kept> {
         let (height, long) = (applied.block.header.height, long_results::of_block(applied));
-        // A table that cannot be read is reported when the rows are compared.
+        // Ignore a read error here, because it is reported later, when the rows are compared.
         if !long.is_empty() && has_whole_results(tables, height).unwrap_or(false) {
             return kept_whole(applied);
         }

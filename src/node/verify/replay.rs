@@ -17,7 +17,8 @@ pub(super) struct Replay {
     application: Box<dyn Application>,
     good: (Height, Digest),
     stopped: bool,
-    /// Whether the application has executed a block that turned out to differ.
+    /// Whether the application has executed a block whose computed header differed from the stored
+    /// header. The application's state is then past the last valid block.
     is_ahead: bool,
 }
 
@@ -93,8 +94,8 @@ impl Replay {
         &*self.application
     }
 
-    /// Returns the digest of the application's state after the last valid block, or zero if it has
-    /// since executed a block that differs.
+    /// Returns the digest of the application's state after the last valid block. Returns zero if
+    /// that state is gone, because the application has since executed an invalid block.
     pub(super) fn state_digest(&self) -> Digest {
         match self.is_ahead {
             true => Digest::ZERO,

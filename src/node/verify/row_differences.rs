@@ -149,8 +149,8 @@ impl Cursor {
         }
     }
 
-    /// Like `expect`, but the row may be absent. Returns whether it was found or is below the
-    /// compared range.
+    /// Like `expect`, but a missing row is not reported as a difference. Returns true if the row
+    /// was found, or if its key is below the range of keys that are compared.
     pub(super) fn meets(
         &mut self,
         tables: &dyn Tables,
