@@ -44,8 +44,8 @@ pub(super) struct Table {
     /// The columns and key. `schema.copied` contains a fingerprint of the table's current
     /// definition.
     pub(super) schema: Schema,
-    /// Identifies the table's data files. It changes when the table is rewritten, after which an
-    /// older snapshot no longer sees the rows.
+    /// Identifies the table's data files. The value changes when PostgreSQL rewrites the table. The
+    /// table then appears empty in any snapshot that was taken before the rewrite.
     pub(super) files: String,
     /// Whether all columns are published, which makes `REPLICA IDENTITY FULL` safe to use.
     pub(super) may_be_full: bool,
@@ -58,7 +58,8 @@ pub(super) struct Table {
 pub(super) struct Flaw {
     what: String,
     mend: String,
-    /// Whether PostgreSQL rejects updates and deletions for as long as the table is published.
+    /// Whether this problem makes PostgreSQL reject updates and deletions on the table while it is
+    /// published.
     pub(super) breaks_writes: bool,
 }
 
@@ -192,8 +193,9 @@ impl Table {
         table
     }
 
-    /// Checks the key and the replica identity. `without` names the relations (the table itself or
-    /// its partitions) whose WAL records do not identify the old row of an update or deletion.
+    /// Records a flaw if the table has no usable primary key, and one for each relation in
+    /// `without`. Those are the relations (the table itself or its partitions) whose WAL records do
+    /// not identify the old row of an update or deletion.
     fn judge_identity(&mut self, without: Vec<String>) {
         if self.schema.key.is_empty() {
             let what = "it has no primary key, or its primary key is deferrable";

@@ -316,9 +316,9 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
     let views = ViewRules {
         rotation_blocks: options.rotation_blocks,
         assemble_blocks: 16,
-        // Avoid choosing the committee by random sampling in simulations with many members, because
-        // sampling needs a threshold key, which is expensive to generate. To do so, raise the
-        // member count at which sampling starts.
+        // Raise the member count at which the committee becomes a random sample. Without this,
+        // simulations with many members would use sampling, which needs a threshold key that is
+        // expensive to generate.
         everyone_below: match options.members as u64 + NEWCOMERS_MAX < EVERYONE_BELOW.into() {
             true => EVERYONE_BELOW,
             false => u32::try_from(SEATS_MAX).expect("the maximum committee size must fit in u32"),

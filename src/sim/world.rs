@@ -45,7 +45,8 @@ const CALM_US: u64 = 300_000_000;
 /// The probability, in thousandths, that a client submission is followed by either a burst of
 /// submissions or a long pause.
 const BURSTS: u64 = 30;
-/// The probability, in thousandths, of a long pause. It is included in `BURSTS`.
+/// The probability, in thousandths, that a client submission is followed by a long pause. It is
+/// part of the probability `BURSTS`, not an addition to it.
 const SILENCES: u64 = 3;
 /// The maximum number of submissions in a burst.
 const BURST_MAX: u64 = 20;
@@ -201,7 +202,8 @@ impl World {
         self.judge_the_end();
         let regencies = self.counts.regencies;
         self.judge_healing();
-        // `judge_healing` crashes leaders on purpose, so its leader changes are not reported.
+        // Do not report the leader changes that `judge_healing` causes, because it crashes leaders
+        // on purpose.
         self.counts.regencies = regencies;
     }
 

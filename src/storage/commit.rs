@@ -235,7 +235,8 @@ impl<M: Medium> Writer<M> {
                 done(self.log.prune(before));
             }
             if pruned || self.log.end().file != file {
-                // If a wake-up is already pending, it covers this one too.
+                // If the preallocation thread already has a wake-up pending, a second one is not
+                // needed.
                 self.wish.try_send(()).ok();
             }
         }
@@ -263,8 +264,8 @@ impl<M: Medium> Writer<M> {
 
 fn prepare_spares<M: Medium>(pool: &Pool<M>, wished: &Receiver<()>) {
     while wished.recv().is_ok() {
-        // Errors can be ignored. The writer retries when it needs a file and reports the error to
-        // its callers.
+        // Ignore a failure to prepare a spare file. The log writer tries again when it needs a new
+        // file, and reports any error to its callers.
         while matches!(pool.prepare(), Ok(true)) {}
     }
 }

@@ -10,8 +10,8 @@ use super::store::StoreId;
 /// An error from opening, writing or reading the log.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum LogError {
-    /// An I/O operation failed. Unless it was a read, the log accepts no more writes until it is
-    /// reopened.
+    /// An I/O operation failed. After a failed read, the log remains usable. After any other failed
+    /// operation, it accepts no more writes until it is reopened.
     #[error("log file {file}: cannot {act}: {source}")]
     Io {
         /// The name of the file.

@@ -334,9 +334,9 @@ impl<M: Medium> Log<M> {
     /// first, so unreadable records in any file but the last are always damage.
     fn rotate(&mut self, frame_bytes: u64) -> Result<(), LogError> {
         self.write()?;
-        // Sync even if all records are durable, because the empty marker frame that follows the
-        // last sync may not be. If a crash tore that frame after we moved to a new file, recovery
-        // would report it as damage.
+        // Sync even if all records are durable. An empty marker frame is written after each sync,
+        // and the last one may still be unsynced. Without this sync, a crash could tear that frame
+        // after we have moved to a new file, and recovery would report damage.
         self.sync_active()?;
         let number = self.active.number + 1;
         let started = start(

@@ -343,8 +343,8 @@ impl Objects {
         let key = self.key(name)?;
         let path = self.folder.as_ref().map(|folder| folder.join(name));
         let open = |path| File::options().write(true).open(path).ok();
-        // Open the file before it is unlinked, and overwrite it only afterwards, so that no reader
-        // finds an object full of zeros.
+        // Delete the file's name first, and then overwrite its contents through a handle that was
+        // opened earlier. In the opposite order, a reader could find an object full of zeros.
         let file = path.as_ref().and_then(open);
         match self.act("remove", name, self.store.delete(&key)) {
             Ok(()) | Err(ObjectsError::Missing { .. }) => {}
@@ -453,8 +453,9 @@ impl Objects {
         let Some(error) = failed else {
             return Ok(false);
         };
-        // Cloud stores check permissions first. If our credentials may not overwrite objects,
-        // creating an existing object fails with "forbidden" instead of "already exists".
+        // Treat "forbidden" as "already exists" if the object does exist. Cloud stores check
+        // permissions first, so they respond with "forbidden" if our credentials may create objects
+        // but not overwrite them.
         let is_refused = is_new && Refusal::of(&error).is_some();
         match is_refused && matches!(self.version(key).await, Ok(Some(_))) {
             true => Ok(false),

@@ -74,9 +74,9 @@ struct Pack<F> {
     file: Arc<F>,
     /// The end of the last complete record.
     end: u64,
-    /// Whether this pack file's header could not be read. The file may contain needed segments and
-    /// become readable after a restart. It is therefore not deleted while any needed segment is
-    /// missing from the store.
+    /// Whether this pack file's header is unreadable. Such a file is not deleted while any needed
+    /// segment is missing from the store, because it may contain that segment and become readable
+    /// after a restart.
     is_unread: bool,
 }
 
@@ -90,8 +90,8 @@ struct State<F> {
     writing: Option<u64>,
     /// The packs with unsynced writes.
     dirty: BTreeSet<u64>,
-    /// Whether a sync has failed. The operating system reports that only once, so a later
-    /// successful sync proves nothing.
+    /// Whether a sync has failed. The operating system reports a write error only once, so a later
+    /// successful sync does not prove that the data is durable.
     is_broken: bool,
 }
 
@@ -264,7 +264,8 @@ impl<M: Medium> Packs<M> {
     /// again.
     pub fn forget_if_damaged(&self, digest: &Digest) {
         let mut state = self.state();
-        // Read it again, because it may have been replaced since the caller saw the damage.
+        // Read the segment again, because an intact copy may have replaced it since the caller saw
+        // the damage.
         let is_damaged = state.segments.get(digest).is_some_and(|place| {
             let file = &state.packs[&place.pack].file;
             read(&**file, place, digest).is_err()

@@ -344,8 +344,9 @@ fn reopen<M: Medium>(
         let missing = &data[size as usize..];
         let filled = file.write_at(size, missing);
         filled.map_err(failed(&name, "fill with zeros"))?;
-        // Sync before erasing the mark frame that follows the last record. That frame is the only
-        // proof that the truncated file lost no records.
+        // Sync the file at its restored size before erasing the marker frame that follows the last
+        // record. While the file is still truncated on disk, that frame is the only proof that it
+        // lost no records.
         file.sync().map_err(failed(&name, "sync"))?;
     }
     // Rewrite the records that are not known to have been synced, so that the sync below really

@@ -99,8 +99,8 @@ impl Store {
                 fresh: false,
                 _lock: lock,
             }),
-            // Writing a new ID is safe. If the directory does contain a log, the log will fail to
-            // open, because its files have the old ID.
+            // Writing a new ID is safe even if the old ID file was lost. An existing log then fails
+            // to open, because its files contain the old ID.
             Err(StoreError::Missing { .. }) => {
                 write_id(dir, fresh)?;
                 Ok(Self {

@@ -52,8 +52,9 @@ pub struct Totals {
 }
 
 impl Position {
-    /// Returns whether a transaction or a copy is only partly on the ledger. The rows are then not
-    /// a state that ever existed in the source, so readers must wait for the remaining parts.
+    /// Returns whether a source transaction or a table copy is only partly on the ledger. If so,
+    /// the rows on the ledger form a state that never existed in the source database, and readers
+    /// must wait for the remaining parts.
     pub fn is_open(&self) -> bool {
         self.copying || self.unfinished.is_some()
     }

@@ -19,7 +19,7 @@ const THREADS: usize = 2;
 /// The maximum number of queued batches.
 const JOBS_MAX: usize = 16;
 
-/// The batch, block or vote to which signatures belong.
+/// The source of some signatures: a batch of transactions, a block or a vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Subject {
     /// A logged batch with this digest.
@@ -30,8 +30,8 @@ pub(super) enum Subject {
     Votes(Height, Position),
 }
 
-/// Signatures to verify together. `subjects` lists the batches, blocks and votes that the
-/// signatures come from, each with its number of signatures.
+/// Signatures to verify together. `subjects` says where they come from. Each of its entries is a
+/// batch of transactions, a block or a vote, with the number of signatures that it contributed.
 #[derive(Default)]
 struct Job {
     subjects: Vec<(Subject, usize)>,
@@ -76,7 +76,7 @@ impl Checker {
         }
     }
 
-    /// Submits the last batch, and returns the total number of signatures.
+    /// Passes the remaining signatures to the threads, and returns the total number of signatures.
     pub(super) fn finish(mut self) -> u64 {
         self.send();
         self.count
@@ -120,7 +120,7 @@ fn work(queue: &Mutex<Receiver<Job>>) -> Vec<Subject> {
     wrong
 }
 
-/// Returns the next batch, or `None` at the end.
+/// Returns the next set of signatures to verify, or `None` if no more will come.
 fn next(queue: &Mutex<Receiver<Job>>) -> Option<Job> {
     let queue = queue.lock().unwrap_or_else(PoisonError::into_inner);
     queue.recv().ok()

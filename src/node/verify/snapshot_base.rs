@@ -68,7 +68,8 @@ impl Walk<'_> {
             Record::Voter(view, VoterRecord::Persisted(height, _)) => (*view, *height),
             Record::Voter(view, _) => (*view, Height(0)),
             Record::Certificate(held) => (held.ballot.view, held.ballot.height),
-            // A decision is logged before its block.
+            // A decision is logged before its block, so its height is no sign of a downloaded
+            // snapshot.
             Record::Decision(held) => (held.ballot.view, Height(0)),
             Record::Payload(..) | Record::Batch(_) | Record::Block(_) => return,
             Record::Engine(..) | Record::Fault(_) => return,
@@ -82,8 +83,8 @@ impl Walk<'_> {
         }
     }
 
-    /// Handles a block at or below the snapshot's height. Such a block is not executed, but it must
-    /// be part of the chain that ends at the snapshot's block.
+    /// Verifies that a block at or below the snapshot's height is part of the chain that ends at
+    /// the snapshot's block. The block is not executed.
     pub(super) fn pass(&mut self, block: &Block, position: Position) {
         let Block { header, body } = block;
         let (height, digest) = (header.height, header.digest());

@@ -2,8 +2,9 @@
 //! heights each committee may sign.
 //!
 //! A committee may sign only heights above the block that started its view. It may not certify a
-//! block above the one that ends its view. It may vote on and decide such heights, because several
-//! heights are in progress at once, but those votes and decisions have no effect.
+//! height above the block that ends its view. The log may still contain its votes and decisions for
+//! such a height, because consensus runs on several heights at once. Those votes and decisions have
+//! no effect.
 
 use super::walk::Context;
 use crate::blocks::Step;
@@ -138,7 +139,8 @@ impl Views {
         }
     }
 
-    /// Returns whether `ballot` is for the block that started the following view.
+    /// Returns whether `ballot` is for the reconfiguration block that ended the ballot's own view
+    /// and started the next one.
     pub(super) fn is_opening(&self, ballot: &Ballot) -> bool {
         let next = self.get(ballot.view.next()).map(View::opening);
         next.is_some_and(|at| (at.height, at.digest) == (ballot.height, ballot.digest))

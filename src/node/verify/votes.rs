@@ -1,9 +1,9 @@
 //! Checks that the member never contradicted its own votes.
 //!
-//! The log must contain only one digest for each kind of vote, view, regency (leader term) and
-//! height. A PERSIST vote must be for the stored header, and a decision must be for the stored
-//! body. Votes are forgotten at the same point at which the member forgot them, which bounds memory
-//! use.
+//! The member may sign only one digest for each combination of vote kind, view, regency (leader
+//! term) and height. A PERSIST vote must be for the stored header, and a decision must be for the
+//! stored body. To bound its memory use, this module forgets old votes at the point in the log at
+//! which the member forgot them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,8 +16,8 @@ use crate::consortium::{Block, Fault};
 use crate::crypto::{Check, Digest, Verifier};
 use crate::fsm::Payload;
 
-/// The number of recent headers that are remembered in order to check PERSIST votes. This is ample,
-/// because a running member remembers far fewer headers.
+/// The number of recent headers that are remembered, so that each PERSIST vote can be compared with
+/// its header. This is ample, because a running member remembers far fewer headers.
 const HEADERS_MAX: usize = 16_384;
 
 /// The votes and locks that the member has logged so far.
@@ -52,9 +52,9 @@ impl Votes {
             | VoterRecord::Forgotten(height) => *height,
         };
         let signed = match record {
-            // A leader-change report (STOP-DATA) names the height on which it builds (`base`). That
-            // may be the block that started this view, which the previous committee signed. So
-            // check the next height, which always belongs to this view.
+            // A leader-change report (STOP-DATA) names the height on which it builds (`base`). The
+            // block at `base` may be the one that started this view, and so belong to the previous
+            // view. Use the height after `base`, which always belongs to this view.
             VoterRecord::Stopped(data, _) => data.base.next(),
             // These records are not votes for a height.
             VoterRecord::Installed(_) | VoterRecord::Lapsed(_) | VoterRecord::Forgotten(_) => {

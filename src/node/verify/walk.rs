@@ -70,7 +70,7 @@ pub(super) struct Walked {
     pub(super) certified: Option<Height>,
     /// Whether a member was running on the directory.
     pub(super) is_running: bool,
-    /// The ledger and the application at that height.
+    /// The state of the ledger and the application after the last valid block.
     pub(super) replay: Replay,
 }
 
@@ -173,8 +173,8 @@ impl Progress {
         self.starts.keys().next().is_some_and(|first| *first > 1)
     }
 
-    /// Reports a fault if the oldest log files are missing, unless the member has a trusted
-    /// snapshot and so may have pruned them.
+    /// Reports a fault if the oldest log files are missing. They may be missing if the member has a
+    /// trusted snapshot, because it is then allowed to prune them.
     fn first(&self, kept: &Kept, findings: &mut Findings) {
         if self.is_pruned() && kept.bases.is_empty() {
             let what = "the file is missing: the log starts at a later one, and no valid snapshot \
@@ -529,8 +529,9 @@ impl<'a> Walk<'a> {
                     "a certificate is for header {}, but the stored one is {header}",
                     ballot.digest
                 )),
-                // This certificate is for the block that started a view. The member copied it to a
-                // newer log file, so its block need not precede it.
+                // This certificate is for a block that started a view. The member copies such
+                // certificates to newer log files, so the block itself need not appear earlier in
+                // the log.
                 None if self.views.is_opening(&ballot) => Ok(checks),
                 None => Err(
                     "a certificate is for a block that is not stored before it in the log".into(),

@@ -141,8 +141,9 @@ impl Copy<'_> {
         let key = all.filter(|column| self.schema.key.contains(&column.name));
         let same = key.map(|column| format!("t.{} = {}", quoted(&column.name), value(column)));
         let same = same.collect::<Vec<_>>().join(" AND ");
-        // Delete first, because keys such as 1.0 and 1.00 differ on the ledger but are equal in the
-        // copy.
+        // Delete rows before inserting any. Keys such as 1.0 and 1.00 differ on the ledger but are
+        // equal in the database, so a new row could otherwise collide with a row that is about to
+        // be deleted.
         let delete = format!("DELETE FROM {name} t USING {ROWS} WHERE {same}");
         self.meet(&delete, &deleted).await?;
         let update = format!("UPDATE {name} t SET ({names}) = ROW({values}) FROM {ROWS}");
@@ -203,7 +204,8 @@ pub(super) fn at_fault(owner: &str, table: &str, error: tokio_postgres::Error) -
         false => "cannot be written",
     };
     match Halt::from(error) {
-        // Running out of memory is fatal, because a retry would write the same rows.
+        // Treat the database running out of memory as fatal, because a retry would write the same
+        // rows and fail again.
         Halt::Passing(why) if code != Some(SqlState::OUT_OF_MEMORY) => Halt::Passing(why),
         Halt::Passing(why) | Halt::Stop(why, _) => {
             let what = format!("the copy of {owner}.{table} {how}: {why}");

@@ -147,8 +147,8 @@ async fn are_certified(plan: &Plan<'_>, kept: &Kept, current: State) -> Result<b
         },
     ) in sources
     {
-        // If the ledger has no data from this owner, it has no replication position to compare with
-        // ours. The check later reports each local copy of that owner's tables as "not on the
+        // If the ledger has no data from this owner, there is no replication position to compare
+        // with ours. `--check` later reports each local copy of that owner's tables as "not on the
         // ledger".
         let now = plan.ledger.get(Place::Position.key(owner), current);
         if now.await?.is_none() {

@@ -15,9 +15,9 @@ use super::batch::at_fault;
 use super::{FILL_AGAIN, stop_at};
 use crate::tables::{Column, NAME_BYTES_MAX, Schema};
 
-/// A query that returns two values: whether the schema `$1` contains any relation, and whether the
-/// relation `$2` in that schema is a copy that `apply` maintains. The second value is null if `$2`
-/// does not exist.
+/// A query that returns two values. The first says whether the schema `$1` contains any relation.
+/// The second says whether the relation `$2` in that schema is a replicated table that `apply`
+/// maintains, and is null if `$2` does not exist.
 const PLACE: &str = "
     WITH there AS (
         SELECT relname, EXISTS (

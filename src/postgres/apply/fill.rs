@@ -1,8 +1,10 @@
-//! Reloads the copies from one certified state, which is called a *fill*.
+//! Reloads the replicated tables from one certified ledger state. Such a reload is called a *fill*.
 //!
-//! A fill is needed if `apply` starts late or the events that it needs have been pruned. It is one
-//! database transaction, so readers see the old copies until it is complete. If the state contains
-//! only part of a member's transaction, that member's rows are buffered until the last part
+//! A fill is needed if `apply` starts late or the events that it needs have been pruned. The fill
+//! runs in one database transaction, so readers see the old rows until it is complete.
+//!
+//! A large transaction in a member's database reaches the ledger in several parts. If the certified
+//! state contains only some of the parts, that member's rows are buffered until the last part
 //! arrives.
 
 use std::mem;

@@ -31,11 +31,11 @@ use super::{Address, Halt, Report};
 use crate::api::Chosen;
 use crate::client::{AskError, Tail};
 
-/// Events are committed together. The commit happens when no new event arrives for this long, or
-/// after `GATHER_MOST` at the latest.
+/// Several ledger events are applied in one database transaction. It is committed when no new event
+/// arrives for this long, or after `GATHER_MOST` at the latest.
 const PAUSE: Duration = Duration::from_millis(1);
 const GATHER_MOST: Duration = Duration::from_millis(200);
-/// The interval at which the position is saved while no shared table changes.
+/// How often `apply` saves its position in the event stream while no shared table changes.
 const IDLE_EVERY: Duration = Duration::from_secs(5);
 
 /// The options of `apply`.
@@ -70,7 +70,8 @@ async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<Infallible
         let place = plain(plan.address.database());
         plan.report
             .note(&format!("applies the shared tables to {place}"));
-        // The stream is unfiltered, because a member could withhold an event from a filtered one.
+        // Request all events, without a filter. In a filtered stream, we could not detect that a
+        // member had withheld an event.
         let events = plan.ledger.members.events(writer.next);
         let mut events = events.verified(&plan.ledger.rules);
         let Err(error) = follow(&mut events, &mut writer).await?;

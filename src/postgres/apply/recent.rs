@@ -17,9 +17,9 @@ use super::Plan;
 use crate::application::records::Query;
 use crate::client::Page;
 
-/// The interval at which a query is repeated if the response proves a state that is too old, for up
-/// to `CAUGHT_UP_WITHIN`. Retrying helps because a member sends events slightly before it can prove
-/// the resulting state.
+/// The interval between retries of a query whose response came from an outdated ledger state.
+/// Retries stop after `CAUGHT_UP_WITHIN`. They help because a member sends events slightly before
+/// it can prove the resulting state.
 const AGAIN: Duration = Duration::from_millis(50);
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(2);
 

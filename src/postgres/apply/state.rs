@@ -25,7 +25,8 @@ pub(super) struct Kept {
 /// How much of one member's database has been applied.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Source {
-    /// The position in the member's database that the last applied transaction reached.
+    /// The replication position of the last applied transaction. It says how far into the member's
+    /// source database we have got.
     pub(super) position: Position,
     /// The height of the ledger block that contains the last applied transaction.
     pub(super) height: u64,

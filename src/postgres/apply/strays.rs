@@ -1,7 +1,8 @@
-//! Finds copies of tables that the ledger does not have.
+//! Finds local replicated tables that have no counterpart on the ledger.
 //!
-//! Earlier releases applied unverified events, so a dishonest member could make them create such a
-//! copy. Such a copy also remains if the ledger is restored to a point before the table was shared.
+//! Earlier releases of `apply` did not verify events, so a dishonest member could make them create
+//! such a table. One is also left behind if the ledger is restored to a point before the table was
+//! shared.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +11,8 @@ use tokio_postgres::Client;
 use super::super::Halt;
 use super::state::Source;
 
-/// Lists the tables that have the trigger with which `apply` guards its copies.
+/// Lists the replicated tables. They are recognized by the protective trigger that `apply` puts on
+/// each of them.
 const COPIES: &str = "
     SELECT nspname::text, relname::text FROM pg_trigger
     JOIN pg_class c ON c.oid = tgrelid JOIN pg_namespace n ON n.oid = relnamespace

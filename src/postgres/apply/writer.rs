@@ -1,8 +1,11 @@
-//! Applies ledger events to the database. Each commit contains many events and the new position.
+//! Applies ledger events to the database. Each database commit contains the changes of many events,
+//! together with the new position in the event stream.
 //!
-//! The parts of a split transaction are buffered in the database until the last one arrives, so a
-//! member that stops halfway does not block the others. A schema change can stop `apply`, so all
-//! earlier events are committed before one is attempted.
+//! A large source transaction arrives in several parts. The parts are buffered in the database
+//! until the last one arrives, so a member that stops halfway does not block the other members.
+//!
+//! A schema change can make `apply` stop with an error. All earlier events are therefore committed
+//! before a schema change is attempted.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -143,8 +146,8 @@ impl<'a> Writer<'a> {
         let strays = strays::find(&self.client, &self.sources, &plan.excepted, shared).await?;
         for (owner, tables) in &strays {
             for table in tables {
-                // A copy with an unknown name is dropped only with `--again`, because an operator
-                // may have renamed it in order to keep it.
+                // If our metadata does not list this table's name, drop the table only with
+                // `--again`. An operator may have renamed it in order to keep it.
                 if plan.is_again.get() || self.sources[owner].schemas.contains_key(table) {
                     let name = qualified(owner, table);
                     let statement = format!("DROP TABLE {name}");

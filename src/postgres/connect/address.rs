@@ -40,8 +40,8 @@ const PASSED_OVER: [&str; 5] = [
     "target_session_attrs",
     "tcp_user_timeout",
 ];
-/// The environment variables that restrict which servers `psql` trusts, but that we do not support.
-/// They are rejected, because ignoring them would be unsafe.
+/// Environment variables that we do not support, and that restrict which servers `psql` trusts.
+/// Setting one is an error, because ignoring it could make us trust the wrong server.
 const REFUSED: [&str; 5] = [
     "PGREQUIREAUTH",
     "PGREQUIREPEER",

@@ -40,8 +40,9 @@ pub(super) async fn catch_up(
         return Ok(());
     }
     let (snapshot, lsn) = snapshot(plan, source, &due, is_first).await?;
-    // A table that was rewritten after the snapshot was taken appears empty in it. We now hold
-    // locks that prevent rewrites, so one check is enough.
+    // Make sure that no table was rewritten after the snapshot was taken, because it would appear
+    // empty in the snapshot. Checking once is enough, because we now hold locks that prevent
+    // further rewrites.
     if source.tables().await? != tables {
         return Err(Halt::passing(
             "a table was altered while the copy was starting",

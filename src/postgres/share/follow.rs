@@ -151,9 +151,9 @@ impl Follower<'_, '_> {
                 let unfinished = &mut self.outbox.position.unfinished;
                 let Unfinished { lsn: due, changes } =
                     *unfinished.get_or_insert(Unfinished { lsn, changes: 0 });
-                // After a restart, one transaction (at `due`) may be only partly on the ledger. The
-                // server may first resend earlier transactions. Skip those entirely, because they
-                // contained no changes to share.
+                // After a restart, the transaction at WAL position `due` may be only partly on the
+                // ledger. The server may resend earlier transactions before it. Skip those
+                // entirely, because they contained no changes to share.
                 let (count, shared) = (0, if lsn < due { u64::MAX } else { changes });
                 if lsn > due {
                     return Err(Halt::stop(
@@ -266,8 +266,9 @@ impl Follower<'_, '_> {
                 .set_row((&table.name, key), existed, Some(row))
                 .await?;
         }
-        // Delete the old key last. If a crash makes us repeat this update, we need the old row to
-        // read the TOASTed values that the stream omits.
+        // If the update changed the row's key, delete the old row only after writing the new one.
+        // If a crash makes us repeat this update, we need the old row for its large unchanged
+        // (TOASTed) values, which the stream omits.
         match old_key.filter(|old| Some(old) != new_key.as_ref()) {
             Some(key) => self.outbox.set_row((&table.name, &key), true, None).await,
             None => Ok(()),

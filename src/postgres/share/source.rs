@@ -29,8 +29,8 @@ pub(super) const COMPARE_AGAIN: &str = "add --again to compare the tables with t
 /// An SQL session with the source database.
 pub(super) struct Source {
     pub(super) client: Client,
-    /// A digest that identifies the server, its timeline and the database, independently of the
-    /// address.
+    /// A digest that identifies the server, its timeline and the database. It does not depend on
+    /// the address that is used to connect.
     pub(super) identity: String,
     /// The name of the replication slot. The publication has the same name, unless the operator
     /// chose an existing publication.
@@ -263,9 +263,9 @@ impl Source {
         demand_fit(&tables).map(|()| tables)
     }
 
-    /// Returns the published tables. If a table no longer has a key, this also removes it from the
-    /// publication that `share` created. PostgreSQL rejects updates and deletions on a published
-    /// table without a key.
+    /// Returns the published tables. If a table has lost its primary key, this also removes the
+    /// table from the publication that `share` created. Otherwise PostgreSQL would reject all
+    /// updates and deletions on that table.
     async fn published(&self) -> Result<Vec<Table>, Halt> {
         let tables = catalog::tables(&self.client, &[], &self.publication).await?;
         let is_harmed = |table: &&Table| table.flaws.iter().any(|flaw| flaw.breaks_writes);

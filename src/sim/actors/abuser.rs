@@ -153,9 +153,9 @@ impl World {
         }
     }
 
-    /// Checks that equal results of a block share their memory.
+    /// Checks that identical results within a block are stored only once in memory.
     ///
-    /// The limit is one copy of each distinct result, plus the total size of the block's
+    /// The results may use the size of each distinct result, plus the total size of the block's
     /// operations. The second term is needed because a value that is written twice is stored twice.
     /// Short results are not counted.
     pub(crate) fn judge_results(&mut self, member: usize, block: &Execute, execution: &Execution) {

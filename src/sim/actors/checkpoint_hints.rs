@@ -25,8 +25,8 @@ const KEEPING: u64 = 500;
 const KEEPERS: u64 = 250;
 /// The possible sizes of a log file. They are small because simulated blocks are.
 const FILE_BYTES: [u64; 3] = [1 << 10, 4 << 10, 16 << 10];
-/// A simulated member that prunes retains the blocks of its last few checkpoints. Their number is
-/// chosen from this list.
+/// The possible values for how many recent checkpoints a simulated member retains blocks for when
+/// it prunes.
 const CHECKPOINTS: [usize; 3] = [2, 4, 8];
 /// The probability, in thousandths, that a Byzantine member sends an unsolicited checkpoint hint
 /// after it applies a block.
@@ -79,8 +79,8 @@ impl Retention {
         self.file_bytes
     }
 
-    /// Returns the number of checkpoints whose blocks it retains, or `None` if it retains all
-    /// blocks.
+    /// Returns for how many recent checkpoints the member retains blocks, or `None` if it retains
+    /// all blocks.
     pub(crate) fn checkpoints(self) -> Option<usize> {
         self.checkpoints
     }

@@ -173,8 +173,8 @@ impl World {
         }
     }
 
-    /// Handles a member that cannot start from its disk. That is expected if it detected injected
-    /// damage, and is a violation if its log lost data for any other reason.
+    /// Reports a violation if a member cannot start because its log lost data. It is no violation
+    /// if the member detected damage that the simulator injected.
     fn unreadable(&mut self, index: usize, why: Unreadable) {
         match why {
             Unreadable::Damaged(_) => self.count("damage found"),

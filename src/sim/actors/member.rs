@@ -56,7 +56,8 @@ pub(crate) struct Running {
     armed: u64,
     /// Whether a sync is running.
     pub(crate) syncs: bool,
-    /// The ledger's height when the replica decided that fetching a checkpoint is faster.
+    /// The member's ledger height at the moment when its replica decided to fetch a checkpoint
+    /// instead of the missing blocks.
     pub(crate) hinted_at: Option<Height>,
 }
 
@@ -127,7 +128,7 @@ impl Member {
 pub(crate) enum Fate {
     /// The role is not decided yet, or the member stays down or disconnected.
     Open,
-    /// It belongs to the quorum that stays healthy and must make progress.
+    /// The member belongs to the quorum that stays healthy and must make progress.
     Healthy,
     /// The member runs, but the liveness check does not require it to make progress.
     Back,

@@ -41,8 +41,8 @@ pub(crate) fn bit(index: usize) -> Set {
 /// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Act {
-    /// A machine joins. If the flag is set, the members invite it before it applies to join.
-    /// Otherwise it applies before they vote.
+    /// A machine joins. If the flag is set, the members vote to invite it before it applies.
+    /// Otherwise the machine applies first, and the members vote afterwards.
     Join(usize, bool),
     /// A member leaves.
     Leave(usize),

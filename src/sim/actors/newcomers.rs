@@ -24,9 +24,9 @@ const AFTER_US_MAX: u64 = 20_000_000;
 const APART_US_MAX: u64 = 200_000;
 /// How long the ledger is idle before the last machine arrives.
 const IDLE_US: u64 = 10_000_000;
-/// The deadline for the machine that joins last to obtain a recent certified block. It allows for a
-/// few timeouts plus many typical network delays, because a single delay may be a hundred times the
-/// typical one.
+/// How long the machine that joins last may take to obtain a recent certified block. The limit
+/// allows for a few timeouts plus many typical network delays, because a single delay may be a
+/// hundred times the typical one.
 const ANCHOR_US_MAX: u64 = 20_000_000;
 const ANCHOR_DELAYS_MAX: u64 = 400;
 

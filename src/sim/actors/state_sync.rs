@@ -166,8 +166,9 @@ impl World {
         self.later(after, Happening::Taken(index, life, taken));
     }
 
-    /// Prunes the blocks below the checkpoint that `certificate` covers, unless the member has
-    /// promised to retain older data for a bootstrapping member.
+    /// Prunes the blocks below the checkpoint that a certified header names. `certificate`
+    /// identifies that header. Nothing is pruned if the member has promised to retain older data
+    /// for a bootstrapping member.
     pub(crate) fn prune(&mut self, index: usize, certificate: &Certificate) {
         let member = &mut self.members[index];
         // Bootstrapping members fetch the checkpoint that the latest certified header names.

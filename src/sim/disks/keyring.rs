@@ -24,7 +24,8 @@ struct Present {
 #[derive(Debug, Default)]
 pub(crate) struct Keyring {
     present: Option<Present>,
-    /// The key for the next view, with the request that it was generated for.
+    /// The member's key for the next view, together with the request that made the member generate
+    /// it.
     next: Option<(Call, SecretKey)>,
     /// The keys generated since the process started. No earlier process can have signed with them.
     made: BTreeSet<PublicKey>,
@@ -147,8 +148,9 @@ impl Keyring {
         let is_missing = has_lost && !self.is_waiting();
         if !self.take_next(view, me) {
             self.erase_used(view, me);
-            // The member may have restarted from a snapshot of a later view. Its key for the "next"
-            // view then belongs to a view that is already over.
+            // The member may have restarted from a snapshot that is several views ahead. The key
+            // that it generated for its next view is then obsolete, because that view has already
+            // ended.
             let is_past = |(call, _): &(Call, SecretKey)| call.next <= view.id();
             if self.next.as_ref().is_some_and(is_past) {
                 self.drop_next();

@@ -433,7 +433,8 @@ impl Disk {
         &mut self.snapshot_store
     }
 
-    /// Returns the block at `height`, even if it counts as pruned.
+    /// Returns the block at `height`. This also works for a pruned block, because simulated pruning
+    /// deletes nothing.
     fn held(&self, height: Height) -> Option<Block> {
         let Record::Block(block) = &self.records[*self.blocks.get(&height)?] else {
             return None;

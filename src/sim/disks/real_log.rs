@@ -110,7 +110,8 @@ impl RealLog {
             power_after,
             ..Faults::default()
         });
-        // The sync may or may not finish. Either is acceptable, because nothing was promised yet.
+        // The sync may or may not finish before the power fails. Both outcomes are correct, because
+        // these records have not been reported as durable.
         self.sync(records, records.len()).ok();
         self.log = None;
         self.disk

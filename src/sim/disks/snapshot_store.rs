@@ -134,17 +134,16 @@ pub(crate) struct SnapshotStore {
     floor: Height,
     /// The checkpoints whose blocks are retained, oldest first.
     kept: Vec<Height>,
-    /// The height that the member must reach to finish catching up after a bootstrap. It is the
-    /// height of the recent certified block that the member obtained then. This is `None` once the
-    /// member has reached it.
+    /// The height that the member must reach to finish catching up after a bootstrap, or `None`
+    /// once it has reached it. The height comes from the recent certified block that the member
+    /// obtained during the bootstrap.
     awaited: Option<Height>,
     /// The fetched snapshots, each with the length of the log when it was fetched. They are needed
     /// to reconstruct an older copy of the disk.
     origins: Vec<(usize, Snapshot)>,
     /// The certified reconfiguration block that started each view.
     steps: BTreeMap<ViewId, Step>,
-    /// If the member needs to fetch a checkpoint, this is the height that its own ledger has
-    /// reached. Otherwise it is `None`.
+    /// The member's own ledger height if it needs to fetch a checkpoint, or `None` if it does not.
     wanted: Option<Height>,
     target: Option<Box<Target>>,
     pages: Vec<Page>,

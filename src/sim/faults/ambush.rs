@@ -13,8 +13,9 @@ use crate::sim::event_queue::Happening;
 use crate::sim::rng::Rng;
 use crate::sim::world::World;
 
-/// The probability, in thousandths, that a second member is prevented from receiving any votes,
-/// besides the member that is about to be isolated. It applies only if no member is isolated yet.
+/// The probability, in thousandths, that all votes to one additional member are dropped. That
+/// member is not the one that is about to be isolated. The probability applies only if no member is
+/// isolated yet.
 const DEAF: u64 = 300;
 /// The maximum number of consecutive leader terms in which a member is isolated.
 const SERIES_MAX: u64 = 4;

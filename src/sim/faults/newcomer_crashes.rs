@@ -212,8 +212,8 @@ impl Regained {
     /// data.
     pub(crate) fn judge_ask(&mut self, ask: &Ask, gathering: Option<&Assembler>) -> Option<String> {
         match ask {
-            // Only the first request is checked. Later ones may ask for earlier views, to find
-            // where another member's chain of views diverges.
+            // Only the first request must avoid views that are already on disk. Later requests may
+            // ask for them, to find where another member's chain of views diverges.
             Ask::Steps(view, _) => {
                 let is_first = !std::mem::replace(&mut self.has_walked, true);
                 (is_first && *view < self.view).then(|| format!("the steps after view {view}"))

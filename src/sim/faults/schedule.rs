@@ -294,11 +294,11 @@ impl World {
         true
     }
 
-    /// Ends the faults and starts the calm phase.
+    /// Ends the faults and starts the final, fault-free (calm) phase.
     ///
-    /// At least a quorum becomes permanently healthy: its links and clocks are repaired, and its
-    /// members are started. In half of the runs this applies to all members. In the others, the
-    /// remaining members stay down or disconnected.
+    /// At least a quorum of members becomes permanently healthy: they are started, and their links
+    /// and clocks are repaired. In half of the runs, all members become healthy. In the other runs,
+    /// the members outside that quorum stay down or disconnected.
     pub(crate) fn calm(&mut self) {
         self.is_calm = true;
         self.come();

@@ -256,8 +256,8 @@ impl Oracle {
         self.kept[member] = Height(0);
     }
 
-    /// Counts a member that lost its disk as correct again, because it has rejoined the committee
-    /// with a new key.
+    /// Stops counting a member as faulty. The member had lost its disk, and has now rejoined the
+    /// committee with a new key.
     pub(crate) fn forgive(&mut self, member: usize) {
         self.rolled.remove(&member);
     }

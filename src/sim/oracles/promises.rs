@@ -58,8 +58,9 @@ impl Promise {
     /// votes without any of them knowing this one. `now` is the signer's current state.
     fn may_be_forgotten(&self, now: &Speaker) -> bool {
         let seats = self.signer.seats;
-        // The signer itself is one of the members that do not know the vote. It must be included,
-        // because its rollback check after a restart counts the signer towards the quorum.
+        // The number of members that do not know the vote includes the signer. This is deliberate:
+        // when the restarted signer asks a quorum about its own votes, it counts itself towards
+        // that quorum.
         let unaware = seats - self.witnesses.count_ones() as usize;
         let have_others_forgotten = now.others_forgot > self.signer.others_forgot;
         now.is_rolled_back && (have_others_forgotten || unaware >= quorum(seats))

@@ -82,8 +82,8 @@ impl Clients {
         });
         Request {
             signer,
-            // Keys are assigned to the followers first and to the leader last, so that a single
-            // client talks to a follower, as most real clients do.
+            // Client keys are assigned to the followers first and to the leader last. If there is
+            // only one client, it therefore talks to a follower, as most real clients do.
             member: ground.view.leader(Regency(signer as u64 + 1)).index(),
             sent_ns,
             submission: signed(ground.view.chain(), secret, transactions.collect()),
@@ -92,8 +92,8 @@ impl Clients {
 }
 
 /// Returns a `put` that overwrites the signer's only entry. This keeps the state small, so that all
-/// members fit into one process. It does not affect the results, because the model charges a fixed
-/// cost per transaction.
+/// members fit into one process. The small state does not affect the predictions, because the model
+/// charges a fixed cost per transaction.
 fn put(signer: usize) -> Bytes {
     let key = &(signer as u64).to_le_bytes();
     let encode = |value: &[u8]| {

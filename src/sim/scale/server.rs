@@ -52,8 +52,8 @@ pub(super) struct Server {
     clock_ns: u64,
     /// The waiting tasks. If there are any, an event that runs them has been scheduled.
     inbox: Vec<Task>,
-    /// The signatures that it has created or verified. The set is never iterated, so its order
-    /// cannot affect the results.
+    /// The signatures that this member has created or verified. The set is never iterated, so its
+    /// order cannot affect the results.
     known: HashSet<Digest>,
     /// The latest message that its overlay signed.
     envelope: Bytes,

@@ -104,8 +104,8 @@ struct Scenario {
 }
 
 impl Scenario {
-    /// Returns whether to run this scenario. Swapping the two twins gives an equivalent scenario,
-    /// and only the one that sorts first is run.
+    /// Returns whether to run this scenario. Swapping the two twins gives an equivalent scenario.
+    /// Of each such pair of scenarios, only the one that sorts first is run.
     fn is_canonical(&self) -> bool {
         let swapped = self.rounds.iter().map(|round| round.swapped(self.doubled));
         self.rounds.iter().copied().le(swapped)

@@ -20,8 +20,8 @@ use crate::sim::rng::Rng;
 
 /// The maximum number of messages that an [`Exhumer`] remembers.
 const REMEMBERED_MAX: usize = 128;
-/// Limits how many proposals a [`Usurper`] remembers. The same limit applies to the remembered
-/// requests for the next view's keys.
+/// The maximum number of proposals that a [`Usurper`] remembers. It is also the maximum number of
+/// remembered requests for next-view keys.
 const PROPOSALS_MAX: usize = 64;
 
 /// What a Byzantine member does with its key for the next view.
@@ -224,8 +224,8 @@ impl Usurper {
         let last = self.last.clone();
         let last = last.filter(|last| last.next == tools.view.id().next());
         if let Some(mut other) = last.filter(|_| tools.rng.chance(500)) {
-            // Change a weight in the member list, which was fixed when the next committee was
-            // selected.
+            // Change a member's weight in the member list. This makes the block invalid, because
+            // the list must not change after the next committee has been selected.
             let index = tools.rng.index(other.members.len());
             other.members[index].weight += 1;
             return Some(Body::Reconfiguration(other));

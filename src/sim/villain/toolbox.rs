@@ -1,7 +1,8 @@
 //! Lets a Byzantine member sign arbitrary votes and claims with its own key.
 //!
-//! All votes are signed by the voter type in `committee::voter`, which refuses to contradict its
-//! earlier votes. This module therefore creates a new voter, with no history, for every signature.
+//! Only the voter type in `committee::voter` can sign votes, and it refuses to contradict its
+//! earlier votes. To get around that refusal, this module creates a new voter, with no history, for
+//! every signature.
 
 use super::Stage;
 use crate::committee::{

@@ -63,7 +63,8 @@ fn folder(rest: &str) -> Option<PathBuf> {
         .ok()?
         .to_file_path()
         .ok()?;
-    // Earlier versions did not percent-decode addresses. Keep using a directory that they created.
+    // Earlier versions did not percent-decode addresses, so they may have created a directory with
+    // the undecoded name. Keep using that directory if it exists and the decoded path does not.
     let literal = PathBuf::from(rest.strip_prefix("//").unwrap_or(rest));
     match literal.is_dir() && !decoded.exists() {
         true => Some(literal),

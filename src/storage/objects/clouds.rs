@@ -231,7 +231,8 @@ fn connected(connection: &str) -> Vec<(Azure, String)> {
 
 fn google(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, Error> {
     let permission = "GOOGLE_ALLOW_HTTP";
-    // `object_store` allows plain HTTP by default here, which would expose the bearer token.
+    // Override the default of `object_store`, which allows plain HTTP for this store and so could
+    // expose the bearer token.
     let plain = GoogleConfigKey::Client(ClientConfigKey::AllowHttp);
     let mut builder = GoogleCloudStorageBuilder::new()
         .with_url(address)

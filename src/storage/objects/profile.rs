@@ -39,7 +39,8 @@ pub(super) struct Profile {
 /// A parsed credentials file or config file.
 struct File {
     path: PathBuf,
-    /// The error if the file exists but cannot be read. It is then treated as empty.
+    /// The error from reading the file, if the file exists but cannot be read. Such a file is
+    /// treated as empty.
     error: Option<io::Error>,
     sections: BTreeMap<String, Section>,
     /// The possible names of the profile's section. The last one takes precedence.

@@ -105,9 +105,9 @@ impl Checked {
         }
         self.ask(act).inspect_err(|error| {
             if !matches!(error, TableError::Damaged { .. }) {
-                // Clear the count of rebuilds. That count is meant to detect a disk that corrupts
-                // data silently, and this disk has just reported its failure. Ignore an error from
-                // clearing the count, because the disk is already rejecting writes.
+                // Reset the count of how often the tables were rebuilt. The count exists to detect
+                // a disk that corrupts data silently, but this disk has reported its failure.
+                // Ignore an error from the reset, because the disk is already rejecting writes.
                 damage::forgive(&self.dir).ok();
             }
         })
@@ -188,8 +188,8 @@ impl Drop for Checked {
         // Earlier operations have already reported any disk errors.
         let is_closed = guard::guarded(place, || Ok(engine.close()));
         if is_whole && matches!(is_closed, Ok(true)) {
-            // The seal (checksums of the closed files) is optional. Without it, the next open
-            // checks every row instead.
+            // Ignore a failure to record the checksums of the closed files (the seal). Without a
+            // seal, the next open verifies the checksum of every row instead.
             seal::write(&self.dir).ok();
         }
     }

@@ -175,8 +175,8 @@ impl Engine for Redb {
     }
 
     fn prove(&mut self) -> Result<(), TableError> {
-        // Ignore whether redb repaired its own metadata, because that does not mean that rows are
-        // damaged.
+        // Ignore whether redb had to repair its own metadata. Such a repair does not imply that any
+        // row is damaged.
         let proved = self.database.check_integrity().map(drop);
         proved.map_err(broken("compare its checksums"))
     }

@@ -40,8 +40,8 @@ pub(super) const ENGINE: &str = "sled";
 /// version 2 of the redb engine did.
 pub(super) const VERSION: u32 = 4;
 
-/// The number of bytes by which the file may grow beyond the factor [`SPREAD`] before a compaction
-/// starts. This allowance keeps small databases from being compacted constantly.
+/// A compaction starts when the file exceeds [`SPREAD`] times its size after the last compaction,
+/// plus this many bytes. The allowance keeps small databases from being compacted constantly.
 const FLOOR_BYTES: u64 = 64 << 20;
 /// The factor by which the file may grow after a compaction before the next compaction starts. A
 /// newly compacted file is about twice the size of its rows, or three times if the rows are short.
@@ -191,8 +191,9 @@ impl Sled {
         whole_bytes: u64,
     ) -> Result<(), TableError> {
         if let Err(error) = generation::mark(next.folder(), whole_bytes) {
-            // Remove the file that marks the copy as complete. If it reappeared after a power loss,
-            // the copy would become current and all later writes to the old database would be lost.
+            // Marking the copy as complete failed, so durably remove any marker file that was left.
+            // Without this, the marker could appear after a power loss. The copy would then become
+            // current, and all later writes to the old database would be lost.
             if let Err(error) = generation::unmark(next.folder()) {
                 let error = failed(ENGINE, "remove the compaction mark")(error);
                 return Err(self.stopped.get_or_init(|| error).clone());

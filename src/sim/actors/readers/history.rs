@@ -107,7 +107,8 @@ impl History {
         value.as_ref()
     }
 
-    /// Returns the evidence for the events with these `sequences`, which `certificate` must cover.
+    /// Returns the proof for the events with the sequence numbers in `sequences`. The events must
+    /// be in the block that `certificate` certifies, or in earlier blocks.
     pub(super) fn evidence(&self, sequences: &[u64], certificate: &Certificate) -> Evidence {
         let receipt = |sequence: &u64| self.events[*sequence as usize].0.clone();
         let receipts: Vec<Receipt> = sequences.iter().map(receipt).collect();

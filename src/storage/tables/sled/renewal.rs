@@ -101,7 +101,8 @@ impl Renewal {
         self.next.flush().map_err(Failure::Next)?;
         self.unsynced_bytes = 0;
         if is_whole {
-            // Skip the check for free space, because switching over frees the old file.
+            // The copy is complete, so free disk space no longer needs to be checked. Switching to
+            // the copy frees the old file.
             return self.next.length().map(Some).map_err(Failure::Next);
         }
         room(self.next.folder(), self.room_left_bytes).map_err(Failure::Next)?;
