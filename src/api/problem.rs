@@ -53,7 +53,7 @@ pub enum Refusal {
         reason: String,
     },
     /// The requested item has been pruned.
-    #[error("{what} was pruned: {lowest} is the lowest that is kept on this member")]
+    #[error("{what} was pruned: {lowest} is the lowest that is kept")]
     Pruned {
         /// A description of the item.
         what: String,
