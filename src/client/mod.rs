@@ -74,7 +74,6 @@ pub use self::rules::{Rules, Shown, check_proof};
 pub(crate) use self::salting::needs_salt;
 use self::session::{Job, Session};
 pub use self::tail::Tail;
-#[cfg(feature = "postgres")]
 pub(crate) use self::tail::{OTHER_LEDGER_CODE, other_ledger};
 pub(crate) use self::transport::Surroundings;
 pub use self::transport::{Api, AskError, Asked, Doors, Transport};
