@@ -488,7 +488,7 @@ fn a_ledger_takes_proves_and_tells_what_was_put() {
     assert_eq!(first["client_sequence"], json(&put)["sequence"]);
     lists_of_any_system_are_submitted(home);
     let later = ask(&["tail", "--from", "99"]);
-    let note = "sequence 99 does not exist yet. Add --follow to wait for it";
+    let note = "sequence number 99 does not exist yet. Add --follow to wait for it";
     assert!(later.stdout.is_empty() && err(&later).contains(note));
     let height = json(&put)["height"].to_string();
     assert_eq!(json(&ask(&["block", &height]))["kind"], "transactions");
