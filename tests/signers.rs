@@ -100,7 +100,7 @@ fn names_and_a_ballot_outlast_a_checkpoint_and_a_restart_and_a_vote_loosens_a_sp
     json("client strike billing --dir ledger/alice");
     assert_eq!(submit(&place, "--key billing put i/1 twelve"), DENIED);
     let in_vain = "space change i/ --add-writers nobody --vote --dir ledger";
-    refused(&place, in_vain, "the application rejected it: bad_rules");
+    refused(&place, in_vain, "rejected its operation: bad_rules");
 
     place.agree(&["--dir", "ledger"], NAMES.len());
     assert_eq!(dev.0.end("INT"), Some(0));
