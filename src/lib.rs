@@ -68,35 +68,58 @@
 //! | 1: protocols | `fsm`, `consensus`, `membership`, `checkpoint`, `bootstrap` |
 //! | 0: core types | `machine`, `mutants`, `crypto`, `committee`, `blocks` |
 
-pub mod api;
-pub mod application;
-pub mod blocks;
-pub mod bootstrap;
-pub mod checkpoint;
 pub mod cli;
-pub mod client;
-pub mod committee;
-pub mod consensus;
-pub mod consortium;
-pub mod crypto;
-pub mod fsm;
-mod lab;
-pub mod machine;
-pub mod membership;
-pub mod mutants;
-pub mod net;
-pub mod node;
+
+#[doc(inline)]
+pub use consortium_api as api;
+#[doc(inline)]
+pub use consortium_application as application;
+#[doc(inline)]
+pub use consortium_blocks as blocks;
+#[doc(inline)]
+pub use consortium_client as client;
+#[doc(inline)]
+pub use consortium_committee as committee;
+#[doc(inline)]
+pub use consortium_consensus as consensus;
+use consortium_lab as lab;
+#[doc(inline)]
+pub use consortium_machine as machine;
+#[doc(inline)]
+pub use consortium_membership as membership;
+#[doc(inline)]
+pub use consortium_node as node;
 #[cfg(feature = "postgres")]
-mod postgres;
-mod renamed;
-pub mod sim;
-pub mod storage;
-pub mod tables;
+use consortium_postgres as postgres;
+#[doc(inline)]
+pub use consortium_tables as tables;
+// These modules are internal. They stay public, so that existing programs keep compiling.
+#[doc(hidden)]
+pub use {
+    consortium_bootstrap as bootstrap, consortium_checkpoint as checkpoint, consortium_fsm as fsm,
+    consortium_machine::mutants, consortium_net as net, consortium_replica as consortium,
+    consortium_sim as sim, consortium_storage as storage,
+};
+
+/// Digests, keys and signatures.
+pub mod crypto {
+    // The items are listed, so that `consortium_crypto::internal` stays out of reach.
+    #[doc(inline)]
+    pub use consortium_crypto::{
+        Check, Digest, Domain, Hasher, ParseDigestError, PublicKey, SIGN_VERSION, SecretKey,
+        SignBytes, Signature, Tag, UnpackedKeys, Verified, Verifier, sha256, threshold,
+    };
+}
+
+/// The old name of `mutants`.
+#[deprecated(note = "renamed to `mutants`")]
+#[doc(hidden)]
+pub mod plant {
+    pub use crate::mutants::{Mutant as Plant, UnknownMutant as UnknownPlant};
+}
 
 /// Runs the Rust examples in these manual pages as documentation tests.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/use/write-a-client.md")]
 #[doc = include_str!("../docs/use/write-an-application.md")]
 mod pages {}
-
-pub use renamed::root::*;

@@ -74,12 +74,13 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     ledger.level();
     let order = ledger.status(0).order;
     let violations = ledger.judge();
-    match violations.is_empty() {
-        true => fs::remove_dir_all(folder.path()).expect("the run's directory can be removed"),
-        false => eprintln!(
+    if violations.is_empty() {
+        fs::remove_dir_all(folder.path()).expect("the run's directory can be removed")
+    } else {
+        eprintln!(
             "found violations, so the directory is kept: {}",
             folder.path().display()
-        ),
+        )
     }
     let puts = &mut ledger.put_seconds;
     puts.sort_by(f64::total_cmp);

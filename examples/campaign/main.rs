@@ -3,7 +3,7 @@
 //!
 //! Most campaigns print one JSON report, and exit with status 1 if it lists violations, such as a
 //! lost transaction that a client was told is durable. The fault campaigns keep the directory of a
-//! failed run and print its path. `tests/chaos.rs` has short versions of them, and `tests/support`
+//! failed run and print its path. `tests/system/chaos.rs` has short versions of them, and `tests/support`
 //! has the history check.
 //!
 //! ```text
@@ -34,11 +34,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use clap::{Parser, Subcommand};
-use serde_json::{Value, json};
-
 use judge::{Verdict, judge};
 use load::{Load, Size};
 use members::Members;
+use serde_json::{Value, json};
 
 mod bench;
 mod checkpoints;
@@ -281,13 +280,13 @@ impl Run {
         let mut history = self.load.finish();
         history.puts.extend(puts);
         let verdict = judge(&mut self.members, &history);
-        match verdict.violations.is_empty() {
-            true => std::fs::remove_dir_all(self.folder.path())
-                .expect("the run's directory can be removed"),
-            false => eprintln!(
+        if verdict.violations.is_empty() {
+            std::fs::remove_dir_all(self.folder.path()).expect("the run's directory can be removed")
+        } else {
+            eprintln!(
                 "found violations, so the directory is kept: {}",
                 self.folder.path().display()
-            ),
+            )
         }
         verdict
     }

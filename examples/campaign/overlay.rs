@@ -71,12 +71,13 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Value {
     let idle = idle(&dev, words, &mut violations);
     let load = load(&mut dev, plan, &dir, &mut violations);
     drop(dev);
-    match violations.is_empty() {
-        true => fs::remove_dir_all(folder.path()).expect("the run's directory can be removed"),
-        false => eprintln!(
+    if violations.is_empty() {
+        fs::remove_dir_all(folder.path()).expect("the run's directory can be removed")
+    } else {
+        eprintln!(
             "found violations, so the directory is kept: {}",
             folder.path().display()
-        ),
+        )
     }
     let facts = json!({
         "overlay": words.overlay,

@@ -129,9 +129,10 @@ fn measure(members: &mut Members, words: &Words, name: &str) -> Value {
                 }
                 seconds.push(time(members, &door));
                 door.put(BEFORE_KILL);
-                match is_killed {
-                    true => members.kill(0),
-                    false => drop(members.end()),
+                if is_killed {
+                    members.kill(0)
+                } else {
+                    drop(members.end())
                 }
             }
             // Skip the first start, which may follow the other kind of stop.

@@ -243,12 +243,13 @@ impl Town {
         let height = heights.map(|status| status.tip.height.0).max();
         violations.extend(folders(&mut members, &listed));
         let told = history.puts.iter().filter(|put| put.told.is_some()).count();
-        match violations.is_empty() {
-            true => fs::remove_dir_all(folder.path()).expect("the run's directory can be removed"),
-            false => eprintln!(
+        if violations.is_empty() {
+            fs::remove_dir_all(folder.path()).expect("the run's directory can be removed")
+        } else {
+            eprintln!(
                 "found violations, so the directory is kept: {}",
                 folder.path().display()
-            ),
+            )
         }
         let seconds = start.elapsed().as_secs_f64();
         json!({

@@ -19,7 +19,6 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use clap::Parser;
-
 use ledger::Ledger;
 
 mod blocks;
@@ -65,9 +64,10 @@ async fn main() -> Result<(), Failed> {
     };
     let entries = packages(&String::from_utf8_lossy(&text), words.packages);
     println!("packages          {}", entries.len());
-    match words.faults {
-        true => faults::run(&words.folder, &entries, words.frozen).await?,
-        false => load_twice(&Ledger::open(&words.folder)?, &entries).await?,
+    if words.faults {
+        faults::run(&words.folder, &entries, words.frozen).await?
+    } else {
+        load_twice(&Ledger::open(&words.folder)?, &entries).await?
     }
     println!("ok");
     Ok(())

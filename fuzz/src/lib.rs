@@ -10,9 +10,6 @@
 use std::fs;
 use std::path::Path;
 
-// `archives` compiles two private files of the crate, which refer to these modules as `crate::…`.
-use ::consortium::{blocks, committee, consortium, crypto};
-
 use self::budget::{Allowance, Budget};
 
 mod archives;

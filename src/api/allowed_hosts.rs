@@ -25,7 +25,8 @@ const SHOWN_CHARS_MAX: usize = 80;
 
 /// The host names under which a member may be reached.
 #[derive(Debug, Default)]
-pub(crate) struct AllowedHosts {
+#[doc(hidden)]
+pub struct AllowedHosts {
     /// The host names from the `api_hosts` setting. If the setting is absent, a request with an
     /// unexpected `Host` or `Origin` header is logged but still served.
     names: Option<Vec<String>>,
@@ -34,7 +35,7 @@ pub(crate) struct AllowedHosts {
 
 impl AllowedHosts {
     /// Creates the check for the given `api_hosts` setting.
-    pub(crate) fn new(names: Option<Vec<String>>) -> Self {
+    pub fn new(names: Option<Vec<String>>) -> Self {
         let warned = Mutex::default();
         Self { names, warned }
     }

@@ -5,6 +5,8 @@
 
 use axum::Json;
 use axum::extract::State;
+use consortium_committee::Height;
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::data::Page;
@@ -12,8 +14,6 @@ use super::extract::{Ask, Named};
 use super::problem::Problem;
 use super::reads::{NoQuery, PageQuery, within};
 use super::routes::Door;
-use crate::committee::Height;
-use crate::crypto::Digest;
 
 /// The maximum number of segments in one page of a snapshot.
 pub const PAGE_SEGMENTS_MAX: u32 = 4096;

@@ -4,15 +4,16 @@
 //! an event the same `source` and `id`, so a broker can remove duplicates. An attribute whose text
 //! CloudEvents does not allow is omitted, but `data` always contains the whole event.
 
+use consortium_blocks::{Chance, WithChance};
+use consortium_crypto::Digest;
 use serde::Serialize;
 
 use super::detailed::{DetailedEvent, is_line};
-use crate::blocks::{Chance, WithChance};
-use crate::crypto::Digest;
 
 /// One event in the structured mode of CloudEvents.
 #[derive(Debug, Serialize)]
-pub(crate) struct CloudEvent<'a> {
+#[doc(hidden)]
+pub struct CloudEvent<'a> {
     specversion: &'static str,
     id: String,
     source: String,
@@ -33,7 +34,7 @@ pub(crate) struct CloudEvent<'a> {
 }
 
 impl<'a> CloudEvent<'a> {
-    pub(crate) fn new(chain: &Digest, detailed: &'a DetailedEvent, chance: Option<Chance>) -> Self {
+    pub fn new(chain: &Digest, detailed: &'a DetailedEvent, chance: Option<Chance>) -> Self {
         let attribute = |text: &'a Option<String>| text.as_deref().filter(|text| is_line(text));
         let sequence = detailed.event.sequence;
         Self {

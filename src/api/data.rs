@@ -10,16 +10,16 @@
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::evidence::FaultKind;
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{Bounds, Header, Step, ViewRules};
+use consortium_committee::{Certificate, Height, MemberId, Regency, ViewId};
+use consortium_crypto::{Digest, PublicKey, SignBytes, Signature, Tag};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::checkpoints::Retained;
 use super::problem::Problem;
-use crate::blocks::evidence::FaultKind;
-use crate::blocks::proof::Proof;
-use crate::blocks::{Bounds, Header, Step, ViewRules};
-use crate::committee::{Certificate, Height, MemberId, Regency, ViewId};
-use crate::crypto::{Digest, PublicKey, SignBytes, Signature, Tag};
 
 /// The stage that a submitted transaction must reach before the member responds.
 ///

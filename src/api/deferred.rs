@@ -9,22 +9,24 @@ use std::collections::BTreeMap;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use consortium_blocks::{Chance, WithChance};
 use futures_util::{StreamExt, stream};
 
 use super::data::{Outcome, Settled};
 use super::host::Answer;
 use super::problem::Refusal;
 use super::proved::ProvedAnswers;
-use crate::blocks::{Chance, WithChance};
 
 const IS_JSON: &str = "a response should serialize to JSON";
 
 /// [`ProvedAnswers`] in which some results have not been loaded yet.
 pub struct DeferredAnswers {
-    pub(crate) answers: ProvedAnswers,
+    #[doc(hidden)]
+    pub answers: ProvedAnswers,
     /// Futures that load the missing results. Each map key is the position of a transaction in the
     /// request.
-    pub(crate) results: BTreeMap<usize, Answer<'static, Outcome>>,
+    #[doc(hidden)]
+    pub results: BTreeMap<usize, Answer<'static, Outcome>>,
 }
 
 impl From<ProvedAnswers> for DeferredAnswers {
@@ -36,7 +38,8 @@ impl From<ProvedAnswers> for DeferredAnswers {
 
 impl DeferredAnswers {
     /// Loads all missing results.
-    pub(crate) async fn load(mut self) -> Result<ProvedAnswers, Refusal> {
+    #[doc(hidden)]
+    pub async fn load(mut self) -> Result<ProvedAnswers, Refusal> {
         for (position, result) in self.results {
             set_result(&mut self.answers.transactions[position], result.await?);
         }

@@ -7,12 +7,12 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
+use consortium_blocks::{Header, time};
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::data::{Block, BlockKind, BlockTransaction, Event};
-use crate::blocks::{Header, time};
-use crate::committee::MemberId;
-use crate::crypto::{Digest, PublicKey};
 
 /// The maximum length of `MEMBER/CLIENT`: two names of 64 bytes and a slash.
 const NAME_BYTES_MAX: usize = 129;
@@ -172,7 +172,8 @@ impl Chosen {
 
     /// Returns an error message if this item is out of order. `due` is the sequence number that the
     /// stream expects next.
-    pub(crate) fn misplaced(&self, due: u64) -> Option<String> {
+    #[doc(hidden)]
+    pub fn misplaced(&self, due: u64) -> Option<String> {
         let got = self.last();
         let is_due = match self {
             Self::Event(_) => got == due,
@@ -237,8 +238,9 @@ impl DetailedBlock {
 
 #[cfg(test)]
 mod tests {
+    use consortium_crypto::SecretKey;
+
     use super::*;
-    use crate::crypto::SecretKey;
 
     #[test]
     fn a_filter_takes_what_has_both_its_prefix_and_its_signer() {

@@ -20,6 +20,8 @@ use axum::http::HeaderMap;
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, HeaderName};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use consortium_blocks::{Chance, WithChance};
+use consortium_crypto::Digest;
 use futures_util::{FutureExt, StreamExt, stream};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
@@ -33,8 +35,6 @@ use super::problem::{Problem, Refusal};
 use super::reads::within;
 use super::routes::{Door, closed};
 use super::slots::{Caller, Slot};
-use crate::blocks::{Chance, WithChance};
-use crate::crypto::Digest;
 
 /// If several events are ready at the same time, they are sent together in chunks of about this
 /// size.
@@ -118,9 +118,10 @@ async fn open(
 /// any other status. To make such a client retry after a temporary error, the server responds with
 /// status 200 and a short stream that contains the error.
 pub(super) fn refuse(headers: &HeaderMap, problem: Problem) -> Response {
-    match wants_stream(headers) && problem.passes() {
-        true => (HEADERS, come_again(&problem)).into_response(),
-        false => problem.into_response(),
+    if wants_stream(headers) && problem.passes() {
+        (HEADERS, come_again(&problem)).into_response()
+    } else {
+        problem.into_response()
     }
 }
 

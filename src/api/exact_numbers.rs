@@ -7,7 +7,7 @@
 /// For each field name, defines a module to use with `#[serde(flatten, with = …)]`.
 macro_rules! digits {
     ($($name:ident, $text:ident;)*) => {
-        $(pub(crate) mod $name {
+        $(pub mod $name {
             use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
             #[derive(Serialize)]
@@ -21,7 +21,8 @@ macro_rules! digits {
                 $name: u64,
             }
 
-            pub(crate) fn serialize<S: Serializer>(number: &u64, to: S) -> Result<S::Ok, S::Error> {
+            #[doc(hidden)]
+            pub fn serialize<S: Serializer>(number: &u64, to: S) -> Result<S::Ok, S::Error> {
                 let written = Written {
                     $name: *number,
                     $text: number.to_string(),

@@ -11,14 +11,14 @@ use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::request::Parts;
 use bytes::{Bytes, BytesMut};
+use consortium_blocks::SignedGroup;
+use consortium_crypto::{Digest, PublicKey, Signature};
 use futures_util::StreamExt;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use tokio::time::{Instant, timeout_at};
 
 use super::problem::Problem;
-use crate::blocks::SignedGroup;
-use crate::crypto::{Digest, PublicKey, Signature};
 
 /// The number of bytes that a signed group of transactions (`SignedGroup`) needs in addition to the
 /// transactions. These bytes hold the client's key, a length and the signature.

@@ -7,6 +7,7 @@
 use axum::Json;
 use axum::extract::{Request, State};
 use bytes::Bytes;
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::data::Encoding;
@@ -15,7 +16,6 @@ use super::host::Answer;
 use super::problem::{Problem, Refusal};
 use super::reads::{level, within};
 use super::routes::Door;
-use crate::crypto::Digest;
 
 /// The maximum sizes of a key and a value, which are the same as in `records`.
 const KEY_BYTES_MAX: usize = 1024;

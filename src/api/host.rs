@@ -6,6 +6,10 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{Chance, Genesis, SignedGroup};
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::PublicKey;
 use futures_util::{Stream, TryStreamExt};
 
 use super::checkpoints::{Checkpoints, Snapshot};
@@ -20,10 +24,6 @@ use super::problem::Refusal;
 use super::proofs::StateProofs;
 use super::proved::ProvedAnswers;
 use super::records::{Records, RecordsQuery};
-use crate::blocks::proof::Proof;
-use crate::blocks::{Chance, Genesis, SignedGroup};
-use crate::committee::{Height, ViewId};
-use crate::crypto::PublicKey;
 
 /// The future that a [`Host`] method returns.
 ///

@@ -11,14 +11,14 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::{Request, State};
+use consortium_committee::MemberId;
+use consortium_crypto::Signature;
 use serde::{Deserialize, Serialize};
 
 use super::extract::{Ask, read_body};
 use super::problem::Problem;
 use super::reads::{NoQuery, within};
 use super::routes::Door;
-use crate::committee::MemberId;
-use crate::crypto::Signature;
 
 /// The maximum size of a request to broadcast a user event. The largest allowed event fits even if
 /// JSON escapes every character.
@@ -41,6 +41,20 @@ pub struct OverlayStatus {
     pub members: Vec<OverlayMember>,
 }
 
+impl OverlayStatus {
+    /// Creates the value, and leaves its other fields empty.
+    #[doc(hidden)]
+    pub fn new(member: MemberId, name: String) -> Self {
+        Self {
+            member,
+            name,
+            offers: Vec::new(),
+            keys: Vec::new(),
+            members: Vec::new(),
+        }
+    }
+}
+
 /// Usage statistics for one key of the keyring.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -51,6 +65,18 @@ pub struct KeyEntry {
     pub encrypted: u64,
     /// The number of datagrams decrypted since the key was installed or the member started.
     pub decrypted: u64,
+}
+
+impl KeyEntry {
+    /// Creates the value from its fields.
+    #[doc(hidden)]
+    pub fn new(id: String, encrypted: u64, decrypted: u64) -> Self {
+        Self {
+            id,
+            encrypted,
+            decrypted,
+        }
+    }
 }
 
 /// A member or an observer, as the overlay sees it.
@@ -79,6 +105,25 @@ pub struct OverlayMember {
     pub accusations: Vec<AccusationEntry>,
 }
 
+impl OverlayMember {
+    /// Creates the value, and leaves its other fields empty.
+    #[doc(hidden)]
+    pub fn new(id: MemberId, name: String) -> Self {
+        Self {
+            id,
+            name,
+            state: String::new(),
+            route: String::new(),
+            neighbour: false,
+            incarnation: None,
+            round_trip_us: None,
+            tags: BTreeMap::new(),
+            keys: None,
+            accusations: Vec::new(),
+        }
+    }
+}
+
 /// A member's signed statement that another member did not respond.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccusationEntry {
@@ -100,6 +145,14 @@ pub struct UserEvents {
     pub next: u64,
 }
 
+impl UserEvents {
+    /// Creates the value from its fields.
+    #[doc(hidden)]
+    pub fn new(events: Vec<UserEventEntry>, next: u64) -> Self {
+        Self { events, next }
+    }
+}
+
 /// A user event that a member has received.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -117,6 +170,21 @@ pub struct UserEventEntry {
     pub name: String,
     /// The payload of the event.
     pub text: String,
+}
+
+impl UserEventEntry {
+    /// Creates the value, and leaves its other fields empty.
+    #[doc(hidden)]
+    pub fn new(number: u64, member: MemberId, time_us: u64) -> Self {
+        Self {
+            number,
+            member,
+            member_name: String::new(),
+            time_us,
+            name: String::new(),
+            text: String::new(),
+        }
+    }
 }
 
 /// An operator's signed request, which asks a member to broadcast a user event by gossip.
@@ -168,14 +236,16 @@ pub(super) async fn send(
         door.host.send_user_event(&order)?;
         Ok(Json(order))
     };
-    sent.await
-        .map_err(|problem: Problem| match problem.passes() {
-            true => problem,
-            false => Problem {
+    sent.await.map_err(|problem: Problem| {
+        if problem.passes() {
+            problem
+        } else {
+            Problem {
                 help: "Nothing was sent. Use `consortium event send NAME TEXT --dir MEMBER_DIR`, \
                        which signs the request with the member's identity key."
                     .into(),
                 ..problem
-            },
-        })
+            }
+        }
+    })
 }

@@ -14,12 +14,12 @@ use axum::http::header::{
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use consortium_crypto::sha256;
 
 use super::extract::{Ask, Named};
 use super::problem::{Problem, Refusal};
 use super::reads::NoQuery;
 use super::routes::Door;
-use crate::crypto::sha256;
 
 const INDEX: &str = include_str!("page/index.html");
 
@@ -66,9 +66,10 @@ pub(super) async fn index() -> Response {
 pub(super) async fn file(Named(name): Named<String>) -> Result<Response, Problem> {
     let found = FILES.iter().find(|(known, _)| *known == name);
     let (_, text) = found.ok_or_else(|| Problem::unknown_path(&format!("/page/{name}")))?;
-    Ok(match name.ends_with(".css") {
-        true => served("text/css; charset=utf-8", text),
-        false => served("text/javascript; charset=utf-8", text),
+    Ok(if name.ends_with(".css") {
+        served("text/css; charset=utf-8", text)
+    } else {
+        served("text/javascript; charset=utf-8", text)
     })
 }
 

@@ -226,7 +226,8 @@ impl Problem {
     }
 
     /// Returns whether the error is temporary, so that a retry on the same member may succeed.
-    pub(crate) fn passes(&self) -> bool {
+    #[doc(hidden)]
+    pub fn passes(&self) -> bool {
         self.status >= 500 || matches!(self.status, 408 | 429)
     }
 

@@ -6,15 +6,15 @@
 use axum::Json;
 use axum::extract::State;
 use bytes::Bytes;
+use consortium_blocks::proof::StateProof;
+use consortium_blocks::{Header, Step, WithChance};
+use consortium_committee::Certificate;
 use serde::{Deserialize, Serialize};
 
 use super::extract::Ask;
 use super::problem::Problem;
 use super::reads::within;
 use super::routes::Door;
-use crate::blocks::proof::StateProof;
-use crate::blocks::{Header, Step, WithChance};
-use crate::committee::Certificate;
 
 /// The maximum number of keys in one request.
 pub const PROOFS_KEYS_MAX: usize = 256;
@@ -37,7 +37,8 @@ pub struct StateProofs {
 
 /// Bytes that are written as hex in JSON.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Hex(#[serde(with = "crate::blocks::text")] pub(crate) Bytes);
+#[doc(hidden)]
+pub struct Hex(#[serde(with = "consortium_blocks::text")] pub Bytes);
 
 impl StateProofs {
     /// Combines the full proof of the first key with the Merkle paths of further keys in the same

@@ -1,10 +1,10 @@
 //! The response to submitted transactions, extended with a Merkle proof of their results.
 
+use consortium_blocks::receipts::GroupProof;
+use consortium_committee::Certificate;
 use serde::{Deserialize, Serialize};
 
 use super::data::{Answers, Settled};
-use crate::blocks::receipts::GroupProof;
-use crate::committee::Certificate;
 
 /// [`Answers`] with a proof that links the results to the certificate.
 ///

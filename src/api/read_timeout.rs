@@ -90,9 +90,10 @@ impl Future for Wait {
         }
         loop {
             ready!(wait.timer.as_mut().poll(cx));
-            let most = match wait.has_begun || wait.read_timeout.is_crowded() {
-                true => wait.read_timeout.header,
-                false => wait.read_timeout.idle,
+            let most = if wait.has_begun || wait.read_timeout.is_crowded() {
+                wait.read_timeout.header
+            } else {
+                wait.read_timeout.idle
             };
             let left = most.saturating_sub(wait.since.elapsed());
             if left.is_zero() {

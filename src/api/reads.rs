@@ -9,6 +9,9 @@ use axum::extract::{Request, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use consortium_blocks::WithChance;
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -22,9 +25,6 @@ use super::extract::{Ask, Named, switch};
 use super::host::Answer;
 use super::problem::{Problem, respond};
 use super::routes::Door;
-use crate::blocks::WithChance;
-use crate::committee::{Height, ViewId};
-use crate::crypto::PublicKey;
 
 /// The OpenAPI description of the API. A test compares it with the routes.
 const OPENAPI: &str = include_str!("openapi.json");

@@ -8,6 +8,9 @@
 use axum::Json;
 use axum::extract::State;
 use bytes::Bytes;
+use consortium_blocks::{Header, WithChance};
+use consortium_committee::Certificate;
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::extract::Ask;
@@ -15,12 +18,10 @@ use super::problem::Problem;
 use super::proofs::Hex;
 use super::reads::within;
 use super::routes::Door;
-use crate::blocks::{Header, WithChance};
-use crate::committee::Certificate;
-use crate::crypto::Digest;
 
 /// The maximum number of events that one request may ask to have proved.
-pub(crate) const RECEIPTS_MAX: usize = 1024;
+#[doc(hidden)]
+pub const RECEIPTS_MAX: usize = 1024;
 
 /// A Merkle proof that links events to a certified header. It proves the first requested event and
 /// possibly more, in order. The events at the end of the request may be left out.
@@ -33,13 +34,15 @@ pub struct EventProof {
     /// The certificate of the last header.
     pub certificate: Certificate,
     /// The encoded receipts, by ascending sequence.
-    pub(crate) receipts: Vec<Hex>,
+    #[doc(hidden)]
+    pub receipts: Vec<Hex>,
     /// One Merkle path that proves all the receipts. See
-    /// [`verify_several`](crate::blocks::receipts::verify_several).
+    /// [`verify_several`](consortium_blocks::receipts::verify_several).
     pub path: Vec<Digest>,
     /// The signed transactions that the receipts refer to, as their clients encoded them. They
     /// contain the operations.
-    pub(crate) groups: Vec<Hex>,
+    #[doc(hidden)]
+    pub groups: Vec<Hex>,
 }
 
 impl EventProof {

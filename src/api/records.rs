@@ -8,6 +8,9 @@ use std::collections::BTreeMap;
 
 use axum::Json;
 use axum::extract::State;
+use consortium_blocks::WithChance;
+use consortium_blocks::proof::Proof;
+use consortium_committee::Height;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -15,9 +18,6 @@ use super::extract::{Ask, switch};
 use super::problem::Problem;
 use super::reads::{level, within};
 use super::routes::Door;
-use crate::blocks::WithChance;
-use crate::blocks::proof::Proof;
-use crate::committee::Height;
 
 /// A query of the `records` application, as it appears in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]

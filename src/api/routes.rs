@@ -13,13 +13,13 @@ use axum::http::header::CACHE_CONTROL;
 use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::Response;
 use axum::routing::{MethodRouter, get, post};
+use consortium_blocks::WithChance;
 use tokio::sync::watch;
 
 use super::extract::GROUP_FRAME_BYTES;
 use super::host::Host;
 use super::slots::Slots;
 use super::{checkpoints, events, forgettable, overlay, page, proofs, reads, records, submit};
-use crate::blocks::WithChance;
 
 /// Limits on the connections and the time that clients can use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

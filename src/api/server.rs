@@ -263,14 +263,13 @@ async fn turn_away(mut stream: TcpStream, _place: OwnedSemaphorePermit, most: us
 /// bytes that the client sent.
 fn farewell(problem: &Problem, request: &[u8]) -> String {
     let wants_stream = String::from_utf8_lossy(request).contains(events::MEDIA);
-    let (status, media, body) = match wants_stream {
+    let (status, media, body) = if wants_stream {
         // An `EventSource` reconnects only after status 200.
-        true => ("200 OK", events::MEDIA, events::come_again(problem)),
-        false => {
-            let body = serde_json::to_string(problem);
-            let body = body.expect("an error response should serialize to JSON");
-            ("503 Service Unavailable", "application/json", body)
-        }
+        ("200 OK", events::MEDIA, events::come_again(problem))
+    } else {
+        let body = serde_json::to_string(problem);
+        let body = body.expect("an error response should serialize to JSON");
+        ("503 Service Unavailable", "application/json", body)
     };
     format!(
         "HTTP/1.1 {status}\r\ncontent-type: {media}\r\ncache-control: no-store\r\n\

@@ -2,14 +2,14 @@
 
 use axum::Json;
 use axum::extract::State;
+use consortium_committee::Height;
+use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
 use super::extract::Ask;
 use super::problem::Problem;
 use super::reads::{NoQuery, within};
 use super::routes::Door;
-use crate::committee::Height;
-use crate::crypto::PublicKey;
 
 /// The voting members, and the client keys that they have registered under a name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

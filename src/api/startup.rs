@@ -14,6 +14,7 @@ use axum::http::HeaderMap;
 use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
+use consortium_committee::{Height, ViewId};
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use serde::{Deserialize, Serialize};
@@ -28,7 +29,6 @@ use super::page;
 use super::problem::Problem;
 use super::reads::{self, NoQuery, ReadyQuery};
 use super::routes::{Door, Limits, router, uncached};
-use crate::committee::{Height, ViewId};
 
 /// The value of [`Starting::state`], and the error code for requests during startup.
 pub const BOOTSTRAPPING: &str = "bootstrapping";
@@ -190,7 +190,8 @@ impl Entrance {
     }
 
     /// Like [`Entrance::new`], but checks every request against `allowed_hosts`.
-    pub(crate) fn for_hosts(startup: Arc<dyn StartupHost>, allowed_hosts: AllowedHosts) -> Self {
+    #[doc(hidden)]
+    pub fn for_hosts(startup: Arc<dyn StartupHost>, allowed_hosts: AllowedHosts) -> Self {
         Self {
             startup,
             host: OnceLock::new(),

@@ -11,6 +11,7 @@ use axum::extract::{Request, State};
 use axum::http::HeaderMap;
 use axum::http::header::ORIGIN;
 use axum::response::{IntoResponse, Response};
+use consortium_blocks::json;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -20,7 +21,6 @@ use super::host::Answer;
 use super::problem::{Problem, respond};
 use super::proved::ProvedAnswers;
 use super::routes::{Door, closed};
-use crate::blocks::json;
 
 /// The maximum length of an operation's idempotency key.
 const ID_BYTES_MAX: usize = 128;

@@ -7,15 +7,15 @@ mod sockets;
 mod startup;
 
 use bytes::Bytes;
+use consortium_blocks::{SignedGroup, codec};
+use consortium_committee::Height;
+use consortium_crypto::{Digest, Tag};
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
 use self::fake::{Running, Script, check, golden, group, secret, submitted};
 use super::extract::read_group;
 use super::*;
-use crate::blocks::{SignedGroup, codec};
-use crate::committee::Height;
-use crate::crypto::{Digest, Tag};
 
 const OCTETS: &str = "application/octet-stream";
 const JSON: &str = "application/json; charset=utf-8";
@@ -526,12 +526,12 @@ fn a_reply_signs_every_field() {
     let base = reply_statement(&zero, (&key, 1), (Height(2), 3), &zero);
     assert!(base.as_slice().starts_with(Tag::Reply.bytes()));
     assert_eq!(base.as_slice().len(), 16 + 1 + 32 + 32 + 8 + 8 + 4 + 32);
-    let other = Digest::of(crate::crypto::Domain::Outcome, b"other");
+    let other = Digest::of(consortium_crypto::Domain::Outcome, b"other");
     for changed in [
         reply_statement(&other, (&key, 1), (Height(2), 3), &zero),
         reply_statement(
             &zero,
-            (&crate::crypto::PublicKey(other), 1),
+            (&consortium_crypto::PublicKey(other), 1),
             (Height(2), 3),
             &zero,
         ),

@@ -2,7 +2,7 @@
 //!
 //! A length prefix is checked against its limit and against the remaining input before it is used.
 
-use crate::crypto::Digest;
+use consortium_crypto::Digest;
 
 /// The reason why bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -90,7 +90,8 @@ impl Registry {
 
 /// Returns the name of a result code. If the program includes a third-party application, only code
 /// 0 gets a name, because that application may give the other codes its own meanings.
-pub(crate) fn code_name(code: u16) -> Option<&'static str> {
+#[doc(hidden)]
+pub fn code_name(code: u16) -> Option<&'static str> {
     let mut all = inventory::iter::<Registration>.into_iter();
     let is_ours = |Registration(plugin): &Registration| {
         [&kv::PLUGIN, &records::PLUGIN]

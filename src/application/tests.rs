@@ -56,7 +56,7 @@ impl Application for Sum {
         self.height
     }
     fn state_digest(&self) -> Digest {
-        Digest::of(crate::crypto::Domain::State, &self.sum.to_le_bytes())
+        Digest::of(consortium_crypto::Domain::State, &self.sum.to_le_bytes())
     }
     fn reader(&self) -> Arc<dyn Reader> {
         Arc::new(self.clone())

@@ -11,15 +11,15 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+pub use consortium_committee::MEMBERS_MAX;
+use consortium_committee::{Certificate, Height, KeyProof, MemberId, SEATS_MAX, SeatSet, ViewId};
+use consortium_crypto::threshold::SIGNATURE_BYTES;
+use consortium_crypto::{Digest, Domain, Hasher, PublicKey, SignBytes, Signature, Tag};
 use serde::{Deserialize, Serialize};
 
 use super::genesis::{ADDRESS_BYTES_MAX, NAME_BYTES_MAX};
 use super::header::Link;
 use super::proposal::FORMAT_VERSION;
-pub use crate::committee::MEMBERS_MAX;
-use crate::committee::{Certificate, Height, KeyProof, MemberId, SEATS_MAX, SeatSet, ViewId};
-use crate::crypto::threshold::SIGNATURE_BYTES;
-use crate::crypto::{Digest, Domain, Hasher, PublicKey, SignBytes, Signature, Tag};
 
 /// The maximum number of batches in one block.
 pub const BLOCK_BATCHES_MAX: usize = 256;

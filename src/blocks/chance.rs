@@ -22,6 +22,14 @@ pub struct Chance {
 impl Chance {
     /// The value of the JSON field `finality` when an error bound is present.
     pub const FINALITY: &str = "probabilistic";
+
+    /// Returns a bound of 2^-`error_bits` for a ledger with `members` members.
+    pub const fn new(error_bits: u32, members: usize) -> Self {
+        Self {
+            error_bits,
+            members,
+        }
+    }
 }
 
 impl fmt::Display for Chance {
@@ -37,7 +45,8 @@ impl fmt::Display for Chance {
 
 /// Serializes `fields`, followed by `finality` and `chance` if there is an error bound.
 #[derive(Debug, Serialize)]
-pub(crate) struct WithChance<T> {
+#[doc(hidden)]
+pub struct WithChance<T> {
     #[serde(flatten)]
     fields: T,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -47,7 +56,7 @@ pub(crate) struct WithChance<T> {
 }
 
 impl<T> WithChance<T> {
-    pub(crate) fn new(fields: T, chance: Option<Chance>) -> Self {
+    pub fn new(fields: T, chance: Option<Chance>) -> Self {
         Self {
             fields,
             finality: chance.map(|_| Chance::FINALITY),

@@ -5,9 +5,10 @@
 //! `consortium::ledger` checks later whether the snapshot is the one that the checkpoint schedule
 //! requires.
 
+use consortium_committee::{CheckpointVote, Seat, Taken, View};
+use consortium_crypto::{Check, Signature, Verified};
+
 use super::body::Checkpoint;
-use crate::committee::{CheckpointVote, Seat, Taken, View};
-use crate::crypto::{Check, Signature, Verified};
 
 /// The reason why a checkpoint body is invalid. The leader that proposed it is faulty.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -4,9 +4,8 @@
 //! All members must produce identical snapshots, so these parameters are fixed for the life of the
 //! ledger. `consortium::ledger` applies them.
 
+use consortium_crypto::SignBytes;
 use serde::{Deserialize, Serialize};
-
-use crate::crypto::SignBytes;
 
 /// The hard limit on the size of a snapshot segment. A segment may exceed the configured size, up
 /// to this limit, if the application cannot split its state more finely.
@@ -44,7 +43,8 @@ impl CheckpointRules {
 
     /// Checks the ranges. The error contains the name of the invalid parameter and its allowed
     /// values.
-    pub(crate) fn check(&self) -> Result<(), (&'static str, &'static str)> {
+    #[doc(hidden)]
+    pub fn check(&self) -> Result<(), (&'static str, &'static str)> {
         let blocks = self.every_blocks;
         if blocks != 0 && !(8..=100_000_000).contains(&blocks) {
             return Err(("checkpoints.every_blocks", "0 or between 8 and 100000000"));

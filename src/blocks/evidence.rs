@@ -9,13 +9,15 @@
 //! encoding is in `docs/reference/formats.md`.
 
 use bytes::Bytes;
+use consortium_committee::{
+    Certificate, Height, Kind, Regency, Seat, StopData, View, ViewId, Vote,
+};
+use consortium_crypto::{Check, Verifier};
 use serde::{Deserialize, Serialize};
 
 use super::codec::{self, DecodeError, ENCODED_BYTES_MAX};
 use super::genesis::Bounds;
 use super::proposal::Proposal;
-use crate::committee::{Certificate, Height, Kind, Regency, Seat, StopData, View, ViewId, Vote};
-use crate::crypto::{Check, Verifier};
 
 /// A kind of misbehaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -135,9 +137,10 @@ impl Evidence {
             return Err(EvidenceError::Innocent);
         }
         let checks = self.checks(law.view).ok_or(EvidenceError::OtherView)?;
-        match law.verifier.all_valid(&checks) {
-            true => Ok((self.accused(), self.kind())),
-            false => Err(EvidenceError::BadSignature),
+        if law.verifier.all_valid(&checks) {
+            Ok((self.accused(), self.kind()))
+        } else {
+            Err(EvidenceError::BadSignature)
         }
     }
 

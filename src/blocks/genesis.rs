@@ -9,6 +9,10 @@
 
 use std::collections::BTreeSet;
 
+use consortium_committee::{
+    EVERYONE_BELOW, Height, KeyProof, MemberId, SEATS_MAX, SeatKey, View, ViewError, ViewId,
+};
+use consortium_crypto::{Digest, Domain, PublicKey, SignBytes, Tag, Verifier, sha256};
 use serde::{Deserialize, Serialize};
 
 use super::body::Body;
@@ -18,10 +22,6 @@ use super::predecessor::Predecessor;
 use super::proposal::FORMAT_VERSION;
 use super::transaction::{GROUP_OVERHEAD_BYTES, GROUP_TRANSACTIONS_MAX};
 use super::view_rules::{ViewRules, ViewRulesError};
-use crate::committee::{
-    EVERYONE_BELOW, Height, KeyProof, MemberId, SEATS_MAX, SeatKey, View, ViewError, ViewId,
-};
-use crate::crypto::{Digest, Domain, PublicKey, SignBytes, Tag, Verifier, sha256};
 
 /// The genesis version of new ledgers. Version 2 adds named clients and member votes on application
 /// operations. Both versions use [`FORMAT_VERSION`] for headers and frames.
@@ -39,7 +39,7 @@ const FOUNDED_US_MAX: u64 = 253_402_300_800_000_000;
 /// Each contribution may contain the whole member list, so that list must be short.
 const LEADERLESS_MEMBERS_MAX: usize = 64;
 /// The maximum number of participants in the `honeybadger` engine.
-pub(crate) const HONEYBADGER_MEMBERS_MAX: usize = 128;
+pub const HONEYBADGER_MEMBERS_MAX: usize = 128;
 /// The maximum length of a member name or ledger name, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
 /// The maximum length of a member's address, in bytes.
@@ -175,7 +175,8 @@ impl Parameters {
     /// Returns the maximum number of members that this ledger's consensus engines support, or
     /// `None` if only the general limit applies. The ledger admits no members beyond this maximum.
     /// If it did, the engine could never order another reconfiguration block.
-    pub(crate) fn members_max(&self) -> Option<usize> {
+    #[doc(hidden)]
+    pub fn members_max(&self) -> Option<usize> {
         let bounds = [
             (&self.committee_engine, LEADERLESS_MEMBERS_MAX),
             (&self.group_engine, HONEYBADGER_MEMBERS_MAX),
@@ -328,7 +329,8 @@ impl Genesis {
 
     /// Returns whether this ledger's version lets members name their client keys and vote on
     /// application operations.
-    pub(crate) fn knows_acts(&self) -> bool {
+    #[doc(hidden)]
+    pub fn knows_acts(&self) -> bool {
         self.version >= 2
     }
 
@@ -387,9 +389,10 @@ impl Genesis {
         if p.views.everyone_below != EVERYONE_BELOW {
             bytes = bytes.u8(2).u32(p.views.everyone_below);
         }
-        match p.checkpoints.is_default() {
-            true => bytes,
-            false => p.checkpoints.write(bytes),
+        if p.checkpoints.is_default() {
+            bytes
+        } else {
+            p.checkpoints.write(bytes)
         }
     }
 

@@ -7,11 +7,11 @@
 //!
 //! The byte layout is in `docs/reference/formats.md`.
 
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::{Digest, Domain, Hasher};
 use serde::{Deserialize, Serialize};
 
 use super::proposal::FORMAT_VERSION;
-use crate::committee::{Height, ViewId};
-use crate::crypto::{Digest, Domain, Hasher};
 
 /// The size and Merkle root of the receipt log after a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 const SHOWN_CHARS_MAX: usize = 80;
 
 /// Parses `json` like [`serde_json::from_slice`], but fails if any object repeats a field.
-pub(crate) fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> serde_json::Result<T> {
+pub fn parse<'a, T: Deserialize<'a>>(json: &'a [u8]) -> serde_json::Result<T> {
     serde_json::from_slice::<UniqueFields>(json)?;
     serde_json::from_slice(json)
 }

@@ -1,10 +1,13 @@
 //! The result of executing one transaction. A receipt commits to it by its digest.
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::receipts::outcome_digest;
-use crate::crypto::Digest;
+
+/// How many bytes of a transaction's result are remembered, to respond to repeated submissions.
+pub const OUTCOME_BYTES_MAX: usize = 256;
 
 /// The result of one executed transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,10 +4,9 @@
 //! successor that starts from the last state. The link is part of the successor's chain ID, so a
 //! client that pins that ID also pins the state from which the successor started.
 
+use consortium_committee::Height;
+use consortium_crypto::{Digest, SignBytes};
 use serde::{Deserialize, Serialize};
-
-use crate::committee::Height;
-use crate::crypto::{Digest, SignBytes};
 
 /// The ledger and block from which a successor ledger starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,6 +14,9 @@
 //! in `docs/reference/formats.md`.
 
 use bytes::Bytes;
+use consortium_committee::{Certificate, CertificateError, Height, Kind, ViewError, ViewId};
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, PublicKey, Verified, Verifier};
 use serde::{Deserialize, Serialize};
 
 use super::chance::{Chance, WithChance};
@@ -24,8 +27,6 @@ use super::proposal::FORMAT_VERSION;
 use super::receipts::{Receipt, ReceiptError, verify_inclusion};
 use super::transaction::{GroupError, SignedGroup, Transaction};
 use super::view_chain::{Step, ViewChain, ViewChainError};
-use crate::committee::{Certificate, CertificateError, Height, Kind, ViewError, ViewId};
-use crate::crypto::{Digest, PublicKey, Verified, Verifier};
 
 /// The maximum size of a proof file. It leaves room for the largest signed transaction group,
 /// written in hex, and for thousands of committee changes.
@@ -260,7 +261,7 @@ impl TransactionProof {
         if !verifier.is_valid(&check.key, &check.statement, &check.signature) {
             return Err(GroupError::BadSignature.into());
         }
-        Ok(Verified::vouch(Proved {
+        Ok(vouch(Proved {
             height: Height(receipt.height),
             certified: self.header.height,
             header,
@@ -309,7 +310,7 @@ impl StateProof {
         let certified = (&self.header, &self.certificate, &self.views[..]);
         let header = verify_header(certified, genesis, verifier)?;
         let root = self.header.state.ok_or(ProofError::NoState)?;
-        Ok(Verified::vouch(ProvedRoot {
+        Ok(vouch(ProvedRoot {
             height: self.header.height,
             header,
             root,

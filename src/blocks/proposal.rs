@@ -8,10 +8,12 @@
 //! all correct members agree on it however far their execution has progressed. The byte layout is
 //! in `docs/reference/formats.md`.
 
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
 use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use consortium_committee::{Certificate, CertificateError, Height, Kind, View, ViewId};
+use consortium_crypto::{Check, Digest, Domain, Hasher};
+use serde::{Deserialize, Serialize};
 
 use super::body::{BLOCK_BATCHES_MAX, BatchRef, Body, BodyError};
 use super::checkpoint::CheckpointError;
@@ -19,8 +21,6 @@ use super::codec::{self, DecodeError};
 use super::genesis::Bounds;
 use super::reconfiguration::ReconfigurationError;
 use super::transaction::{CheckedBatch, GroupError};
-use crate::committee::{Certificate, CertificateError, Height, Kind, View, ViewId};
-use crate::crypto::{Check, Digest, Domain, Hasher};
 
 /// The format version of proposals, headers and bodies.
 pub const FORMAT_VERSION: u8 = 1;
@@ -201,7 +201,8 @@ impl Proposal {
 
     /// Checks that a control block, such as a reconfiguration, is allowed at `height` in `view`,
     /// and returns the signatures in it that the caller must verify.
-    pub(crate) fn control_checks(
+    #[doc(hidden)]
+    pub fn control_checks(
         body: &Body,
         view: &View,
         height: Height,

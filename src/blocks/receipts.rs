@@ -18,11 +18,12 @@ mod verify;
 #[cfg(test)]
 mod tests;
 
+use consortium_crypto::{Digest, Domain, Hasher, PublicKey, sha256};
+
 pub use self::group::{GROUP_HEADERS_MAX, GroupProof, GroupProofError, Told};
 pub use self::several::verify_several;
 pub use self::tree::{Frontier, MemoryNodes, Nodes, ReceiptTree};
 pub use self::verify::{verify_consistency, verify_inclusion};
-use crate::crypto::{Digest, Domain, Hasher, PublicKey, sha256};
 
 /// The format version, which is the first byte of an encoded receipt.
 pub const RECEIPT_VERSION: u8 = 1;

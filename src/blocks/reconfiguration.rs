@@ -18,11 +18,11 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::{KeyProof, MemberId, Opening, SeatKey, Sizes, View, ViewError, ViewId};
+use consortium_crypto::{Check, Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::body::{Listed, NextSeat, Reconfiguration};
-use crate::committee::{KeyProof, MemberId, Opening, SeatKey, Sizes, View, ViewError, ViewId};
-use crate::crypto::{Check, Digest, PublicKey};
 
 /// A request for fresh consensus keys, made by the block that announces the next committee. Each
 /// member signs the request together with its new key, which ties the key to that announcement.

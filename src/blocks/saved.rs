@@ -42,9 +42,10 @@ impl From<EncodingError> for io::Error {
 pub fn saved_text(bytes: &[u8]) -> Result<String, EncodingError> {
     let text = decoded(bytes)?;
     // Classic Mac OS and some spreadsheets end lines with a carriage return alone.
-    Ok(match text.contains('\r') && !text.contains('\n') {
-        true => text.replace('\r', "\n"),
-        false => text,
+    Ok(if text.contains('\r') && !text.contains('\n') {
+        text.replace('\r', "\n")
+    } else {
+        text
     })
 }
 

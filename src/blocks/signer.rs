@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::crypto::PublicKey;
+use consortium_crypto::PublicKey;
 
 /// The origin of one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +78,7 @@ impl Signers {
 
     /// Returns the signer of the operation at `index`, or an all-zero key if none was supplied.
     pub fn of(&self, index: usize) -> &Signer {
-        static NOBODY: Signer = Signer::Key(PublicKey(crate::crypto::Digest::ZERO));
+        static NOBODY: Signer = Signer::Key(PublicKey(consortium_crypto::Digest::ZERO));
         self.each.get(index).unwrap_or(&NOBODY)
     }
 

@@ -9,14 +9,15 @@
 //! byte layout is in `docs/reference/formats.md`.
 
 use bytes::Bytes;
+use consortium_committee::Height;
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{
+    Check, Digest, Domain, PublicKey, SecretKey, SignBytes, Signature, Tag, Verified, Verifier,
+};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::Bounds;
 use super::codec::{self, DecodeError};
-use crate::committee::Height;
-use crate::crypto::{
-    Check, Digest, Domain, PublicKey, SecretKey, SignBytes, Signature, Tag, Verified, Verifier,
-};
 
 /// The maximum number of transactions that a client may sign together as one group.
 pub const GROUP_TRANSACTIONS_MAX: usize = 256;
@@ -124,11 +125,8 @@ impl SignedGroup {
 
     /// Decodes the transactions, and returns them with the client's signature, which the caller
     /// must verify. The bytes are hashed only once.
-    pub(crate) fn open(
-        &self,
-        chain: &Digest,
-        bounds: &Bounds,
-    ) -> Result<(Group, Check), GroupError> {
+    #[doc(hidden)]
+    pub fn open(&self, chain: &Digest, bounds: &Bounds) -> Result<(Group, Check), GroupError> {
         let group = Group {
             client: self.client,
             transactions: self.transactions(bounds)?,
@@ -307,7 +305,7 @@ impl CheckedBatch {
         if !verifier.all_valid(&checks) {
             return Err(GroupError::BadSignature);
         }
-        Ok(Verified::vouch(batch))
+        Ok(vouch(batch))
     }
 
     /// Returns the total number of transactions in the batch.

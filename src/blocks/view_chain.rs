@@ -12,6 +12,10 @@
 //!
 //! The encoding is in `docs/reference/formats.md`.
 
+use consortium_committee::{
+    Certificate, CertificateError, Height, Kind, MemberId, Opening, Seat, View, ViewError, ViewId,
+};
+use consortium_crypto::{Check, Digest, PublicKey, Verifier};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::body::{BodyError, Reconfiguration};
@@ -20,10 +24,6 @@ use super::genesis::Genesis;
 use super::header::{Header, Link};
 use super::proposal::{FORMAT_VERSION, PROPOSAL_BYTES_MAX};
 use super::reconfiguration::ReconfigurationError;
-use crate::committee::{
-    Certificate, CertificateError, Height, Kind, MemberId, Opening, Seat, View, ViewError, ViewId,
-};
-use crate::crypto::{Check, Digest, PublicKey, Verifier};
 
 /// The maximum number of steps in one call to [`ViewChain::walk`]. Verify a longer chain in several
 /// calls.

@@ -5,9 +5,8 @@
 
 use std::num::NonZeroU64;
 
+use consortium_committee::{EVERYONE_BELOW, Risk, RiskError, SEATS_MAX};
 use serde::{Deserialize, Serialize};
-
-use crate::committee::{EVERYONE_BELOW, Risk, RiskError, SEATS_MAX};
 
 /// The minimum rotation period, because the hand-over between views itself takes a few blocks.
 pub const ROTATION_BLOCKS_MIN: u32 = 8;

@@ -10,15 +10,15 @@
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::FORMAT_VERSION;
+use consortium_committee::{Kind, MemberId, Nonce, Seat, ViewId};
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Span, Time};
 use rand::RngExt as _;
 
 use super::contract::{Event, Fresh, Misdeed};
 use super::machine::{Bootstrap, Out, State};
 use super::message::{Anchor, Ask};
-use crate::blocks::FORMAT_VERSION;
-use crate::committee::{Kind, MemberId, Nonce, Seat, ViewId};
-use crate::machine::{Span, Time};
-use crate::mutants::{self, Mutant};
 
 /// The timeout for the first attempt. It doubles with each failed attempt.
 const PATIENCE: Span = Span::from_ms(1_000);

@@ -6,15 +6,15 @@
 
 use std::collections::BTreeSet;
 
+use consortium_blocks::body::Checkpoint;
+use consortium_blocks::{Body, Header, Link};
+use consortium_committee::{Height, MemberId};
+use consortium_machine::{Span, Time};
 use rand::RngExt as _;
 
 use super::contract::{Event, Fresh, Misdeed, Target};
 use super::machine::{Bootstrap, Out, State};
 use super::message::Ask;
-use crate::blocks::body::Checkpoint;
-use crate::blocks::{Body, Header, Link};
-use crate::committee::{Height, MemberId};
-use crate::machine::{Span, Time};
 
 /// The number of peers that are asked at once.
 const WIDTH: usize = 2;
@@ -122,9 +122,10 @@ impl Bootstrap {
         if !is_named {
             // A late response to an earlier request is not a fault.
             let is_earlier = self.sought.contains(&header.digest());
-            match find.asked.contains(&from) && !is_earlier {
-                true => self.ban(now, from, Misdeed::Checkpoint(link), out),
-                false => self.stray(now, from, out),
+            if find.asked.contains(&from) && !is_earlier {
+                self.ban(now, from, Misdeed::Checkpoint(link), out)
+            } else {
+                self.stray(now, from, out)
             }
             return;
         }

@@ -7,14 +7,14 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::body::{Checkpoint, Reconfiguration};
+use consortium_blocks::{Genesis, Header, Link, Step, ViewChainError};
+use consortium_checkpoint::{Leaf, Lie, Manifest, ManifestError, Page};
+use consortium_committee::{Certificate, Height, MemberId, Taken, ViewId};
+use consortium_crypto::{Digest, PublicKey, Verifier};
 use serde::{Deserialize, Serialize};
 
 use super::message::Ask;
-use crate::blocks::body::{Checkpoint, Reconfiguration};
-use crate::blocks::{Genesis, Header, Link, Step, ViewChainError};
-use crate::checkpoint::{Leaf, Lie, Manifest, ManifestError, Page};
-use crate::committee::{Certificate, Height, MemberId, Taken, ViewId};
-use crate::crypto::{Digest, PublicKey, Verifier};
 
 /// A view (epoch) that the operator trusts in place of genesis, identified by the block that
 /// started it. Its text form is `VIEW:DIGEST`.
@@ -105,7 +105,7 @@ pub struct Held {
 pub enum HeldError {
     /// The founders in the genesis document do not form a valid committee.
     #[error("the genesis document: {0}")]
-    Genesis(#[from] crate::committee::ViewError),
+    Genesis(#[from] consortium_committee::ViewError),
     /// The saved reconfiguration blocks are invalid. They have been modified or belong to another
     /// ledger.
     #[error("the view chain on disk (the saved committee changes) is invalid: {0}")]
@@ -246,7 +246,7 @@ impl Contact {
     /// Returns the contacts of the founders.
     pub(super) fn founders(genesis: &Genesis) -> Vec<Self> {
         let founders = genesis.founders.iter();
-        let contact = |founder: &crate::blocks::Founder| Self {
+        let contact = |founder: &consortium_blocks::Founder| Self {
             identity: founder.identity,
             name: founder.name.clone(),
             address: founder.address.clone(),
@@ -257,7 +257,7 @@ impl Contact {
     /// Returns the contacts of the members in a reconfiguration block.
     pub(super) fn listed(body: &Reconfiguration) -> Vec<Self> {
         let members = body.members.iter();
-        let contact = |listed: &crate::blocks::body::Listed| Self {
+        let contact = |listed: &consortium_blocks::body::Listed| Self {
             identity: listed.identity,
             name: listed.name.clone(),
             address: listed.address.clone(),

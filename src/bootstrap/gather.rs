@@ -10,15 +10,15 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_checkpoint::{Assembler, Holding, ManifestError, Page, Refused, Want};
+use consortium_committee::{MemberId, View};
+use consortium_crypto::Digest;
+use consortium_machine::{Span, Time};
 use rand::RngExt as _;
 
 use super::contract::{Assembled, Event, Misdeed, Record, Target};
 use super::machine::{Bootstrap, Out, State};
 use super::message::{Ask, Lacking};
-use crate::checkpoint::{Assembler, Holding, ManifestError, Page, Refused, Want};
-use crate::committee::{MemberId, View};
-use crate::crypto::Digest;
-use crate::machine::{Span, Time};
 
 /// How often to poll the peers that have not reported a complete snapshot.
 const HOLDING: Span = Span::from_ms(1_000);

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use consortium_committee::{MEMBERS_MAX, MemberId};
+use consortium_machine::{Outbox, Span, Time};
+
 use super::gather::Gather;
 use super::machine::{Bootstrap, State};
-use crate::committee::{MEMBERS_MAX, MemberId};
-use crate::machine::{Outbox, Span, Time};
 
 /// After this long without progress, suspected peers are asked too, because one of them may be the
 /// only source.

@@ -7,6 +7,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use consortium_blocks::{STEPS_MAX, ViewChain};
+use consortium_checkpoint::{Page, Tally};
+use consortium_committee::{Height, MEMBERS_MAX, MemberId, ViewId};
+use consortium_crypto::Digest;
+use consortium_machine::{Input, Machine, Outbox, Span, Time, To};
 use rand::SeedableRng as _;
 use rand::rngs::ChaCha12Rng;
 
@@ -19,11 +24,6 @@ use super::gather::Gather;
 use super::message::{Answer, Ask, Message};
 use super::pinned_view::Guide;
 use super::walk::Walk;
-use crate::blocks::{STEPS_MAX, ViewChain};
-use crate::checkpoint::{Page, Tally};
-use crate::committee::{Height, MEMBERS_MAX, MemberId, ViewId};
-use crate::crypto::Digest;
-use crate::machine::{Input, Machine, Outbox, Span, Time, To};
 
 /// The maximum number of active peers. Up to [`MEMBERS_MAX`] more can wait for a slot.
 pub const PEERS_MAX: usize = 256;
@@ -130,9 +130,10 @@ impl Bootstrap {
         if held.steps.is_empty() || is_above {
             contacts.extend(Contact::founders(&options.genesis));
         }
-        let (chain, aside) = match is_above {
-            true => (root, Some(chain)),
-            false => (chain, None),
+        let (chain, aside) = if is_above {
+            (root, Some(chain))
+        } else {
+            (chain, None)
         };
         // Discard a saved download that was verified in a view (epoch) before the operator's pinned
         // view. The keys of earlier views may have been compromised.
@@ -190,7 +191,7 @@ impl Bootstrap {
 
     /// Returns the download in progress, so that the driver can serve its segments to other joining
     /// members.
-    pub fn gathering(&self) -> Option<&crate::checkpoint::Assembler> {
+    pub fn gathering(&self) -> Option<&consortium_checkpoint::Assembler> {
         match &self.state {
             State::Gather(gather) => Some(&gather.assembler),
             State::Idle | State::Guide(_) | State::Walk(_) => None,

@@ -4,14 +4,13 @@
 //! encoding is in `docs/reference/formats.md`.
 
 use bytes::Bytes;
+use consortium_blocks::body::Checkpoint;
+use consortium_blocks::{Header, Link, SEGMENT_BYTES_MAX, STEP_BYTES_MAX, Step};
+use consortium_checkpoint::assembler::ASK_SEGMENTS_MAX;
+use consortium_checkpoint::{Holding, MANIFEST_LEAVES_MAX, PAGE_LEAVES, Page};
+use consortium_committee::{AnchorVote, Certificate, Height, Nonce, ViewId};
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
-
-use crate::blocks::body::Checkpoint;
-use crate::blocks::{Header, Link, SEGMENT_BYTES_MAX, STEP_BYTES_MAX, Step};
-use crate::checkpoint::assembler::ASK_SEGMENTS_MAX;
-use crate::checkpoint::{Holding, MANIFEST_LEAVES_MAX, PAGE_LEAVES, Page};
-use crate::committee::{AnchorVote, Certificate, Height, Nonce, ViewId};
-use crate::crypto::Digest;
 
 /// The maximum number of reconfiguration blocks in one response.
 pub const ANSWER_STEPS_MAX: usize = 64;

@@ -13,14 +13,14 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_blocks::{Step, ViewChain};
+use consortium_committee::{MEMBERS_MAX, MemberId};
+use consortium_machine::{Span, Time};
 use rand::RngExt as _;
 
 use super::contract::{Contact, Event, Misdeed, Pin};
 use super::machine::{Bootstrap, Out, State};
 use super::message::{Answer, Ask};
-use crate::blocks::{Step, ViewChain};
-use crate::committee::{MEMBERS_MAX, MemberId};
-use crate::machine::{Span, Time};
 
 /// How long a peer may take to send each response while it supplies the view chain. This value
 /// applies to the first round, in which every peer gets one turn. It is also the pause between

@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::committee::{Height, MemberId};
-use crate::machine::{Span, Time};
+use consortium_committee::{Height, MemberId};
+use consortium_machine::{Span, Time};
 
 /// The maximum number of joining members that are served at once, each with its own token bucket.
 /// Others must wait until a bucket is released.

@@ -9,14 +9,14 @@
 //! Responses stay within their size limits for any request.
 
 use bytes::Bytes;
+use consortium_blocks::Header;
+use consortium_blocks::body::Checkpoint;
+use consortium_checkpoint::assembler::ASK_SEGMENTS_MAX;
+use consortium_checkpoint::{Holding, Page};
+use consortium_committee::{AnchorVote, Certificate, Height, ViewId};
+use consortium_crypto::Digest;
 
 use super::message::{ANSWER_STEPS_BYTES, ANSWER_STEPS_MAX, Anchor, Answer, Ask, Lacking, Message};
-use crate::blocks::Header;
-use crate::blocks::body::Checkpoint;
-use crate::checkpoint::assembler::ASK_SEGMENTS_MAX;
-use crate::checkpoint::{Holding, Page};
-use crate::committee::{AnchorVote, Certificate, Height, ViewId};
-use crate::crypto::Digest;
 
 /// No more segments are read for a request once the response has reached this size.
 pub const ANSWER_SEGMENTS_BYTES: usize = 2 << 20;

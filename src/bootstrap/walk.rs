@@ -10,14 +10,14 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_blocks::Step;
+use consortium_committee::{MemberId, ViewId};
+use consortium_machine::{Span, Time};
 use rand::RngExt as _;
 
 use super::contract::{Contact, Event, Misdeed, Record};
 use super::machine::{Bootstrap, Out, State};
 use super::message::{Answer, Ask};
-use crate::blocks::Step;
-use crate::committee::{MemberId, ViewId};
-use crate::machine::{Span, Time};
 
 /// How long to wait for one peer before asking the next.
 const PULL: Span = Span::from_ms(1_000);
@@ -209,7 +209,7 @@ impl Bootstrap {
             Found::Fork(step) => {
                 let view = step.body.next;
                 let ours = self.chain.opened(view);
-                let ours = ours.map_or(crate::crypto::Digest::ZERO, |link| link.digest);
+                let ours = ours.map_or(consortium_crypto::Digest::ZERO, |link| link.digest);
                 let theirs = step.header.digest();
                 self.enter(State::Stuck, out);
                 out.emit(Event::Forked {

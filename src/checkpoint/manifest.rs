@@ -13,10 +13,9 @@
 //! | `02` | The root | Number of leaves, total size and the top node |
 //! | `03` | A segment | The segment's bytes |
 
+use consortium_blocks::SEGMENT_BYTES_MAX;
+use consortium_crypto::{Digest, Domain, Hasher};
 use serde::{Deserialize, Serialize};
-
-use crate::blocks::SEGMENT_BYTES_MAX;
-use crate::crypto::{Digest, Domain, Hasher};
 
 /// The maximum number of segments in a snapshot. With the default segment size, that is 256 GiB.
 pub const MANIFEST_LEAVES_MAX: u32 = 1 << 22;

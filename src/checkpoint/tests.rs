@@ -1,7 +1,8 @@
 //! Manifests bind what they list, and pages are of one manifest alone.
 
+use consortium_crypto::Digest;
+
 use super::*;
-use crate::crypto::Digest;
 
 fn manifest(count: u32) -> Manifest {
     let leaf = |index: u32| {

@@ -103,9 +103,10 @@ pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<ExitCode, Failu
             meter.set(done);
         };
         // Only the first round is long enough to need a progress bar.
-        let round = match before.is_none() {
-            true => archiver.round(&mut progress),
-            false => archiver.round(&mut |_, _| {}),
+        let round = if before.is_none() {
+            archiver.round(&mut progress)
+        } else {
+            archiver.round(&mut |_, _| {})
         };
         if let Some(meter) = meter {
             meter.finish();

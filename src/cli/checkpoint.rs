@@ -263,9 +263,10 @@ fn due(next: &NextSnapshot) -> String {
     words.extend(next.open.map(|open| format!("collecting votes for {open}")));
     words.extend(next.height.map(|height| format!("at {height}")));
     words.extend(next.bytes.map(|bytes| format!("in {bytes} bytes")));
-    match words.is_empty() {
-        true => "on request".into(),
-        false => words.join(", "),
+    if words.is_empty() {
+        "on request".into()
+    } else {
+        words.join(", ")
     }
 }
 

@@ -179,9 +179,10 @@ impl Report {
             })
         });
         let rows: Vec<Vec<String>> = rows.collect();
-        let mut text = match rows.is_empty() {
-            true => "no member has evidence of a fault".to_owned(),
-            false => table(&heads, &rows),
+        let mut text = if rows.is_empty() {
+            "no member has evidence of a fault".to_owned()
+        } else {
+            table(&heads, &rows)
         };
         for row in &self.members {
             for said in row.note.iter().chain(&row.warnings) {
@@ -328,9 +329,10 @@ pub(crate) fn accusations(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
         let accused = (evidence.view(), evidence.accused());
         found.entry(accused).or_insert(bytes);
     }
-    match found.is_empty() {
-        true => Err(wrong("the file contains no evidence".to_owned())),
-        false => Ok(found.into_values().collect()),
+    if found.is_empty() {
+        Err(wrong("the file contains no evidence".to_owned()))
+    } else {
+        Ok(found.into_values().collect())
     }
 }
 
@@ -340,9 +342,10 @@ fn collect(document: &Value, wanted: &str, take: &mut impl FnMut(&Value)) {
         Value::Array(items) => items.iter().for_each(|item| collect(item, wanted, take)),
         Value::Object(fields) => {
             for (name, field) in fields {
-                match name == wanted {
-                    true => take(field),
-                    false => collect(field, wanted, take),
+                if name == wanted {
+                    take(field)
+                } else {
+                    collect(field, wanted, take)
                 }
             }
         }

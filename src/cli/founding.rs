@@ -85,24 +85,25 @@ impl FoundingArgs {
                 ));
             }
         }
-        Ok(Founding {
-            version: self.format,
-            names: self.names.clone(),
-        })
+        let mut founding = Founding::default();
+        founding.version = self.format;
+        founding.names.clone_from(&self.names);
+        Ok(founding)
     }
 
     /// Fails if `--names` differs from the founders' names in the existing ledger.
     pub(crate) fn check_against(&self, founded: &Genesis) -> Result<(), Failure> {
         let names: Vec<&str> = founded.founders.iter().map(|f| f.name.as_str()).collect();
-        match self.names.is_empty() || self.names == names {
-            true => Ok(()),
-            false => Err(Failure::usage(
+        if self.names.is_empty() || self.names == names {
+            Ok(())
+        } else {
+            Err(Failure::usage(
                 format!(
                     "--names: this ledger was created with the members {}",
                     names.join(",")
                 ),
                 "omit --names, or create a new ledger in a different --dir",
-            )),
+            ))
         }
     }
 }

@@ -203,12 +203,13 @@ fn committees(args: &CommitteeArgs) -> Result<Vec<Committee>, Failure> {
 
 /// Converts a percentage to parts per million.
 fn ppm(percent: f64) -> Result<u32, Failure> {
-    match (0.0..=100.0).contains(&percent) {
-        true => Ok((percent * 10_000.0).round() as u32),
-        false => Err(Failure::usage(
+    if (0.0..=100.0).contains(&percent) {
+        Ok((percent * 10_000.0).round() as u32)
+    } else {
+        Err(Failure::usage(
             format!("{percent} is not a percentage between 0 and 100"),
             HELP,
-        )),
+        ))
     }
 }
 
@@ -230,9 +231,12 @@ fn write(path: &Path, text: &str) -> Result<(), Failure> {
 
 /// Formats the rows as CSV (RFC 4180) with a header line.
 fn csv(heads: &[&str], rows: &[Vec<String>]) -> String {
-    let cell = |text: &String| match text.contains([',', '"']) {
-        true => format!("\"{}\"", text.replace('"', "\"\"")),
-        false => text.clone(),
+    let cell = |text: &String| {
+        if text.contains([',', '"']) {
+            format!("\"{}\"", text.replace('"', "\"\""))
+        } else {
+            text.clone()
+        }
     };
     let line = |row: &Vec<String>| row.iter().map(cell).collect::<Vec<_>>().join(",");
     let lines = rows.iter().map(line);

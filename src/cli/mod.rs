@@ -62,10 +62,9 @@ mod tests;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use tokio::runtime::{Builder, Runtime};
-
 use args::{Cli, LedgerVerb, MemberVerb, ToolVerb, Verb};
 use failure::{Cause, Failure};
+use tokio::runtime::{Builder, Runtime};
 
 /// Runs the command in `words`, which start with the program's name, and returns its exit code.
 pub fn main(words: impl IntoIterator<Item = OsString>) -> ExitCode {

@@ -148,14 +148,15 @@ pub(crate) fn fresh_admission(
 pub(crate) fn check_ledger(dir: &Path, chain: &Digest) -> Result<(), Failure> {
     let genesis = node::read_genesis(dir, &load(dir)?).map_err(NodeError::from)?;
     let (place, own) = (dir.display(), genesis.chain());
-    match own == *chain {
-        true => Ok(()),
-        false => Err(Failure::refused(
+    if own == *chain {
+        Ok(())
+    } else {
+        Err(Failure::refused(
             format!(
                 "{place} belongs to chain {own}, but the contacted members serve chain {chain}"
             ),
             "set --api to the addresses of members that are in the same ledger as this one",
-        )),
+        ))
     }
 }
 
@@ -297,9 +298,10 @@ pub(crate) fn default_api() -> SocketAddr {
 
 /// Returns the member's `listen_p2p`, or an empty string if it has no settings file.
 pub(crate) fn p2p_address(dir: &Path) -> Result<String, Failure> {
-    match has_settings(dir) {
-        true => Ok(load(dir)?.listen_p2p.to_string()),
-        false => Ok(String::new()),
+    if has_settings(dir) {
+        Ok(load(dir)?.listen_p2p.to_string())
+    } else {
+        Ok(String::new())
     }
 }
 

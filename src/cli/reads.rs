@@ -23,7 +23,6 @@ use super::next_step::{next, on_ledger};
 use super::outcome::{Kind, describe};
 use super::output::{Output, pairs, say, short, table};
 use super::records;
-
 use super::target::Targets;
 use crate::api::{DetailedBlock, DetailedTransaction, Encoding, Value};
 use crate::application::{QueryError, Registry};
@@ -237,6 +236,7 @@ fn block_table(block: &DetailedBlock) -> String {
             |DetailedTransaction {
                  transaction,
                  signer,
+                 ..
              }| {
                 let kind = Kind::of_json(&transaction.operation);
                 let result = transaction.result.as_ref();

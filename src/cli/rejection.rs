@@ -57,7 +57,7 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
         ],
         Code::Fixed => "write to a new key, or append to the value if the space allows it".into(),
         Code::Unmet => "read the keys in the conditions again, then retry".into(),
-        Code::NoSpace | Code::Forgettable => next!["list the spaces with ", spaces()],
+        Code::NoSpace | Code::Forgettable | _ => next!["list the spaces with ", spaces()],
     };
     Failure::refused(what, next)
 }

@@ -139,13 +139,14 @@ pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<ExitCode, Failu
 }
 
 fn founders_named(args: &RestoreArgs) -> Result<(), Failure> {
-    match args.founder.is_empty() {
-        false => Ok(()),
-        true => Err(Failure::usage(
+    if args.founder.is_empty() {
+        Err(Failure::usage(
             "no founders were given for the successor ledger",
             "each founder creates new keys with `consortium key generate --dir NEW > NEW.json`. \
              Then list those files with --founder",
-        )),
+        ))
+    } else {
+        Ok(())
     }
 }
 
@@ -207,9 +208,10 @@ fn founders(args: &RestoreArgs, dir: Option<&Path>) -> Result<Vec<Founder>, Fail
         return keys::founders(&args.founder);
     };
     let name = node_access::member_name(dir)?;
-    let founder = match node_access::has_keys(dir) {
-        true => node_access::show_keys(dir, &name, &node_access::p2p_address(dir)?)?,
-        false => keys::generate(dir, &name, "")?,
+    let founder = if node_access::has_keys(dir) {
+        node_access::show_keys(dir, &name, &node_access::p2p_address(dir)?)?
+    } else {
+        keys::generate(dir, &name, "")?
     };
     Ok(vec![founder])
 }

@@ -148,12 +148,13 @@ fn folder_of(common: &Common, name: &str) -> Result<PathBuf, Failure> {
         return Ok(folder.clone());
     }
     let names: Vec<&str> = members.iter().map(|(name, _)| &name[..]).collect();
-    let next = match names.is_empty() {
-        true => "name that member's directory with --dir".to_owned(),
-        false => format!(
+    let next = if names.is_empty() {
+        "name that member's directory with --dir".to_owned()
+    } else {
+        format!(
             "name that member's directory with --dir, or choose one of: {}",
             names.join(", ")
-        ),
+        )
     };
     let what = format!("--as: cannot find the identity key of '{name}'");
     Err(Failure::usage(what, next))

@@ -117,9 +117,10 @@ enum Next {
 impl Next {
     /// A request to stop takes precedence over a restart.
     fn after(is_told: bool, restarts: bool) -> Self {
-        match restarts && !is_told {
-            true => Self::Again,
-            false => Self::Stop,
+        if restarts && !is_told {
+            Self::Again
+        } else {
+            Self::Stop
         }
     }
 }

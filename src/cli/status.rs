@@ -415,9 +415,12 @@ impl Report {
 
     /// Formats the view with its committee, and when the next view is due.
     fn view_line(&self, view: ViewId) -> String {
-        let seat = |seat: &SeatEntry| match seat.lost {
-            true => format!("{} (lost)", seat.name),
-            false => seat.name.clone(),
+        let seat = |seat: &SeatEntry| {
+            if seat.lost {
+                format!("{} (lost)", seat.name)
+            } else {
+                seat.name.clone()
+            }
         };
         let seats: Vec<String> = self.committee.iter().map(seat).collect();
         let of_view = |row: &&Row| row.part.view == Some(view);

@@ -233,12 +233,13 @@ impl Source {
 /// so such input would be read as a single line. If it began with a comment, all of it would be
 /// silently ignored.
 fn one_line(text: &str) -> Result<&str, Failure> {
-    match text.trim_end().contains('\n') {
-        false => Ok(text),
-        true => Err(Failure::usage(
+    if text.trim_end().contains('\n') {
+        Err(Failure::usage(
             "the lines end with carriage returns instead of line feeds",
             "pipe the input through `tr '\\r' '\\n'`",
-        )),
+        ))
+    } else {
+        Ok(text)
     }
 }
 

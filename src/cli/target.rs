@@ -313,21 +313,23 @@ impl Targets {
         let standing = target.api.standing(limit).await?;
         self.recognise(&standing)?;
         let known = target.known.as_ref().map(|member| member.id);
-        match known.is_some_and(|known| known != name_of(&standing).id) {
-            true => Err(AskError::Broken(
+        if known.is_some_and(|known| known != name_of(&standing).id) {
+            Err(AskError::Broken(
                 "a different member is running at this address than the one that was expected"
                     .into(),
-            )),
-            false => Ok(standing),
+            ))
+        } else {
+            Ok(standing)
         }
     }
 
     /// Fails if the member status `standing` names a different ledger than the genesis file does.
     fn recognise(&self, standing: &Standing) -> Result<(), AskError> {
         let chain = self.genesis.as_ref().map(Genesis::chain);
-        match chain.is_some_and(|chain| chain != name_of(standing).chain) {
-            true => Err(other_ledger()),
-            false => Ok(()),
+        if chain.is_some_and(|chain| chain != name_of(standing).chain) {
+            Err(other_ledger())
+        } else {
+            Ok(())
         }
     }
 
@@ -440,9 +442,10 @@ impl Targets {
                 Err(_) => {}
             }
         }
-        match heard.is_empty() {
-            true => Err(self.in_vain(&why)),
-            false => Ok(heard),
+        if heard.is_empty() {
+            Err(self.in_vain(&why))
+        } else {
+            Ok(heard)
         }
     }
 
@@ -473,13 +476,15 @@ impl<'a> Addresses<'a> {
     }
 
     fn target(&self, url: &str, known: Option<ClusterMember>) -> Result<Target, Failure> {
-        let url = match url.contains("://") {
-            true => url.to_owned(),
-            false => format!("http://{url}"),
+        let url = if url.contains("://") {
+            url.to_owned()
+        } else {
+            format!("http://{url}")
         };
-        let api = match url.starts_with("https://") {
-            true => Api::trusting(&url, self.roots()?),
-            false => Api::new(&url),
+        let api = if url.starts_with("https://") {
+            Api::trusting(&url, self.roots()?)
+        } else {
+            Api::new(&url)
         };
         let next = "use an address such as http://127.0.0.1:7200 or https://ledger.example/path";
         let api = api.map_err(|error| {

@@ -6,9 +6,8 @@
 
 use std::time::Duration;
 
+use consortium_committee::Height;
 use tokio::time::Instant;
-
-use crate::committee::Height;
 
 /// The period over which the block rate is measured.
 const WINDOW: Duration = Duration::from_secs(10);

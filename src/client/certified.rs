@@ -7,17 +7,17 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::{Condition, Problem};
+use consortium_blocks::Genesis;
+use consortium_blocks::proof::Proof;
+use consortium_committee::{Height, Sizes};
+use consortium_crypto::Digest;
 use tokio::time::Instant;
 
 use super::freshness::{Proved, Read, State, read};
 use super::hedge::is_no;
 use super::rules::{Shown, check_proof, unproved};
 use super::{AskError, Client, ClientError, Members, Shared};
-use crate::api::{Condition, Problem};
-use crate::blocks::Genesis;
-use crate::blocks::proof::Proof;
-use crate::committee::{Height, Sizes};
-use crate::crypto::Digest;
 
 /// The value of a key at a certified height, verified against the genesis file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +66,8 @@ impl Proved for Several {
 
 impl CertifiedValue {
     /// Verifies `proof` with `check`, and returns the value that it proves for `key`.
-    pub(crate) fn of(
+    #[doc(hidden)]
+    pub fn of(
         proof: Option<Proof>,
         key: &[u8],
         check: impl Fn(&Proof) -> Result<Shown, ClientError>,

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::crypto::Digest;
+use consortium_crypto::Digest;
 
 /// The size of the cache, which is enough for the newest certificates of several members.
 const NAMES_MAX: usize = 32;
@@ -36,10 +36,11 @@ impl Checked {
 
 #[cfg(test)]
 mod tests {
-    use crate::blocks::Genesis;
-    use crate::blocks::proof::{Proof, StateProof};
-    use crate::client::{Rules, check_proof};
-    use crate::crypto::Digest;
+    use consortium_blocks::Genesis;
+    use consortium_blocks::proof::{Proof, StateProof};
+    use consortium_crypto::Digest;
+
+    use crate::{Rules, check_proof};
 
     #[test]
     fn a_proof_that_was_checked_vouches_for_no_other() {

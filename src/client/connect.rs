@@ -66,10 +66,7 @@ impl Line {
         // Both calls fail only for a URL without a host.
         let bare = url.set_username("").and_then(|()| url.set_password(None));
         bare.map_err(|()| "this address cannot have a user and password".to_owned())?;
-        let roots = match is_tls {
-            true => roots(),
-            false => Roots::none(),
-        };
+        let roots = if is_tls { roots() } else { Roots::none() };
         let https = HttpsConnectorBuilder::new().with_tls_config(roots.config());
         let https = https.https_or_http().enable_http1();
         let client = Client::builder(TokioExecutor::new())

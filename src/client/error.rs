@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::api::Problem;
+use consortium_api::Problem;
 
 /// The reason why a submission or a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -13,21 +13,22 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_api::{DetailedEvent, Event, EventProof, Outcome};
+use consortium_application::{Application, Registry};
+use consortium_blocks::receipts::{Receipt, outcome_digest, verify_several};
+use consortium_blocks::{Header, Transaction, codec, time};
+use consortium_crypto::{Digest, Domain};
+use consortium_membership::register::describe::{operation_json, operation_keys};
+use consortium_membership::register::is_own;
 use serde_json::Value;
 
 use super::rules::unproved;
 use super::{ClientError, Rules};
-use crate::api::{DetailedEvent, Event, EventProof, Outcome};
-use crate::application::{Application, Registry};
-use crate::blocks::receipts::{Receipt, outcome_digest, verify_several};
-use crate::blocks::{Header, Transaction, codec, time};
-use crate::crypto::{Digest, Domain};
-use crate::membership::register::describe::{operation_json, operation_keys};
-use crate::membership::register::is_own;
 
 /// What a certified header proves about one event.
 #[derive(Clone, Debug)]
-pub(crate) struct Fact {
+#[doc(hidden)]
+pub struct Fact {
     pub(super) receipt: Receipt,
     pub(super) operation: Bytes,
     /// The header of the event's block.
@@ -39,9 +40,9 @@ pub(crate) struct Fact {
 
 /// An event from a member that has been checked against the ledger.
 #[derive(Clone, Debug)]
-pub(crate) struct CheckedEvent {
+pub struct CheckedEvent {
     /// The event in its canonical form. Its `signer` field has not been verified yet.
-    pub(crate) event: DetailedEvent,
+    pub event: DetailedEvent,
     /// The header of its block.
     pub(super) header: Header,
     /// The keys that the event's operation concerns, or `None` if this program was built without
@@ -53,7 +54,7 @@ pub(crate) struct CheckedEvent {
 }
 
 /// Verifies events against one ledger's genesis file.
-pub(crate) struct EventChecker {
+pub struct EventChecker {
     rules: Rules,
     /// The ledger's application, if this program contains it.
     application: Option<Box<dyn Application>>,
@@ -61,7 +62,7 @@ pub(crate) struct EventChecker {
 
 impl EventChecker {
     /// Creates a checker. `rules` must come from a genesis document.
-    pub(crate) fn new(rules: Rules) -> Self {
+    pub fn new(rules: Rules) -> Self {
         assert!(
             rules.is_checked(),
             "verifying events requires `Rules` that were created from a genesis file"
@@ -76,11 +77,7 @@ impl EventChecker {
     /// Verifies `proof` and returns the proved facts about the events in `sequences`. A proof is
     /// allowed to cover only a prefix of `sequences`. The [`Rules`] must already contain the
     /// committee that signed the proof's certificate.
-    pub(crate) fn facts(
-        &self,
-        proof: &EventProof,
-        sequences: &[u64],
-    ) -> Result<Vec<Fact>, ClientError> {
+    pub fn facts(&self, proof: &EventProof, sequences: &[u64]) -> Result<Vec<Fact>, ClientError> {
         let headers = &proof.headers;
         let certified = headers.last().ok_or_else(|| unproved("it has no header"))?;
         let mut links = headers.iter().zip(&headers[1..]);
@@ -136,11 +133,7 @@ impl EventChecker {
 
     /// Compares the event that a member sent (`claim`) with the proved `fact`. The error names the
     /// first field that differs.
-    pub(crate) fn compare(
-        &self,
-        claim: &DetailedEvent,
-        fact: Fact,
-    ) -> Result<CheckedEvent, ClientError> {
+    pub fn compare(&self, claim: &DetailedEvent, fact: Fact) -> Result<CheckedEvent, ClientError> {
         let (event, receipt) = (&claim.event, &fact.receipt);
         let differs = |field: &str| {
             let sequence = receipt.sequence;

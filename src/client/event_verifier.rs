@@ -16,16 +16,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use consortium_api::{Block, Chosen, DetailedBlock, DetailedEvent, EventFilter};
+use consortium_blocks::Header;
+use consortium_blocks::proof::Proof;
+use consortium_blocks::receipts::Receipt;
+use consortium_committee::Sizes;
+use consortium_crypto::PublicKey;
+
 use super::event_check::{CheckedEvent, EventChecker, Fact};
 use super::hedge::Hedge;
 use super::witnesses::{Tally, Vote, contains, events_of, poll};
 use super::{AskError, ClientError, Doors, Members, Rules, Shown, views};
-use crate::api::{Block, Chosen, DetailedBlock, DetailedEvent, EventFilter};
-use crate::blocks::Header;
-use crate::blocks::proof::Proof;
-use crate::blocks::receipts::Receipt;
-use crate::committee::Sizes;
-use crate::crypto::PublicKey;
 
 /// The timeout of one request for evidence. A member waits up to 5 s for a certificate.
 const EVIDENCE_LIMIT: Duration = Duration::from_secs(10);
@@ -436,17 +437,19 @@ impl Memory {
 }
 
 /// A block that has been checked against proofs and other members, without finding a contradiction.
-pub(crate) struct CheckedBlock {
-    pub(crate) block: DetailedBlock,
+#[doc(hidden)]
+pub struct CheckedBlock {
+    pub block: DetailedBlock,
     /// Whether the block's header and all its transactions were confirmed, either by proofs or by
     /// other members.
-    pub(crate) is_verified: bool,
+    pub is_verified: bool,
 }
 
 impl Members {
     /// Returns the block at `height`, after verifying its transactions in the same way as streamed
     /// events. `rules` must come from a genesis file.
-    pub(crate) async fn verified_block(
+    #[doc(hidden)]
+    pub async fn verified_block(
         &self,
         height: u64,
         rules: &Rules,

@@ -4,12 +4,12 @@
 //! `tail` adds verification and failover to other members.
 
 use bytes::Bytes;
+use consortium_api::{Chosen, Event, Problem};
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use tokio::time::Instant;
 
 use super::AskError;
-use crate::api::{Chosen, Event, Problem};
 
 /// The maximum size of one stream message. It leaves room for the largest operation in hex and for
 /// the event's other fields.

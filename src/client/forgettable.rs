@@ -13,6 +13,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::{ForgettableValue, Problem, Refusal, Submitted, Wait};
+use consortium_application::kv;
+use consortium_application::records::wanted::plain_keys;
+use consortium_application::records::{
+    self, LIMIT_MAX, Operation, Query, Range, Space, Version, digest_in, stand_in,
+};
+use consortium_blocks::Genesis;
+use consortium_committee::Height;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::watch;
@@ -21,14 +29,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::result_quorum::is_temporary;
 use super::salting::{Salted, needs_salt};
 use super::{Api, AskError, Client, ClientError, Keystore, Members, Rules};
-use crate::api::{ForgettableValue, Problem, Refusal, Submitted, Wait};
-use crate::application::kv;
-use crate::application::records::wanted::plain_keys;
-use crate::application::records::{
-    self, LIMIT_MAX, Operation, Query, Range, Space, Version, digest_in, stand_in,
-};
-use crate::blocks::Genesis;
-use crate::committee::Height;
 
 /// The maximum number of values that one client uploads at once. Further uploads wait.
 pub(super) const DELIVERIES_MAX: usize = 8;
@@ -91,7 +91,8 @@ impl Members {
     /// Returns the forgettable spaces (key prefixes whose values can be erased) that overlap
     /// `prefix`. They are read from a state at height `known` or later. The list is empty unless
     /// the ledger runs the `records` application.
-    pub(crate) async fn forgettable_spaces(
+    #[doc(hidden)]
+    pub async fn forgettable_spaces(
         &self,
         (prefix, known): (Bytes, Height),
         rules: &Rules,
@@ -222,10 +223,8 @@ impl Client {
 
     /// Returns the forgettable spaces (key prefixes whose values can be erased) that overlap
     /// `prefix`.
-    pub(crate) async fn forgettable_spaces(
-        &self,
-        prefix: Bytes,
-    ) -> Result<Vec<Space>, ClientError> {
+    #[doc(hidden)]
+    pub async fn forgettable_spaces(&self, prefix: Bytes) -> Result<Vec<Space>, ClientError> {
         self.shared.refresh_height().await?;
         let (members, known) = (self.members()?, self.shared.present());
         // A write depends on this lookup. Writes survive a member's restart, so the lookup must be
@@ -397,9 +396,10 @@ impl Client {
             "this transport does not support forgettable values (values that can be erased \
              later)"
                 .into();
-        match doors.is_empty() {
-            true => Err(ClientError::Unreachable { reason }),
-            false => Ok(Members::new(doors, self.shared.options.limit)),
+        if doors.is_empty() {
+            Err(ClientError::Unreachable { reason })
+        } else {
+            Ok(Members::new(doors, self.shared.options.limit))
         }
     }
 

@@ -11,15 +11,15 @@
 
 use std::time::{Duration, SystemTime};
 
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{Header, Step};
+use consortium_committee::{Height, Sizes};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
 use super::AskError;
 use super::hedge::{Hedge, is_no, others_until};
-use crate::blocks::proof::Proof;
-use crate::blocks::{Header, Step};
-use crate::committee::{Height, Sizes};
 
 /// How long a read keeps waiting after the first answer, if it still needs an answer from a correct
 /// member ([`Need::Required`]). The wait is long enough for correct members to answer under load,
@@ -27,7 +27,7 @@ use crate::committee::{Height, Sizes};
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// An answer whose proof has been verified.
-pub(crate) trait Proved {
+pub trait Proved {
     /// Returns that proof.
     fn proof(&self) -> &Proof;
 
@@ -45,7 +45,7 @@ pub(crate) trait Proved {
 
 /// Whether a read should wait for an answer from one more member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Need {
+pub enum Need {
     /// The read should wait, because at least one of the members that have not answered is correct.
     Required,
     /// Another answer could be newer, but it may never come, because all remaining members may be
@@ -57,7 +57,7 @@ pub(crate) enum Need {
 
 /// Collects at most one proved answer from each member and keeps the newest.
 #[derive(Debug)]
-pub(crate) struct Freshest<T> {
+pub struct Freshest<T> {
     listed: usize,
     /// The committee's fault threshold f. Once there is an answer, f is taken from the committee
     /// that certified the newest one.
@@ -70,7 +70,7 @@ pub(crate) struct Freshest<T> {
 impl<T: Proved> Freshest<T> {
     /// Starts a read. `listed` is the number of members whose addresses the client has, and `known`
     /// is the greatest height that the client has seen.
-    pub(crate) fn new(listed: usize, view_faults: usize, known: Height) -> Self {
+    pub fn new(listed: usize, view_faults: usize, known: Height) -> Self {
         Self {
             listed,
             view_faults,
@@ -81,7 +81,7 @@ impl<T: Proved> Freshest<T> {
     }
 
     /// Adds the answer of a member, and returns whether it is the newest so far.
-    pub(crate) fn add(&mut self, answer: T) -> bool {
+    pub fn add(&mut self, answer: T) -> bool {
         self.answers += 1;
         if self.height() >= Some(answer.header().height) {
             return false;
@@ -98,7 +98,7 @@ impl<T: Proved> Freshest<T> {
 
     /// Returns whether the read must wait for another answer, would benefit from one, or is
     /// complete.
-    pub(crate) fn need(&self) -> Need {
+    pub fn need(&self) -> Need {
         if self.answers < self.required() {
             Need::Required
         } else if self.answers < self.wanted() {
@@ -109,7 +109,7 @@ impl<T: Proved> Freshest<T> {
     }
 
     /// Returns the answer with the greatest height.
-    pub(crate) fn into_newest(self) -> Option<T> {
+    pub fn into_newest(self) -> Option<T> {
         self.newest
     }
 

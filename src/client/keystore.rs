@@ -13,15 +13,15 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use consortium_blocks::{SignedGroup, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::{Digest, Domain, Hasher, PublicKey, SecretKey};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::ClientError;
-use crate::blocks::{SignedGroup, Transaction};
-use crate::committee::Height;
-use crate::crypto::{Digest, Domain, Hasher, PublicKey, SecretKey};
 
 /// The maximum length of a submission's id, in bytes.
 pub const ID_BYTES_MAX: usize = 128;
@@ -110,7 +110,8 @@ impl Keystore {
 
     /// Returns the names of the existing keys in alphabetical order, or none if the directory
     /// cannot be read.
-    pub(crate) fn names(&self) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn names(&self) -> Vec<String> {
         let files = fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let files = files.filter_map(|file| file.file_name().into_string().ok());
         let names = files.filter_map(|file| file.strip_suffix(".key").map(str::to_owned));

@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use consortium_api::Status;
+use consortium_committee::Height;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
@@ -14,8 +16,6 @@ use tokio::time::{Instant, sleep_until};
 use super::liveness::is_fit;
 use super::transport::AskError;
 use super::{ClientError, Shared, views};
-use crate::api::Status;
-use crate::committee::Height;
 
 /// How long to wait for further responses while fewer than f + 1 members have responded.
 const PATIENCE_ALONE: Duration = Duration::from_millis(400);

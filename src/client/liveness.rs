@@ -11,11 +11,11 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use consortium_api::Status;
+use consortium_committee::MemberId;
 use tokio::time::{Instant, sleep};
 
 use super::transport::{AskError, Transport};
-use crate::api::Status;
-use crate::committee::MemberId;
 
 /// The shortest and the longest interval between two probes of one member.
 const PAUSE_LEAST: Duration = Duration::from_millis(200);
@@ -81,9 +81,10 @@ impl Sight {
     fn ask(&mut self, now: Instant) {
         // After a period without probes, start again with the shortest interval.
         let is_going_on = self.asked.is_some_and(|asked| now < asked + 2 * PAUSE_MOST);
-        self.pause = match is_going_on && !self.is_away {
-            true => (self.pause * 2).clamp(PAUSE_LEAST, PAUSE_MOST),
-            false => PAUSE_LEAST,
+        self.pause = if is_going_on && !self.is_away {
+            (self.pause * 2).clamp(PAUSE_LEAST, PAUSE_MOST)
+        } else {
+            PAUSE_LEAST
         };
         (self.asked, self.is_open) = (Some(now), true);
     }
@@ -112,9 +113,12 @@ impl Liveness {
         // We probe a second member for comparison. If that one hangs too, we need to probe yet
         // another.
         let is_unmatched = members.iter().any(|member| sights.is_unmatched(*member));
-        let other = other.filter(|other| match due.is_empty() {
-            true => is_unmatched && is_due(other),
-            false => !sights.members[*other].is_open,
+        let other = other.filter(|other| {
+            if due.is_empty() {
+                is_unmatched && is_due(other)
+            } else {
+                !sights.members[*other].is_open
+            }
         });
         for member in due.into_iter().chain(other) {
             sights.members[member].ask(now);

@@ -7,13 +7,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use consortium_api::EventFilter;
+use consortium_committee::Sizes;
+use consortium_crypto::Digest;
+
 use super::events::EventStream;
 use super::hedge::Hedge;
 use super::tail::{Source, Tail};
 use super::transport::{Api, AskError, Asked};
-use crate::api::EventFilter;
-use crate::committee::Sizes;
-use crate::crypto::Digest;
 
 /// A read-only client for several members of one ledger, with automatic failover.
 ///
@@ -22,7 +23,7 @@ use crate::crypto::Digest;
 ///
 /// ```no_run
 /// # use std::time::Duration;
-/// # use consortium::client::{Api, Members};
+/// # use consortium_client::{Api, Members};
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 /// let apis = [Api::new("http://127.0.0.1:7200")?, Api::new("http://127.0.0.1:7201")?];
 /// let members = Members::new(apis, Duration::from_secs(30));
@@ -86,7 +87,8 @@ impl Members {
     }
 
     /// Like [`Members::ask_all`], but returns as soon as all but f members have answered.
-    pub(crate) async fn ask_most<T, F>(
+    #[doc(hidden)]
+    pub async fn ask_most<T, F>(
         &self,
         question: impl Fn(Api, Duration) -> F,
     ) -> Vec<Result<T, AskError>>

@@ -7,15 +7,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use consortium_api::{ProvedAnswers, Settled, Transaction};
+use consortium_blocks::proof::{Proof, TransactionProof};
+use consortium_crypto::PublicKey;
 use futures_util::future::ready;
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use super::rules::Rules;
 use super::transport::{AskError, Transport};
-use crate::api::{ProvedAnswers, Settled, Transaction};
-use crate::blocks::proof::{Proof, TransactionProof};
-use crate::crypto::PublicKey;
 
 /// The number of concurrent proof requests to one member.
 const AT_ONCE: usize = 8;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use consortium_api::{OverlayStatus, UserEventOrder, UserEvents};
+
 use super::transport::{Api, AskError};
-use crate::api::{OverlayStatus, UserEventOrder, UserEvents};
 
 impl Api {
     /// Returns what the member knows about its peers through gossip (`GET /v1/overlay`).

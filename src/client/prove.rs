@@ -5,15 +5,15 @@
 
 use std::time::Duration;
 
+use consortium_api::{Outcome, Submitted, Transaction};
+use consortium_blocks::Genesis;
+use consortium_blocks::proof::Proof;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
 use super::rules::{Shown, check_proof, unproved};
 use super::{AskError, Client, ClientError};
-use crate::api::{Outcome, Submitted, Transaction};
-use crate::blocks::Genesis;
-use crate::blocks::proof::Proof;
 
 /// The initial delay before another member is asked too.
 const SILENCE: Duration = Duration::from_millis(100);

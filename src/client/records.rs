@@ -7,16 +7,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::{Records, Refusal, Submitted, Wait};
+use consortium_application::records::{
+    Answer, LIMIT, Moment, Operation, Query, Range, Transaction, check_answer,
+};
+use consortium_blocks::proof::Proof;
+use consortium_committee::Height;
 
 use super::freshness::{Proved, State};
 use super::rules::unproved;
 use super::{AskError, Client, ClientError, Members, Rules};
-use crate::api::{Records, Refusal, Submitted, Wait};
-use crate::application::records::{
-    Answer, LIMIT, Moment, Operation, Query, Range, Transaction, check_answer,
-};
-use crate::blocks::proof::Proof;
-use crate::committee::Height;
 
 /// One page of a query's result, with the proof that it was computed from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,9 +55,10 @@ impl Page {
             }
         };
         let header = &state.header;
-        let root = match rules.is_checked() {
-            true => rules.certified_root(state)?,
-            false => header.state.unwrap_or_default(),
+        let root = if rules.is_checked() {
+            rules.certified_root(state)?
+        } else {
+            header.state.unwrap_or_default()
         };
         let (query, answer) = check_answer(&root, &state.map).map_err(unproved)?;
         if query.height() > Some(header.height.0) {

@@ -10,15 +10,16 @@
 
 use std::collections::BTreeSet;
 
+use consortium_api::{Problem, ProvedAnswers, Settled, Submitted, Wait};
+use consortium_blocks::proof::TransactionProof;
+use consortium_blocks::receipts::Told as Stated;
+use consortium_committee::Certificate;
+use consortium_crypto::Digest;
+
 use super::ClientError;
 use super::missing_proofs::AnswersWithProofs;
 use super::route::Parcel;
 use super::rules::{Rules, Voice, shown_digest, unproved};
-use crate::api::{Problem, ProvedAnswers, Settled, Submitted, Wait};
-use crate::blocks::proof::TransactionProof;
-use crate::blocks::receipts::Told as Stated;
-use crate::committee::Certificate;
-use crate::crypto::Digest;
 
 /// The final outcome of one transaction.
 pub(crate) type Told = Result<Box<Submitted>, ClientError>;
@@ -398,9 +399,10 @@ fn agreed(words: &[&Word], need: usize, is_checked: bool) -> Option<Submitted> {
     let certificate = certified.filter_map(|word| word.certificate.clone()).next();
     Some(Submitted {
         block: block.filter(|_| say(&|other| other.block == block)),
-        persistence: match is_durable {
-            true => Wait::Durable,
-            false => Wait::Executed,
+        persistence: if is_durable {
+            Wait::Durable
+        } else {
+            Wait::Executed
         },
         certificate: certificate.filter(|_| is_durable),
         ..best.submitted.clone()

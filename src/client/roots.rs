@@ -7,13 +7,13 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
+use consortium_blocks::saved_text;
 use rustls::crypto::ring;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::{ClientConfig, RootCertStore};
 
 use super::ClientError;
-use crate::blocks::saved_text;
 
 /// The first bytes of a DER certificate: an ASN.1 sequence with a two-byte length.
 const DER: &[u8] = &[0x30, 0x82];
@@ -51,15 +51,14 @@ impl Roots {
             reason,
         };
         let bytes = std::fs::read(path).map_err(|error| bad(error.to_string()))?;
-        let found = match bytes.starts_with(DER) {
-            true => vec![CertificateDer::from(bytes)],
-            false => {
-                // The text between the certificates may be in any encoding.
-                let text = saved_text(&bytes).map_or(bytes, String::into_bytes);
-                let found = CertificateDer::pem_slice_iter(&text);
-                let found: Result<Vec<_>, pem::Error> = found.collect();
-                found.map_err(|error| bad(error.to_string()))?
-            }
+        let found = if bytes.starts_with(DER) {
+            vec![CertificateDer::from(bytes)]
+        } else {
+            // The text between the certificates may be in any encoding.
+            let text = saved_text(&bytes).map_or(bytes, String::into_bytes);
+            let found = CertificateDer::pem_slice_iter(&text);
+            let found: Result<Vec<_>, pem::Error> = found.collect();
+            found.map_err(|error| bad(error.to_string()))?
         };
         if found.is_empty() {
             return Err(bad("the file contains no certificate in PEM format".into()));
@@ -95,7 +94,7 @@ mod tests {
     fn certificates_are_taken_however_they_were_saved() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("ca");
-        let text = include_str!("../../tests/http/ca.pem");
+        let text = include_str!("../../tests/system/http/ca.pem");
         let der = CertificateDer::from_pem_slice(text.as_bytes()).expect("PEM");
         let wide = text.encode_utf16().flat_map(u16::to_le_bytes);
         let wide = [0xff, 0xfe].into_iter().chain(wide).collect();

@@ -13,6 +13,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::Wait;
+use consortium_blocks::{Bounds, SignedGroup};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
@@ -26,8 +28,6 @@ use super::result_quorum::{Heard, ResultQuorum, Told};
 use super::rules::Rules;
 use super::transport::{AskError, Transport};
 use super::views::{follow, is_ahead};
-use crate::api::Wait;
-use crate::blocks::{Bounds, SignedGroup};
 
 /// The minimum pause before a member that has responded is asked again.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -234,9 +234,10 @@ impl<'a> Routing<'a> {
             member,
             // Another member has already reported these results without a proof, so ask the new
             // member to respond only once it has a certificate.
-            wait: match known.is_some() {
-                true => self.result_quorum.wait().max(Wait::Durable),
-                false => self.result_quorum.wait(),
+            wait: if known.is_some() {
+                self.result_quorum.wait().max(Wait::Durable)
+            } else {
+                self.result_quorum.wait()
             },
             known: known.filter(|known| known.len() <= RECALLED_MAX),
         })

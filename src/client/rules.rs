@@ -8,18 +8,18 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use consortium_api::{Outcome, Submitted, Wait, reply_statement};
+use consortium_application::{Registry, records};
+use consortium_blocks::OUTCOME_BYTES_MAX;
+use consortium_blocks::proof::{Proof, ProofError, Proved, StateProof, TransactionProof};
+use consortium_blocks::receipts::{Receipt, outcome_digest, verify_inclusion};
+use consortium_blocks::{Genesis, ViewChain, codec};
+use consortium_committee::{Certificate, Height, Kind, MemberId, Sizes, ViewId};
+use consortium_crypto::{Digest, Domain, Verifier};
 
 use super::checked::Checked;
 use super::route::Parcel;
 use super::{ClientError, Page};
-use crate::api::{Outcome, Submitted, Wait, reply_statement};
-use crate::application::{Registry, records};
-use crate::blocks::proof::{Proof, ProofError, Proved, StateProof, TransactionProof};
-use crate::blocks::receipts::{Receipt, outcome_digest, verify_inclusion};
-use crate::blocks::{Genesis, ViewChain, codec};
-use crate::committee::{Certificate, Height, Kind, MemberId, Sizes, ViewId};
-use crate::consortium::OUTCOME_BYTES_MAX;
-use crate::crypto::{Digest, Domain, Verifier};
 
 /// A client's root of trust: the genesis file, and the later committees (views) that have been
 /// verified from it.
@@ -89,7 +89,8 @@ impl Rules {
     }
 
     /// Returns the genesis file, if there is one.
-    pub(crate) fn genesis(&self) -> Option<&Genesis> {
+    #[doc(hidden)]
+    pub fn genesis(&self) -> Option<&Genesis> {
         self.genesis.as_deref()
     }
 
@@ -103,7 +104,8 @@ impl Rules {
 
     /// Replaces the verified history of committees with `walked`, if `walked` ends with a newer
     /// committee. The caller must have built `walked` by extending a result of [`Rules::proved`].
-    pub(crate) fn learn(&self, walked: ViewChain) {
+    #[doc(hidden)]
+    pub fn learn(&self, walked: ViewChain) {
         if let Trust::Proved(views) = &self.trust {
             let mut views = locked(views);
             if walked.newest().view.id() > views.newest().view.id() {
@@ -160,9 +162,10 @@ impl Rules {
             certificate.checks(view).map_err(unproved)?
         };
         self.checked.once(certificate.digest(), || {
-            match Verifier::ed25519().all_valid(&checks) {
-                true => Ok(()),
-                false => Err(unproved("its certificate has an invalid signature")),
+            if Verifier::ed25519().all_valid(&checks) {
+                Ok(())
+            } else {
+                Err(unproved("its certificate has an invalid signature"))
             }
         })
     }
@@ -238,9 +241,10 @@ impl Rules {
         Ok(Submitted {
             // The proof contains only the header of the certified block. If the transaction
             // executed in an earlier block, that block's digest is not proved.
-            block: match told.height == header.height {
-                true => Some(block),
-                false => told.block,
+            block: if told.height == header.height {
+                Some(block)
+            } else {
+                told.block
             },
             result: Some(Outcome::new(proof.outcome.code, &proof.outcome.bytes)),
             persistence: Wait::Durable,
@@ -286,9 +290,10 @@ impl Rules {
             return Ok(voice(by_door, false));
         };
         let Some(reply) = reply else {
-            return match is_covered {
-                true => Ok(voice(by_door, false)),
-                false => Err(unsigned()),
+            return if is_covered {
+                Ok(voice(by_door, false))
+            } else {
+                Err(unsigned())
             };
         };
         let identity = {

@@ -7,16 +7,16 @@
 //! `docs/use/forgetting.md`.
 
 use bytes::Bytes;
+use consortium_api::{Submitted, Wait};
+use consortium_application::kv;
+use consortium_application::records::wanted::plain_keys;
+use consortium_application::records::{Condition, Mode, Operation, Space, digest_in, stand_in};
+use consortium_crypto::{Domain, Hasher};
 use rand::TryRng;
 use rand::rngs::SysRng;
 
 use super::forgettable::invalid;
 use super::{Client, ClientError, Keystore};
-use crate::api::{Submitted, Wait};
-use crate::application::kv;
-use crate::application::records::wanted::plain_keys;
-use crate::application::records::{Condition, Mode, Operation, Space, digest_in, stand_in};
-use crate::crypto::{Domain, Hasher};
 
 /// A forgettable value, its salt, and the salted digest that the ledger stores in its place.
 pub(super) struct Salted {
@@ -40,7 +40,8 @@ impl Client {
     /// Submits `operation`, with an idempotency id if `named` has one. `spaces` lists the key
     /// prefixes whose values must stay erasable. Such values are replaced with salted digests, and
     /// are uploaded separately once the operation is durable.
-    pub(crate) async fn submit_salting(
+    #[doc(hidden)]
+    pub async fn submit_salting(
         &self,
         (spaces, named): (&[Space], Option<(&Keystore, &str)>),
         operation: Bytes,
@@ -200,7 +201,8 @@ impl<'a> Salting<'a> {
 
 /// Returns whether `operation` contains a plain value that must be replaced with a salted digest.
 /// This applies to keys under the prefixes in `spaces`, whose values must stay erasable.
-pub(crate) fn needs_salt(spaces: &[Space], operation: &[u8]) -> bool {
+#[doc(hidden)]
+pub fn needs_salt(spaces: &[Space], operation: &[u8]) -> bool {
     let is_in_one = |key: &Bytes| space_of(spaces, key).is_some();
     !spaces.is_empty() && plain_keys(operation).iter().any(is_in_one)
 }

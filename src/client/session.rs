@@ -9,6 +9,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_api::Wait;
+use consortium_blocks::{SignedGroup, Transaction};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
@@ -17,8 +19,6 @@ use tokio::time::Instant;
 use super::keystore::random_sequence;
 use super::result_quorum::Told;
 use super::{ClientError, QUEUE_MAX, Shared};
-use crate::api::Wait;
-use crate::blocks::{SignedGroup, Transaction};
 
 /// The encoding overhead in bytes. A group of transactions adds a count, and each transaction adds
 /// its sequence number, expiry and length.
@@ -78,7 +78,7 @@ impl Session {
         let bounds = GroupBounds {
             transactions_max: options
                 .group_transactions_max
-                .min(crate::blocks::GROUP_TRANSACTIONS_MAX),
+                .min(consortium_blocks::GROUP_TRANSACTIONS_MAX),
             bytes_max: self.shared.bounds.group_bytes_max(),
         };
         let mut under_way = FuturesUnordered::new();

@@ -15,6 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use consortium_api::{BOOTSTRAPPING, Chosen, Event, EventFilter, Problem, RECEIPTS_MAX};
+use consortium_committee::Sizes;
+use consortium_crypto::Digest;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -23,9 +26,6 @@ use super::event_verifier::{EventVerifier, Rejected};
 use super::events::EventStream;
 use super::hedge::{Hedge, is_no};
 use super::transport::{Api, AskError, Asked, Doors};
-use crate::api::{BOOTSTRAPPING, Chosen, Event, EventFilter, Problem, RECEIPTS_MAX};
-use crate::committee::Sizes;
-use crate::crypto::Digest;
 
 /// After this long without an event, a member is asked whether it has newer events, in case the
 /// current stream is stuck.
@@ -48,7 +48,8 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(50);
 const BATCH_BYTES_MAX: u64 = 4 << 20;
 
 /// The [`Problem::code`] with which a client reports that a member serves another ledger.
-pub(crate) const OTHER_LEDGER_CODE: &str = "other_ledger";
+#[doc(hidden)]
+pub const OTHER_LEDGER_CODE: &str = "other_ledger";
 
 /// The members that stream events. Tests replace them.
 pub(super) trait Source: Send + Sync {
@@ -178,7 +179,7 @@ impl Tail {
     /// either.
     ///
     /// Two things have no proof, and are instead compared with what other members report. One is
-    /// [`signer`](crate::api::DetailedEvent::signer). The other is the operation's JSON form, if
+    /// [`signer`](consortium_api::DetailedEvent::signer). The other is the operation's JSON form, if
     /// this program was built without the ledger's application. With [`Rules::unchecked`], only the
     /// chain id is checked.
     pub fn verified(self, rules: &Rules) -> Self {
@@ -379,7 +380,8 @@ impl Opener<'_> {
 }
 
 /// Returns the error for a member that serves another ledger, with the status Misdirected Request.
-pub(crate) fn other_ledger() -> AskError {
+#[doc(hidden)]
+pub fn other_ledger() -> AskError {
     AskError::Problem(Problem::new(
         421,
         OTHER_LEDGER_CODE,

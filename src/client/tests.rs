@@ -8,6 +8,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::{
+    Answers, MemberName, Order, Outcome, Problem, ProvedAnswers, Refused, Reply, Role, Settled,
+    Status, Tip, ViewEntry, Views, reply_statement,
+};
+use consortium_blocks::proof::{Proof, TransactionProof};
+use consortium_blocks::receipts::{GroupProof, MemoryNodes, Receipt, ReceiptTree, leaf_hash};
+use consortium_blocks::testing::Builder;
+use consortium_blocks::{Founder, Genesis, Header, ReceiptRoot, Step, ViewChain};
+use consortium_committee::{Ballot, Certificate, KeyProof, Kind, MemberId, Regency, Seat, ViewId};
+use consortium_crypto::Domain;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
@@ -15,16 +25,6 @@ use super::backoff::{Backoff, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 use super::session::{GroupBounds, Job, take_group};
 use super::transport::{AskError, Asked, Transport};
 use super::*;
-use crate::api::{
-    Answers, MemberName, Order, Outcome, Problem, ProvedAnswers, Refused, Reply, Role, Settled,
-    Status, Tip, ViewEntry, Views, reply_statement,
-};
-use crate::blocks::proof::{Proof, TransactionProof};
-use crate::blocks::receipts::{GroupProof, MemoryNodes, Receipt, ReceiptTree, leaf_hash};
-use crate::blocks::tests::view_chain::Builder;
-use crate::blocks::{Founder, Genesis, Header, ReceiptRoot, Step, ViewChain};
-use crate::committee::{Ballot, Certificate, KeyProof, Kind, MemberId, Regency, Seat, ViewId};
-use crate::crypto::Domain;
 
 /// Ready `ms` milliseconds later by the tests' own clock, which is paused and jumps.
 async fn later(ms: u64) {
@@ -94,7 +94,7 @@ impl World {
             address: String::new(),
         });
         let genesis = Genesis {
-            version: crate::blocks::FORMAT_VERSION,
+            version: consortium_blocks::FORMAT_VERSION,
             name: "test".into(),
             founded_us: 1,
             parameters: Parameters::default(),
@@ -184,8 +184,8 @@ impl World {
         }
     }
 
-    fn outcome(&self) -> crate::blocks::Outcome {
-        crate::blocks::Outcome {
+    fn outcome(&self) -> consortium_blocks::Outcome {
+        consortium_blocks::Outcome {
             code: 0,
             bytes: Bytes::from_static(self.result.0),
         }
@@ -377,7 +377,7 @@ impl Transport for World {
         member: usize,
         (_, sequence): (PublicKey, u64),
         _: Duration,
-    ) -> Asked<'_, crate::api::Transaction> {
+    ) -> Asked<'_, consortium_api::Transaction> {
         let acts = self.acts.lock().expect("no test panics here")[member];
         let found = match acts {
             Acts::After(_) | Acts::Old => self.transaction_of(member, sequence),
@@ -387,7 +387,7 @@ impl Transport for World {
         let none = || AskError::Problem(Problem::new(404, "not_found", "unknown", "help"));
         let told = found
             .ok_or_else(none)
-            .map(|(submitted, proof)| crate::api::Transaction {
+            .map(|(submitted, proof)| consortium_api::Transaction {
                 submitted: Submitted {
                     certificate: Some(proof.certificate.clone()),
                     ..submitted
@@ -431,9 +431,9 @@ impl Transport for World {
                 quorum: 3,
                 faults_tolerated: 1,
             },
-            views: crate::api::ViewStatus::default(),
+            views: consortium_api::ViewStatus::default(),
             last_checkpoint: Height(0),
-            retained: crate::api::Retained::default(),
+            retained: consortium_api::Retained::default(),
             faults_seen: 0,
             note: None,
             version: String::new(),
@@ -839,7 +839,7 @@ fn a_certificate_counts_between_the_first_and_the_last_block_of_its_view() {
     let world = World::rotated([Acts::Gone; 4], 2, |_| {});
     let rules = Rules::of(&world.genesis).expect("a view");
     let mut chain = ViewChain::of(&world.genesis).expect("a view");
-    let verifier = crate::crypto::Verifier::ed25519();
+    let verifier = consortium_crypto::Verifier::ed25519();
     chain.walk(&world.views.steps, &verifier).expect("it holds");
     rules.learn(chain);
     let founders = World::new([Acts::Gone; 4]);
@@ -903,7 +903,7 @@ fn messages_of_a_stream_are_events_comments_or_the_end() {
     let read = read_message(event.as_bytes())
         .expect("an event")
         .expect("not a comment");
-    let crate::api::Chosen::Event(read) = read else {
+    let consortium_api::Chosen::Event(read) = read else {
         panic!("{read:?}");
     };
     assert_eq!((read.event.sequence, read.event.client_sequence), (3, 5));

@@ -8,6 +8,16 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::{
+    Answers, Block, Checkpoints, Clocks, Faults, Membership, Problem, ProvedAnswers, Refused,
+    Settled, Snapshot, Standing, StateProofs, Status, Transaction,
+};
+use consortium_api::{DetailedBlock, EventFilter, PROOFS_KEYS_MAX, Records, Value, Views, Wait};
+use consortium_api::{EventProof, RECEIPTS_MAX};
+use consortium_blocks::{Chance, time};
+use consortium_committee::{Height, MemberId, ViewId};
+use consortium_crypto::PublicKey;
+use consortium_membership::Liveness;
 use futures_util::StreamExt;
 use http_body_util::BodyExt;
 use hyper::Response;
@@ -20,16 +30,6 @@ use super::ClientError;
 use super::connect::{Line, broken};
 use super::events::EventStream;
 use super::roots::Roots;
-use crate::api::{
-    Answers, Block, Checkpoints, Clocks, Faults, Membership, Problem, ProvedAnswers, Refused,
-    Settled, Snapshot, Standing, StateProofs, Status, Transaction,
-};
-use crate::api::{DetailedBlock, EventFilter, PROOFS_KEYS_MAX, Records, Value, Views, Wait};
-use crate::api::{EventProof, RECEIPTS_MAX};
-use crate::blocks::{Chance, time};
-use crate::committee::{Height, MemberId, ViewId};
-use crate::crypto::PublicKey;
-use crate::membership::Liveness;
 
 /// The maximum size of a response. It is large enough for one JSON page of the largest possible
 /// block.
@@ -166,11 +166,12 @@ pub trait Transport: Send + Sync + 'static {
 
 /// The status fields that are not in [`Status`]. Members of earlier releases omit them.
 #[derive(Clone, Debug, Default, serde::Deserialize)]
-pub(crate) struct Surroundings {
-    pub(crate) clocks: Option<Clocks>,
-    pub(crate) chance: Option<Chance>,
+#[doc(hidden)]
+pub struct Surroundings {
+    pub clocks: Option<Clocks>,
+    pub chance: Option<Chance>,
     #[serde(default)]
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// A client for one member's HTTP API.
@@ -206,7 +207,7 @@ impl Api {
 
     fn over(base: &str, roots: impl FnOnce() -> Roots) -> Result<Self, ClientError> {
         let line = Line::new(base, roots).map_err(|reason| ClientError::Malformed {
-            place: crate::storage::without_secrets(base),
+            place: consortium_util::without_secrets(base),
             reason,
         })?;
         Ok(Self { line })
@@ -261,7 +262,8 @@ impl Api {
     }
 
     /// Returns the fields of `GET /v1/status` that are not in [`Status`].
-    pub(crate) async fn surroundings(&self, limit: Duration) -> Result<Surroundings, AskError> {
+    #[doc(hidden)]
+    pub async fn surroundings(&self, limit: Duration) -> Result<Surroundings, AskError> {
         self.get("/v1/status", limit).await
     }
 
@@ -273,7 +275,7 @@ impl Api {
     }
 
     /// Returns the public keys of the named members and clients (`GET /v1/signers`).
-    pub async fn signers(&self, limit: Duration) -> Result<crate::api::Signers, AskError> {
+    pub async fn signers(&self, limit: Duration) -> Result<consortium_api::Signers, AskError> {
         self.get("/v1/signers", limit).await
     }
 
@@ -436,9 +438,10 @@ impl Api {
         let pieces = response.into_body().into_data_stream();
         let pieces = pieces.map(|piece| piece.map_err(|error| broken(&error)));
         let stream = EventStream::new(from, pieces.boxed());
-        Ok(match filter.takes_all() {
-            true => stream,
-            false => stream.filtered(),
+        Ok(if filter.takes_all() {
+            stream
+        } else {
+            stream.filtered()
         })
     }
 

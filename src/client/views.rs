@@ -4,11 +4,12 @@
 //! Each page of the chain is verified before the next one is requested, so the client downloads at
 //! most one invalid page from a member that lies.
 
+use consortium_api::{ProvedAnswers, Settled};
+use consortium_blocks::{Step, ViewChain};
+use consortium_crypto::Verifier;
+
 use super::rules::Rules;
 use super::transport::{AskError, Transport};
-use crate::api::{ProvedAnswers, Settled};
-use crate::blocks::{Step, ViewChain};
-use crate::crypto::Verifier;
 
 /// Extends `chain`, the verified history of committees, to the newest one that `member` can prove.
 ///
@@ -26,12 +27,13 @@ pub async fn walk_views(
         let page = transport.views(member, next).await?;
         let steps: Vec<Step> = page.views.into_iter().map(|entry| entry.step).collect();
         if steps.is_empty() {
-            return match page.newest < next {
-                true => Ok(()),
-                false => Err(AskError::Malformed(format!(
+            return if page.newest < next {
+                Ok(())
+            } else {
+                Err(AskError::Malformed(format!(
                     "the member claims to be in view {} but provides no proof of view {next}",
                     page.newest
-                ))),
+                )))
             };
         }
         let walked = chain.walk(&steps, &Verifier::ed25519());

@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::Duration;
 
+use consortium_api::{DetailedBlock, DetailedEvent, Event};
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Api, AskError};
-use crate::api::{DetailedBlock, DetailedEvent, Event};
 
 /// The pause before a member that lags is asked again.
 const RETRY: Duration = Duration::from_millis(20);
@@ -93,7 +93,8 @@ pub(super) async fn poll<F: Future<Output = Vote>>(
 
 impl Api {
     /// Fetches all pages of the block at `height`. `limit` applies to each page.
-    pub(crate) async fn whole_block(
+    #[doc(hidden)]
+    pub async fn whole_block(
         &self,
         height: u64,
         limit: Duration,

@@ -5,10 +5,11 @@
 //! storing it in a block, from which it can never be erased. [`Client::submit`] does not check,
 //! because the check costs a request.
 
+use consortium_api::{Submitted, Wait};
+use consortium_application::kv::Operation;
+
 use super::forgettable::invalid;
 use super::{Client, ClientError};
-use crate::api::{Submitted, Wait};
-use crate::application::kv::Operation;
 
 impl Client {
     /// Sets `key` to `value` in a `kv` or `records` ledger, and waits until that is durable.

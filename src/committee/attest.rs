@@ -5,10 +5,10 @@
 //! Neither constrains how the signer votes later. They can therefore be signed repeatedly, and need
 //! no log record before they are sent.
 
+use consortium_crypto::{Check, Digest, SignBytes, Signature, Tag};
 use serde::{Deserialize, Serialize};
 
 use super::{Height, Seat, View, ViewId};
-use crate::crypto::{Check, Digest, SignBytes, Signature, Tag};
 
 /// The description of a snapshot. All correct members compute the same one for a given height.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -4,10 +4,11 @@
 //! different domain tags. The `fsm` module describes how they are used, and
 //! `docs/reference/formats.md` gives the byte layout.
 
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Check, Digest, SignBytes, Signature, Tag, Verified, Verifier};
 use serde::{Deserialize, Serialize};
 
 use super::{Height, Regency, Seat, View, ViewId};
-use crate::crypto::{Check, Digest, SignBytes, Signature, Tag, Verified, Verifier};
 
 /// The kind of a vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -120,6 +121,6 @@ impl Vote {
     pub fn verify(self, view: &View, verifier: &Verifier) -> Option<Verified<Vote>> {
         let check = self.check(view)?;
         let is_valid = verifier.is_valid(&check.key, &check.statement, &check.signature);
-        is_valid.then(|| Verified::vouch(self))
+        is_valid.then(|| vouch(self))
     }
 }

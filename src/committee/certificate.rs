@@ -3,11 +3,14 @@
 //! A WRITE certificate is a lock, an ACCEPT certificate is a decision, and a PERSIST certificate is
 //! a block certificate. The signers are stored as a bitmap, so no member can be counted twice.
 
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{
+    Check, Digest, Domain, Hasher, SIGN_VERSION, Signature, Verified, Verifier,
+};
+use consortium_machine::mutants::{self, Mutant};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{Ballot, Kind, SEATS_MAX, Seat, View, Vote};
-use crate::crypto::{Check, Digest, Domain, Hasher, SIGN_VERSION, Signature, Verified, Verifier};
-use crate::mutants::{self, Mutant};
 
 /// A set of seats (committee indexes), stored as a bitmap with the least significant bit first.
 /// Text formats encode it as hex.
@@ -172,7 +175,7 @@ impl Certificate {
         }
         let signers = votes.iter().map(|vote| vote.seat).collect();
         let signatures = votes.iter().map(|vote| vote.signature).collect();
-        Some(Verified::vouch(Self {
+        Some(vouch(Self {
             ballot,
             signers,
             signatures,
@@ -236,7 +239,7 @@ impl Certificate {
         if !verifier.all_valid(&checks) {
             return Err(CertificateError::BadSignature);
         }
-        Ok(Verified::vouch(self))
+        Ok(vouch(self))
     }
 
     /// Returns a digest of the certificate's vote, signers and signatures. A proposal that carries

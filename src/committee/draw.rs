@@ -9,8 +9,9 @@
 //! - The result depends only on the seed, the member IDs, their weights and the number of seats,
 //!   and not on the order of the input.
 
+use consortium_crypto::Digest;
+
 use super::{MemberId, SEATS_MAX, positions};
-use crate::crypto::Digest;
 
 /// The maximum number of members in a ledger.
 pub const MEMBERS_MAX: usize = 4096;

@@ -4,9 +4,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use consortium_crypto::{Digest, Domain, ParseDigestError, PublicKey};
 use serde::{Deserialize, Serialize};
-
-use crate::crypto::{Digest, Domain, ParseDigestError, PublicKey};
 
 /// A member's ID, which is the digest of its identity key.
 #[derive(

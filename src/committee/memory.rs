@@ -10,10 +10,10 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::{Ballot, Height, Kind, Lock, Promise, Regency, Seat, StopData, Vote, Voter};
-use crate::crypto::Digest;
 
 /// A vote or report that a member has signed and must never contradict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,9 +9,10 @@
 
 use std::collections::BTreeMap;
 
+use consortium_crypto::Digest;
+use consortium_machine::mutants::{self, Mutant};
+
 use super::{Certificate, Height, Lapse, Lock, Regency, StopData, VoterRecord};
-use crate::crypto::Digest;
-use crate::mutants::{self, Mutant};
 
 /// The votes that a member has signed at one height.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,8 +4,9 @@
 //! and the IDs, so all members compute the same one. Rings determine the leader rotation (`view`)
 //! and committee sampling (`draw`).
 
+use consortium_crypto::{Digest, Domain, Hasher};
+
 use super::MemberId;
-use crate::crypto::{Digest, Domain, Hasher};
 
 /// Returns the position of `member` on `ring` for `seed`.
 pub fn position(seed: &Digest, ring: u32, member: &MemberId) -> Digest {

@@ -206,9 +206,10 @@ impl Odds {
     /// Returns an upper bound on the remaining faulty weight after `k` faulty members have been
     /// drawn. Returns 0 if no faulty member can be left.
     fn faulty_left(&self, k: usize) -> u128 {
-        match self.lightest[k + 1] <= self.faulty {
-            true => (self.faulty - self.lightest[k]).into(),
-            false => 0,
+        if self.lightest[k + 1] <= self.faulty {
+            (self.faulty - self.lightest[k]).into()
+        } else {
+            0
         }
     }
 

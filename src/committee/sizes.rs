@@ -4,7 +4,7 @@
 //! common. At least one of those is correct, which gives safety. The n − f correct members form a
 //! quorum by themselves, which gives liveness. If n = 3f + 1, then q = 2f + 1.
 
-use crate::mutants::{self, Mutant};
+use consortium_machine::mutants::{self, Mutant};
 
 /// The fault tolerance and quorum size of a committee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,10 +3,10 @@
 mod draw;
 mod risk;
 
+use consortium_crypto::{Digest, Domain, SecretKey, Verifier};
 use proptest::prelude::*;
 
 use super::*;
-use crate::crypto::{Digest, Domain, SecretKey, Verifier};
 
 fn digest(n: u8) -> Digest {
     Digest::of(Domain::Proposal, &[n])
@@ -302,7 +302,7 @@ fn claims_stand_by_height_above_the_base_and_below_the_regency() {
             timeout_us: 7,
             claims,
             seat: Seat(0),
-            signature: crate::crypto::Signature([0; 64]),
+            signature: consortium_crypto::Signature([0; 64]),
         };
         assert!(data.check(&view).is_none());
     }

@@ -5,10 +5,10 @@
 //! - No two seats have the same member or the same key.
 //! - At most f seats have no key. Such a *dead* seat counts towards n, but cannot vote or lead.
 
+use consortium_crypto::{Check, Digest, PublicKey, SecretKey, SignBytes, Signature, Tag};
 use serde::{Deserialize, Serialize};
 
 use super::{Height, MemberId, Regency, Seat, Sizes, ViewId, ring_order};
-use crate::crypto::{Check, Digest, PublicKey, SecretKey, SignBytes, Signature, Tag};
 
 /// The maximum number of members on a committee.
 pub const SEATS_MAX: usize = 256;

@@ -16,15 +16,16 @@
 //! - No vote or STOP-DATA is signed after the log has been found to be rolled back.
 
 use bytes::Bytes;
+use consortium_crypto::internal::vouch;
+use consortium_crypto::threshold::{Party, Terms};
+use consortium_crypto::{Check, Digest, PublicKey, SecretKey, SignBytes, Signature, Tag, Verified};
+use consortium_machine::mutants::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
 use super::{
     AnchorVote, Ballot, Certificate, CheckpointVote, Height, Kind, Lapse, Nonce, Promise, Promises,
     Regency, Seat, Taken, View, ViewId, Vote,
 };
-use crate::crypto::threshold::{Party, Terms};
-use crate::crypto::{Check, Digest, PublicKey, SecretKey, SignBytes, Signature, Tag, Verified};
-use crate::mutants::{self, Mutant};
 
 /// A proposal digest and the leader term in which it was voted for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -382,9 +383,10 @@ impl Voter {
             return Err(Refused::NoWriteCertificate);
         }
         self.check_floor(ballot.height)?;
-        let mut records = match mutants::is(Mutant::LockLowered) {
-            true => Vec::new(),
-            false => self.install_records(ballot.regency)?,
+        let mut records = if mutants::is(Mutant::LockLowered) {
+            Vec::new()
+        } else {
+            self.install_records(ballot.regency)?
         };
         let held = self
             .kept
@@ -487,7 +489,7 @@ impl Voter {
     pub fn vouch_snapshot(&self, taken: Taken) -> Option<Verified<CheckpointVote>> {
         let statement = taken.statement(&self.chain, self.view);
         self.kept.lapse.is_none().then(|| {
-            Verified::vouch(CheckpointVote {
+            vouch(CheckpointVote {
                 view: self.view,
                 taken,
                 seat: self.seat,
@@ -561,7 +563,7 @@ impl Voter {
         let signature = self.secret.sign(&ballot.sign_bytes(&self.chain));
         (
             records,
-            Verified::vouch(Vote {
+            vouch(Vote {
                 ballot,
                 seat: self.seat,
                 signature,

@@ -9,15 +9,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_crypto::Digest;
+use consortium_machine::Time;
 use serde::{Deserialize, Serialize};
 
 use super::{
     Agreed, Engine, EngineFault, EngineFaultKind, EngineInput, EngineOutput, EnginePlugin,
     EngineProfile, EngineRoles, EngineSetup, Finality, Item, JournalRecord, MakeError, Mark,
 };
-use crate::blocks::codec;
-use crate::crypto::Digest;
-use crate::machine::Time;
 
 /// The maximum size of a payload. Larger ones are ignored. A certificate with 256 signatures is 17
 /// KiB.

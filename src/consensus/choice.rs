@@ -1,13 +1,14 @@
 //! Parses an engine choice from a genesis document, for example `snowball` or
 //! `snowball:k=20,beta=12`, and creates the engine.
 
+use consortium_blocks::Chance;
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, Domain, PublicKey, Verifier};
+
 use super::{
     Engine, EnginePlugin, EngineRegistryError, EngineSetup, Finality, MakeError, Mark, Participant,
     engines,
 };
-use crate::blocks::Chance;
-use crate::committee::MemberId;
-use crate::crypto::{Digest, Domain, PublicKey, Verifier};
 
 /// A registered engine and the parameters chosen for it.
 #[derive(Clone, Debug)]
@@ -117,10 +118,7 @@ impl Finality {
     pub fn chance(self, members: usize) -> Option<Chance> {
         match self {
             Self::Certificate => None,
-            Self::Probabilistic { error_bits } => Some(Chance {
-                error_bits,
-                members,
-            }),
+            Self::Probabilistic { error_bits } => Some(Chance::new(error_bits, members)),
         }
     }
 }

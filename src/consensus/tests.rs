@@ -1,7 +1,8 @@
 //! The registry, and what `certified` promises beyond the suite, as transcripts.
 
+use consortium_crypto::Domain;
+
 use super::*;
-use crate::crypto::Domain;
 
 fn digest(text: &str) -> Digest {
     Digest::of(Domain::Header, text.as_bytes())

@@ -7,22 +7,22 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub use consortium_blocks::Outcome;
+use consortium_blocks::evidence::Evidence;
+pub use consortium_blocks::evidence::FaultKind;
+use consortium_blocks::receipts::Receipt;
+use consortium_blocks::{Call, Group, Header, NextKey, SignedGroup, Signers};
+use consortium_bootstrap as bootstrap;
+use consortium_committee::{
+    AnchorVote, Certificate, Height, MemberId, Promised, Taken, View, ViewId, VoterRecord,
+};
+use consortium_crypto::{Digest, PublicKey, SecretKey, Verified};
+use consortium_fsm as fsm;
+use consortium_membership::register::Register;
 use serde::{Deserialize, Serialize};
 
 use super::ledger::{Base, Effect, Snapshots, Views};
 use super::message::Block;
-pub use crate::blocks::Outcome;
-use crate::blocks::evidence::Evidence;
-pub use crate::blocks::evidence::FaultKind;
-use crate::blocks::receipts::Receipt;
-use crate::blocks::{Call, Group, Header, NextKey, SignedGroup, Signers};
-use crate::bootstrap;
-use crate::committee::{
-    AnchorVote, Certificate, Height, MemberId, Promised, Taken, View, ViewId, VoterRecord,
-};
-use crate::crypto::{Digest, PublicKey, SecretKey, Verified};
-use crate::fsm;
-use crate::membership::register::Register;
 
 /// A request from the driver to the replica, or the driver's response to an [`Event`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -316,7 +316,7 @@ pub enum Event {
     /// are not rewritten.
     Settled(u64),
     /// Asks the driver to send a joining member our signature over a recent block (an *anchor*),
-    /// together with that block's header. See [`crate::bootstrap::snapshot_source::anchor`].
+    /// together with that block's header. See [`consortium_bootstrap::snapshot_source::anchor`].
     Anchored(MemberId, Box<Standing>),
     /// Our peers have pruned the blocks that we need, so the driver must fetch a checkpoint. This
     /// is not repeated unless blocks arrive in between.
@@ -348,7 +348,7 @@ pub enum Wanted {
     /// reconfiguration blocks backwards, starting at the given height.
     End(ViewId, Height),
     /// A request from a joining member that is bootstrapping. See
-    /// [`crate::bootstrap::snapshot_source`].
+    /// [`consortium_bootstrap::snapshot_source`].
     Bootstrap(bootstrap::Ask),
     /// The digest of the block at this height, which we know to be final.
     Final(Height),

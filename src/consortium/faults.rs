@@ -10,11 +10,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_blocks::codec::ENCODED_BYTES_MAX;
+use consortium_blocks::evidence::Evidence;
+use consortium_committee::{Height, MemberId, Seat};
+
 use super::contract::{Change, Event, Fault, FaultKind, Record};
 use super::replica::{Consortium, Out};
-use crate::blocks::codec::ENCODED_BYTES_MAX;
-use crate::blocks::evidence::Evidence;
-use crate::committee::{Height, MemberId, Seat};
 
 /// The maximum number of faults that are kept with evidence.
 pub const FAULTS_MAX: usize = 1_000;
@@ -88,9 +89,10 @@ impl Faults {
         let count = self.counts.entry(fault.kind).or_default();
         *count = count.saturating_add(1);
         let Some(evidence) = &fault.evidence else {
-            return match self.told.insert((fault.who, fault.kind)) {
-                true => Kept::Told,
-                false => Kept::Counted,
+            return if self.told.insert((fault.who, fault.kind)) {
+                Kept::Told
+            } else {
+                Kept::Counted
             };
         };
         let (height, _) = evidence.place();
@@ -166,9 +168,10 @@ impl Consortium {
 
 #[cfg(test)]
 mod tests {
+    use consortium_committee::{Ballot, Kind, Regency, ViewId, Vote};
+    use consortium_crypto::{Digest, Domain, Signature};
+
     use super::*;
-    use crate::committee::{Ballot, Kind, Regency, ViewId, Vote};
-    use crate::crypto::{Digest, Domain, Signature};
 
     fn member(n: u8) -> MemberId {
         MemberId(Digest::of(Domain::Member, &[n]))
@@ -306,8 +309,8 @@ mod tests {
         let whole = bounded(long(1, 5, PROOF_BYTES_MAX - 1_000));
         assert!(whole.evidence.is_some());
         let saved = Record::Fault(whole.clone());
-        let (kind, bytes) = crate::consortium::log_records::encode(saved.clone());
-        let read = crate::consortium::log_records::decode(kind, &bytes);
+        let (kind, bytes) = crate::log_records::encode(saved.clone());
+        let read = crate::log_records::decode(kind, &bytes);
         assert_eq!(read.expect("it can be read back"), saved);
         let longer = bounded(long(1, 5, PROOF_BYTES_MAX));
         assert_eq!(longer.evidence, None);

@@ -11,16 +11,17 @@
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::codec;
+use consortium_blocks::evidence::Evidence;
+use consortium_committee::{Certificate, Height};
+use consortium_consensus::{Conflict, PAYLOAD_BYTES_MAX, RECENT_PLACES_MAX};
+use consortium_crypto::Digest;
+use consortium_machine::{Time, To};
+
 use super::blocks::certify::AHEAD_MAX;
 use super::contract::{Change, Event};
 use super::message::Message;
 use super::replica::{Consortium, Out};
-use crate::blocks::codec;
-use crate::blocks::evidence::Evidence;
-use crate::committee::{Certificate, Height};
-use crate::consensus::{Conflict, PAYLOAD_BYTES_MAX, RECENT_PLACES_MAX};
-use crate::crypto::Digest;
-use crate::machine::{Time, To};
 
 /// A block's height and header digest, which identify it even across a fork.
 pub(crate) type BlockId = (Height, Digest);

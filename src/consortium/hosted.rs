@@ -11,11 +11,12 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::MemberId;
+use consortium_consensus::{Engine, EngineInput, EngineOutput};
+use consortium_machine::Time;
+
 use super::journal::Owner;
 use super::replica::{Consortium, Out};
-use crate::committee::MemberId;
-use crate::consensus::{Engine, EngineInput, EngineOutput};
-use crate::machine::Time;
 
 /// The maximum size of one participant's queued messages. Further ones are dropped, as the network
 /// might drop them.
@@ -137,19 +138,22 @@ impl Hosted {
 impl Consortium {
     /// Declares that the driver has a thread for slow engines, and will call
     /// [`Consortium::take_job`] after its inputs.
-    pub(crate) fn use_engine_thread(&mut self) {
+    #[doc(hidden)]
+    pub fn use_engine_thread(&mut self) {
         self.hosted().for_each(Hosted::use_thread);
     }
 
     /// Returns a job to run on the driver's thread for slow engines. Pass it to
     /// [`Consortium::finish_job`] afterwards.
-    pub(crate) fn take_job(&mut self, now: Time) -> Option<Job> {
+    #[doc(hidden)]
+    pub fn take_job(&mut self, now: Time) -> Option<Job> {
         self.hosted().find_map(|hosted| hosted.take_job(now))
     }
 
     /// Executes the outputs of a completed job, and then does the follow-up work that comes after
     /// every input, such as applying blocks.
-    pub(crate) fn finish_job(&mut self, now: Time, job: Job, out: &mut Out) {
+    #[doc(hidden)]
+    pub fn finish_job(&mut self, now: Time, job: Job, out: &mut Out) {
         let before = self.ordering.normal_state();
         if job.owner == Owner::Committee {
             let outputs = self.leaderless().engine.finish(job);
@@ -175,7 +179,7 @@ enum Away {
 }
 
 /// An engine with its inputs, which can be run on another thread.
-pub(crate) struct Job {
+pub struct Job {
     pub(crate) owner: Owner,
     engine: Box<dyn Engine>,
     now: Time,
@@ -185,7 +189,7 @@ pub(crate) struct Job {
 
 impl Job {
     /// Passes all inputs to the engine. This can take a long time.
-    pub(crate) fn run(&mut self) {
+    pub fn run(&mut self) {
         for input in self.inputs.drain(..) {
             self.engine.handle(self.now, input, &mut self.outputs);
         }
@@ -194,9 +198,10 @@ impl Job {
 
 #[cfg(test)]
 mod tests {
+    use consortium_consensus::Finality;
+    use consortium_crypto::Digest;
+
     use super::*;
-    use crate::consensus::Finality;
-    use crate::crypto::Digest;
 
     /// Answers each input with how many it has had.
     struct Counter(u64);

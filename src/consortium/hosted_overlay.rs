@@ -7,14 +7,15 @@
 
 use std::collections::BTreeSet;
 
-use super::{Message, Options, PlugError};
-use crate::committee::MemberId;
-use crate::crypto::PublicKey;
-use crate::machine::Time;
-use crate::membership::{
+use consortium_committee::MemberId;
+use consortium_crypto::PublicKey;
+use consortium_machine::Time;
+use consortium_membership::{
     DATAGRAM_BYTES_MAX, Notice, Offers, Overlay, OverlayChoice, OverlayInput, OverlayOutput,
     OverlaySetup,
 };
+
+use super::{Message, Options, PlugError};
 
 /// An overlay, and the members that it knows about.
 pub(crate) struct HostedOverlay {
@@ -67,9 +68,10 @@ impl HostedOverlay {
     /// Records whether `member` runs the same overlay. Returns true if that is a change, in which
     /// case the caller must call [`Self::list`] again.
     pub(super) fn set_shares(&mut self, member: MemberId, shares: bool) -> bool {
-        match shares {
-            true => self.foreign.remove(&member),
-            false => self.foreign.insert(member),
+        if shares {
+            self.foreign.remove(&member)
+        } else {
+            self.foreign.insert(member)
         }
     }
 
@@ -116,7 +118,8 @@ impl HostedOverlay {
 
 impl Message {
     /// Returns whether this is a message of `overlay` that may be sent as a datagram.
-    pub(crate) fn may_be_datagram(&self, overlay: &dyn Overlay) -> bool {
+    #[doc(hidden)]
+    pub fn may_be_datagram(&self, overlay: &dyn Overlay) -> bool {
         let fits = |bytes: &[u8]| bytes.len() <= DATAGRAM_BYTES_MAX && overlay.is_datagram(bytes);
         matches!(self, Message::Overlay(bytes) if fits(bytes))
     }

@@ -8,10 +8,10 @@
 //! The encoding is in `docs/reference/formats.md`.
 
 use bytes::{Buf, Bytes};
+use consortium_committee::{Height, ViewId};
+use consortium_consensus::JournalRecord;
 
 use super::contract::Record;
-use crate::committee::{Height, ViewId};
-use crate::consensus::JournalRecord;
 
 /// The prefix of an encoded journal entry. It distinguishes these per-view entries from the records
 /// of engines that run across views, which have no prefix.
@@ -73,7 +73,7 @@ impl Journal {
 
 /// The component that writes a journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Owner {
+pub enum Owner {
     /// The group engine, with which all members agree that a block is final.
     Group = 0,
     /// The finality gate, which is the part of the replica that runs the group engine.
@@ -85,17 +85,17 @@ pub(crate) enum Owner {
 /// A journal entry, which is stored in a [`Record::Engine`]. `place` is the height at which it may
 /// be dropped.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
-    pub(crate) owner: Owner,
-    pub(crate) view: ViewId,
+pub struct Entry {
+    pub owner: Owner,
+    pub view: ViewId,
     pub(crate) number: u64,
     pub(crate) place: u64,
-    pub(crate) bytes: Bytes,
+    pub bytes: Bytes,
 }
 
 impl Entry {
     /// Decodes an entry, or returns `None` if `bytes` is not one.
-    pub(crate) fn from_bytes(bytes: &Bytes) -> Option<Self> {
+    pub fn from_bytes(bytes: &Bytes) -> Option<Self> {
         let mut rest = bytes.slice_ref(bytes.strip_prefix(MAGIC)?);
         let owners = [Owner::Group, Owner::Gate, Owner::Committee];
         Some(Self {

@@ -6,7 +6,7 @@
 //! is not mistaken for a queue forever. When the queueing delay is high, the leader builds larger
 //! blocks and the pool builds larger batches.
 
-use crate::machine::{Span, Time};
+use consortium_machine::{Span, Time};
 
 /// The interval, in microseconds, after which the recorded minimum lap time is raised by 1%. The
 /// minimum therefore doubles in about 70 intervals.

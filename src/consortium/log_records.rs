@@ -4,12 +4,12 @@
 //! The encodings are in `docs/reference/formats.md`. Framing and checksums belong to `storage`.
 
 use bytes::Bytes;
+use consortium_blocks::codec::{self, DecodeError, ENCODED_BYTES_MAX};
+use consortium_committee::{Certificate, Height, ViewId, VoterRecord};
+use consortium_crypto::{Digest, Domain};
+use consortium_fsm as fsm;
 
 use super::{Block, Fault, Record};
-use crate::blocks::codec::{self, DecodeError, ENCODED_BYTES_MAX};
-use crate::committee::{Certificate, Height, ViewId, VoterRecord};
-use crate::crypto::{Digest, Domain};
-use crate::fsm;
 
 const VOTER: u8 = 1;
 const PAYLOAD: u8 = 2;
@@ -22,7 +22,8 @@ const FAULT: u8 = 8;
 
 /// A log record cannot be decoded. Either the disk is corrupt, or a newer release wrote the record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RecordError {
+#[doc(hidden)]
+pub enum RecordError {
     /// The kind byte is unknown.
     #[error("unknown record kind {kind}: a newer release may have written this log")]
     Kind { kind: u8 },
@@ -33,7 +34,7 @@ pub(crate) enum RecordError {
 
 /// The key under which a record is indexed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Name {
+pub enum Name {
     /// A batch, by its digest.
     Batch(Digest),
     /// An applied block, by its height.
@@ -45,7 +46,7 @@ pub(crate) enum Name {
 }
 
 /// Returns the index key of `record`.
-pub(crate) fn name(record: &Record) -> Name {
+pub fn name(record: &Record) -> Name {
     match record {
         Record::Batch(bytes) => Name::Batch(Digest::of(Domain::Batch, bytes)),
         Record::Block(block) => Name::Block(block.header.height),
@@ -56,7 +57,7 @@ pub(crate) fn name(record: &Record) -> Name {
 }
 
 /// Encodes `record` as a kind and a payload. A batch's bytes are not copied.
-pub(crate) fn encode(record: Record) -> (u8, Bytes) {
+pub fn encode(record: Record) -> (u8, Bytes) {
     match record {
         Record::Voter(view, promise) => (VOTER, codec::encode(&(view, promise)).into()),
         Record::Payload(height, payload) => (PAYLOAD, codec::encode(&(height, payload)).into()),
@@ -70,7 +71,7 @@ pub(crate) fn encode(record: Record) -> (u8, Bytes) {
 }
 
 /// Decodes a record from its kind and payload.
-pub(crate) fn decode(kind: u8, bytes: &[u8]) -> Result<Record, RecordError> {
+pub fn decode(kind: u8, bytes: &[u8]) -> Result<Record, RecordError> {
     let most = ENCODED_BYTES_MAX;
     Ok(match kind {
         VOTER => {
@@ -95,12 +96,12 @@ pub(crate) fn decode(kind: u8, bytes: &[u8]) -> Result<Record, RecordError> {
 }
 
 /// Returns whether records of this `kind` are part of the chain: batches, blocks and certificates.
-pub(crate) fn is_of_the_chain(kind: u8) -> bool {
+pub fn is_of_the_chain(kind: u8) -> bool {
     kind == BATCH || kind == BLOCK || kind == CERTIFICATE
 }
 
 /// Returns whether a restart can skip records of this `kind`, provided that the local database has
 /// already indexed them.
-pub(crate) fn is_indexed(kind: u8) -> bool {
+pub fn is_indexed(kind: u8) -> bool {
     kind == BATCH || kind == BLOCK
 }

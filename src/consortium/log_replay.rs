@@ -12,19 +12,19 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use consortium_blocks::body::Reconfiguration;
+use consortium_blocks::{BatchRef, Body, CheckedBatch, Link, Parameters, Proposal};
+use consortium_committee::{
+    Certificate, Height, Kind, Opening, Promises, View, ViewId, Voter, VoterRecord,
+};
+use consortium_crypto::{Digest, PublicKey, SecretKey, Verified};
+use consortium_fsm as fsm;
 
 use super::gate::HEADERS_MAX;
 use super::journal::{Entry, Owner};
 use super::ledger::is_sealed;
 use super::pool::COMMITTED_MAX;
 use super::{Block, Fault, Ledger, Record, Restored};
-use crate::blocks::body::Reconfiguration;
-use crate::blocks::{BatchRef, Body, CheckedBatch, Link, Parameters, Proposal};
-use crate::committee::{
-    Certificate, Height, Kind, Opening, Promises, View, ViewId, Voter, VoterRecord,
-};
-use crate::crypto::{Digest, PublicKey, SecretKey, Verified};
-use crate::fsm;
 
 /// How many views' records are retained during the replay: the current view, the previous one, and
 /// a next view that may not have been entered yet.
@@ -32,7 +32,7 @@ const VIEWS_KEPT: usize = 3;
 
 /// The state accumulated from the records so far.
 #[derive(Debug, Default)]
-pub(crate) struct LogReplay {
+pub struct LogReplay {
     promises: BTreeMap<ViewId, Promises>,
     /// The newest certificate of each view.
     certificates: BTreeMap<ViewId, Certificate>,
@@ -51,25 +51,25 @@ pub(crate) struct LogReplay {
 
 /// The recovered state that the driver supplies, because it comes from re-executing blocks or from
 /// key files.
-pub(crate) struct Beside<'a> {
+pub struct Beside<'a> {
     /// The ledger after the last block.
-    pub(crate) ledger: Ledger,
+    pub ledger: Ledger,
     /// The height and header digest of each block, and whether the committee signs its header (see
     /// [`recent`]). The list starts at the newest certified height, [`LogReplay::certified`].
-    pub(crate) recent: Vec<(Height, Digest, bool)>,
+    pub recent: Vec<(Height, Digest, bool)>,
     /// The saved batches that are not in any block.
-    pub(crate) batches: Vec<Verified<CheckedBatch>>,
+    pub batches: Vec<Verified<CheckedBatch>>,
     /// The first view, whose committee consists of the members in the genesis file.
-    pub(crate) founders: &'a View,
+    pub founders: &'a View,
     /// Reads an applied block.
-    pub(crate) block: &'a dyn Fn(Height) -> Option<Block>,
+    pub block: &'a dyn Fn(Height) -> Option<Block>,
     /// Loads our secret key for a view, if we have one.
-    pub(crate) secret: &'a dyn Fn(&View) -> Option<SecretKey>,
+    pub secret: &'a dyn Fn(&View) -> Option<SecretKey>,
 }
 
 impl LogReplay {
     /// Processes the next record. For a block, only the digests of its batches are noted.
-    pub(crate) fn take(&mut self, record: &Record) {
+    pub fn take(&mut self, record: &Record) {
         match record {
             Record::Voter(view, promise) => self.promise(*view, promise),
             Record::Payload(height, payload) if *height > self.certified() => {
@@ -135,14 +135,14 @@ impl LogReplay {
     }
 
     /// Returns the height of the newest certificate so far.
-    pub(crate) fn certified(&self) -> Height {
+    pub fn certified(&self) -> Height {
         let heights = self.certificates.values().map(|c| c.ballot.height);
         heights.max().unwrap_or_default()
     }
 
     /// Returns the state from which the replica starts. Fails with the height of a reconfiguration
     /// block that is missing or invalid.
-    pub(crate) fn finish(mut self, beside: Beside<'_>) -> Result<Restored, Height> {
+    pub fn finish(mut self, beside: Beside<'_>) -> Result<Restored, Height> {
         let place = self.place(&beside)?;
         let id = place.view.id();
         let promises = self.promises.remove(&id).unwrap_or_default();
@@ -270,7 +270,7 @@ pub(crate) fn identities(body: &Reconfiguration) -> Vec<PublicKey> {
 
 /// Returns a stored block's entry for [`Restored::recent`]: its height, its header digest, and
 /// whether it is sealed (the committee signs its header).
-pub(crate) fn recent(block: &Block, parameters: &Parameters) -> (Height, Digest, bool) {
+pub fn recent(block: &Block, parameters: &Parameters) -> (Height, Digest, bool) {
     let height = block.header.height;
     let is_asked = block.header.state.is_some();
     let is_sealed = is_sealed(height, &block.body, is_asked, parameters);
@@ -293,9 +293,10 @@ pub(crate) fn held_by<'a>(
 
 #[cfg(test)]
 mod tests {
+    use consortium_committee::MemberId;
+
     use super::*;
-    use crate::committee::MemberId;
-    use crate::consortium::FaultKind;
+    use crate::FaultKind;
 
     #[test]
     fn a_fault_that_was_saved_again_counts_once() {

@@ -4,16 +4,18 @@
 //! The transaction pool is not included, because it does its own accounting. The module that owns a
 //! part defines what happens when that part is full.
 
+use consortium_blocks::Parameters;
+use consortium_committee::SEATS_MAX;
+use consortium_fsm::PAYLOADS_MAX;
+
 use super::blocks::certify::AHEAD_MAX;
 use super::catchup::anchor_votes::ANCHORED_MAX;
 use super::replica::Consortium;
-use crate::blocks::Parameters;
-use crate::committee::SEATS_MAX;
-use crate::fsm::PAYLOADS_MAX;
 
 /// The number of entries in each part of the replica's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct MemoryUse {
+#[doc(hidden)]
+pub struct MemoryUse {
     /// The number of heights for which proposals or votes are stored.
     pub(crate) heights: usize,
     /// The number of heights for which PERSIST votes (signatures over an executed block's header)
@@ -32,7 +34,7 @@ pub(crate) struct MemoryUse {
 
 impl MemoryUse {
     /// Returns the upper bounds for these parameters. The bounds hold no matter what peers send.
-    pub(crate) fn most(parameters: &Parameters) -> Self {
+    pub fn most(parameters: &Parameters) -> Self {
         let (window, ahead) = (parameters.window as usize, parameters.ahead_max as usize);
         // Consensus can decide up to `ahead` heights past the last certificate, and can have one
         // more `window` of undecided heights in progress. Add two further windows for blocks that
@@ -49,7 +51,7 @@ impl MemoryUse {
     }
 
     /// Returns the name of the first part that exceeds its bound in `most`.
-    pub(crate) fn excess(&self, most: &Self) -> Option<&'static str> {
+    pub fn excess(&self, most: &Self) -> Option<&'static str> {
         let parts = [
             ("heights", self.heights, most.heights),
             ("seals", self.seals, most.seals),
@@ -65,7 +67,8 @@ impl MemoryUse {
 
 impl Consortium {
     /// Returns the current counts.
-    pub(crate) fn memory_use(&self) -> MemoryUse {
+    #[doc(hidden)]
+    pub fn memory_use(&self) -> MemoryUse {
         MemoryUse {
             heights: self.ordering.open_heights(),
             seals: self.seals.heights(),

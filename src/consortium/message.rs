@@ -7,21 +7,22 @@
 //! The encodings are in `docs/reference/formats.md`.
 
 use bytes::Bytes;
+use consortium_blocks::codec::{self, DecodeError, ENCODED_BYTES_MAX};
+use consortium_blocks::evidence::{Evidence, Law};
+use consortium_blocks::{
+    Body, Bounds, CheckedBatch, GroupError, Header, NextKey, Proposal, ProposalError,
+};
+use consortium_bootstrap as bootstrap;
+use consortium_committee::{
+    Certificate, CertificateError, CheckpointVote, Height, Kind, MemberId, Seat, View, ViewId, Vote,
+};
+use consortium_crypto::internal::vouch;
+use consortium_crypto::threshold::SIGNATURE_BYTES;
+use consortium_crypto::{Check, Digest, Verified, Verifier};
+use consortium_fsm as fsm;
 use serde::{Deserialize, Serialize};
 
 use super::contract::Fault;
-use crate::blocks::codec::{self, DecodeError, ENCODED_BYTES_MAX};
-use crate::blocks::evidence::{Evidence, Law};
-use crate::blocks::{
-    Body, Bounds, CheckedBatch, GroupError, Header, NextKey, Proposal, ProposalError,
-};
-use crate::bootstrap;
-use crate::committee::{
-    Certificate, CertificateError, CheckpointVote, Height, Kind, MemberId, Seat, View, ViewId, Vote,
-};
-use crate::crypto::threshold::SIGNATURE_BYTES;
-use crate::crypto::{Check, Digest, Verified, Verifier};
-use crate::fsm;
 
 /// The maximum number of digests in one request or acknowledgement.
 pub const DIGESTS_MAX: usize = 256;
@@ -76,9 +77,10 @@ impl Extent {
                 && ballot.digest == digest
                 && ballot.regency.0 == 0
         });
-        match is_covered {
-            true => Ok(self.certificate.checks(view)?),
-            false => malformed,
+        if is_covered {
+            Ok(self.certificate.checks(view)?)
+        } else {
+            malformed
         }
     }
 }
@@ -321,17 +323,20 @@ pub struct Opened {
 
 impl Opened {
     /// Returns the unverified message, so that the caller can apply further checks first.
-    pub(crate) fn claim(&self) -> &Heard {
+    #[doc(hidden)]
+    pub fn claim(&self) -> &Heard {
         &self.heard
     }
 
     /// Returns the signatures that remain to be verified.
-    pub(crate) fn checks(&self) -> &[Check] {
+    #[doc(hidden)]
+    pub fn checks(&self) -> &[Check] {
         &self.checks
     }
 
     /// Removes the signatures that the caller has already verified.
-    pub(crate) fn skip(&mut self, mut is_known: impl FnMut(&Check) -> bool) {
+    #[doc(hidden)]
+    pub fn skip(&mut self, mut is_known: impl FnMut(&Check) -> bool) {
         self.checks.retain(|check| !is_known(check));
     }
 }
@@ -381,7 +386,8 @@ impl FrameChecker {
     }
 
     /// Like [`FrameChecker::convict`], for a message that is already decoded.
-    pub(crate) fn convict_message(&self, message: Message) -> Option<Fault> {
+    #[doc(hidden)]
+    pub fn convict_message(&self, message: Message) -> Option<Fault> {
         let Message::Order(fsm::Message::Propose(vote, payload)) = message else {
             return None;
         };
@@ -400,11 +406,8 @@ impl FrameChecker {
     }
 
     /// Like [`FrameChecker::hear`], for a message that is already decoded.
-    pub(crate) fn hear_message(
-        &self,
-        from: &MemberId,
-        message: Message,
-    ) -> Result<Heard, HearError> {
+    #[doc(hidden)]
+    pub fn hear_message(&self, from: &MemberId, message: Message) -> Result<Heard, HearError> {
         let opened = self.open_message(from, message)?;
         self.all_valid(&opened.checks)?;
         Ok(opened.heard)
@@ -422,14 +425,14 @@ impl FrameChecker {
                 }
                 let check = vote.check(&self.view).ok_or(HearError::BadSignature)?;
                 Ok(Opened {
-                    heard: Heard::Persist(Verified::vouch(vote)),
+                    heard: Heard::Persist(vouch(vote)),
                     checks: vec![check],
                 })
             }
             Message::Batch(bytes) => {
                 let chain = self.view.chain();
                 let (batch, checks) = CheckedBatch::decode(bytes, chain, &self.bounds)?;
-                let heard = Heard::Batch(Verified::vouch(batch));
+                let heard = Heard::Batch(vouch(batch));
                 Ok(Opened { heard, checks })
             }
             Message::Held(digests) => bounded(digests, "held").map(Heard::Held).map(plain),
@@ -448,7 +451,7 @@ impl FrameChecker {
             }
             Message::Certificate(certificate) => {
                 let checks = self.certificate_checks(&certificate)?;
-                let heard = Heard::Certificate(Verified::vouch(certificate));
+                let heard = Heard::Certificate(vouch(certificate));
                 Ok(Opened { heard, checks })
             }
             Message::Overlay(bytes) => Ok(plain(Heard::Overlay(bytes))),
@@ -458,7 +461,7 @@ impl FrameChecker {
                     return Err(HearError::Malformed { what: "key" });
                 }
                 let checks = key.checks(self.view.chain()).to_vec();
-                let heard = Heard::Key(Verified::vouch(*key));
+                let heard = Heard::Key(vouch(*key));
                 Ok(Opened { heard, checks })
             }
             Message::Beacon(freeze, part) if part.is_sized() => {
@@ -491,7 +494,7 @@ impl FrameChecker {
         is_sender.then_some(()).ok_or(HearError::NoSeat)?;
         let check = vote.check(&self.view).ok_or(HearError::BadSignature)?;
         Ok(Opened {
-            heard: Heard::Snapshot(Verified::vouch(vote)),
+            heard: Heard::Snapshot(vouch(vote)),
             checks: vec![check],
         })
     }
@@ -516,7 +519,7 @@ impl FrameChecker {
         if let Some((height, payload)) = brought {
             checks.extend(self.payload_checks(height, payload)?);
         }
-        let heard = Heard::Order(Verified::vouch(order));
+        let heard = Heard::Order(vouch(order));
         Ok(Opened { heard, checks })
     }
 
@@ -526,7 +529,7 @@ impl FrameChecker {
         certificate: Certificate,
     ) -> Result<Verified<Certificate>, HearError> {
         self.all_valid(&self.certificate_checks(&certificate)?)?;
-        Ok(Verified::vouch(certificate))
+        Ok(vouch(certificate))
     }
 
     fn certificate_checks(&self, certificate: &Certificate) -> Result<Vec<Check>, HearError> {
@@ -558,7 +561,7 @@ impl FrameChecker {
 
     fn extent(&self, extent: Extent) -> Result<Opened, HearError> {
         let checks = extent.checks(&self.view)?;
-        let heard = Heard::Extent(Verified::vouch(extent));
+        let heard = Heard::Extent(vouch(extent));
         Ok(Opened { heard, checks })
     }
 

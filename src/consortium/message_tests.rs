@@ -1,19 +1,22 @@
 //! Tests that a proposal for a control block is rejected on arrival if its body cannot be verified.
 
-use crate::blocks::body::Freeze;
-use crate::blocks::{Body, FORMAT_VERSION, Parameters, Proposal};
-use crate::committee::{
+use consortium_blocks::body::Freeze;
+use consortium_blocks::{Body, FORMAT_VERSION, Parameters, Proposal};
+use consortium_committee::{
     Ballot, Height, Kind, MemberId, Regency, Seat, SeatKey, View, ViewId, Vote,
 };
-use crate::consortium::{FrameChecker, Message};
-use crate::crypto::{Digest, Domain, SecretKey, Verifier};
-use crate::fsm;
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::{Digest, Domain};
+use consortium_fsm as fsm;
+
+use crate::{FrameChecker, Message};
 
 #[test]
 fn a_control_body_that_nobody_can_check_is_not_heard() {
     let world = Digest::of(Domain::Audit, b"w");
     let chain = Digest::of(Domain::Chain, b"test");
-    let secret = |i: u8| SecretKey::simulated([i + 1; 32], world);
+    let secret = |i: u8| simulated_key([i + 1; 32], world);
     let member = |i: u8| MemberId(Digest::of(Domain::Member, &[i]));
     let seats = (0..4).map(|i| SeatKey {
         member: member(i),
@@ -56,7 +59,7 @@ fn a_control_body_that_nobody_can_check_is_not_heard() {
         view,
         bounds: parameters.bounds(),
         ahead_max: parameters.ahead_max,
-        verifier: Verifier::simulated(world),
+        verifier: simulated_verifier(world),
     };
     let frame = Message::Order(fsm::Message::Propose(vote, payload)).to_bytes();
     assert!(frame_checker.hear(&member(index), &frame).is_err());

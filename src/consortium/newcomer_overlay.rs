@@ -9,21 +9,21 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use consortium_bootstrap::{Contact, Hint, PEERS_MAX};
+use consortium_committee::MemberId;
+use consortium_crypto::PublicKey;
+use consortium_machine::{Input, Machine, Outbox, Span, Time, To};
+use consortium_membership::{Notice, Overlay, OverlayInput, OverlayOutput};
 
 use super::hosted_overlay::HostedOverlay;
 use super::{Message, Options, PlugError};
-use crate::bootstrap::{Contact, Hint, PEERS_MAX};
-use crate::committee::MemberId;
-use crate::crypto::PublicKey;
-use crate::machine::{Input, Machine, Outbox, Span, Time, To};
-use crate::membership::{Notice, Overlay, OverlayInput, OverlayOutput};
 
 /// How often the overlay is asked for a sample of peers.
 const SAMPLE_EVERY: Span = Span::from_ms(2_000);
 
 /// An input from the driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Command {
+pub enum Command {
     /// A notice derived from the settings. Such notices arrive before the first membership list.
     Notice(Notice),
     /// The members of the newest view that the bootstrap has verified.
@@ -37,7 +37,7 @@ pub(crate) enum Command {
 
 /// The timers of a [`NewcomerOverlay`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Timer {
+pub enum Timer {
     /// One of the overlay's own timers.
     Overlay(u64),
     /// The next peer sample is due.
@@ -45,7 +45,7 @@ pub(crate) enum Timer {
 }
 
 /// A state machine that runs the gossip overlay during a bootstrap.
-pub(crate) struct NewcomerOverlay {
+pub struct NewcomerOverlay {
     hosted: HostedOverlay,
     members: Vec<(MemberId, PublicKey)>,
     connected: BTreeSet<MemberId>,
@@ -55,7 +55,7 @@ impl NewcomerOverlay {
     /// Creates the overlay that the replica will later use. Returns `None` if that overlay does
     /// nothing except broadcast. Such an overlay could not help the bootstrap to choose which peers
     /// to ask.
-    pub(crate) fn new(options: &Options) -> Result<Option<Self>, PlugError> {
+    pub fn new(options: &Options) -> Result<Option<Self>, PlugError> {
         let hosted = HostedOverlay::make(options)?;
         Ok((!hosted.offers().is_plain()).then(|| Self {
             hosted,
@@ -65,7 +65,7 @@ impl NewcomerOverlay {
     }
 
     /// Returns the overlay, for read-only queries.
-    pub(crate) fn overlay(&self) -> &dyn Overlay {
+    pub fn overlay(&self) -> &dyn Overlay {
         &*self.hosted.overlay
     }
 
@@ -95,9 +95,10 @@ impl NewcomerOverlay {
                 }
             }
             Command::Link(member, is_up) => {
-                match is_up {
-                    true => self.connected.insert(member),
-                    false => self.connected.remove(&member),
+                if is_up {
+                    self.connected.insert(member)
+                } else {
+                    self.connected.remove(&member)
                 };
                 return self.tell(now, OverlayInput::Reachable(member, is_up));
             }
@@ -111,9 +112,10 @@ impl NewcomerOverlay {
 
     /// Passes an input to the overlay, or drops it if the overlay has no membership list yet.
     fn tell(&mut self, now: Time, input: OverlayInput) -> Vec<OverlayOutput> {
-        match self.hosted.has_started() {
-            true => self.hosted.handle(now, input),
-            false => Vec::new(),
+        if self.hosted.has_started() {
+            self.hosted.handle(now, input)
+        } else {
+            Vec::new()
         }
     }
 }

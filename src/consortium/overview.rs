@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::{Height, MemberId, Regency};
+use consortium_consensus::Finality;
+
 use super::ledger::Snapshots;
 use super::{Consortium, FaultKind, LostSeats};
-use crate::committee::{Height, MemberId, Regency};
-use crate::consensus::Finality;
 
 /// The state of a replica, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]

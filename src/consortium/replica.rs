@@ -6,6 +6,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_blocks::body::Reconfiguration;
+use consortium_blocks::{CheckedBatch, Genesis, Header};
+use consortium_committee::{Certificate, Height, MemberId, Opening, Regency, View, Voter};
+use consortium_consensus::EngineInput;
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, PublicKey, SecretKey, Verified, Verifier};
+use consortium_fsm::{self as fsm, NormalState, Ordering, PaceOptions, Resumed};
+use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
+use consortium_membership::{List, OverlayInput, Roster};
+
 use super::Ledger;
 use super::blocks::apply::Chain;
 use super::blocks::certify::Seals;
@@ -27,14 +37,6 @@ use super::views::Handover;
 use super::views::committee_draw::Draw;
 use super::views::lost_seats::Vacancies;
 use super::wall_clock::WallClock;
-use crate::blocks::body::Reconfiguration;
-use crate::blocks::{CheckedBatch, Genesis, Header};
-use crate::committee::{Certificate, Height, MemberId, Opening, Regency, View, Voter};
-use crate::consensus::EngineInput;
-use crate::crypto::{Digest, PublicKey, SecretKey, Verified, Verifier};
-use crate::fsm::{self, NormalState, Ordering, PaceOptions, Resumed};
-use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
-use crate::membership::{List, OverlayInput, Roster};
 
 /// The configuration of a replica.
 #[derive(Clone, Debug)]
@@ -51,7 +53,7 @@ pub struct Options {
     pub overlay: String,
     /// The seed for all of the replica's randomness.
     pub seed: [u8; 32],
-    /// See [`crate::membership::OverlaySetup::first_counter`].
+    /// See [`consortium_membership::OverlaySetup::first_counter`].
     pub first_counter: u64,
     /// The timing parameters that decide when a leader is suspected, such as the limits of the
     /// progress timeout.
@@ -292,7 +294,8 @@ impl Consortium {
     }
 
     /// Returns the newest height that is both certified and applied.
-    pub(crate) fn certified(&self) -> Height {
+    #[doc(hidden)]
+    pub fn certified(&self) -> Height {
         let opening = self.view.opening().height;
         self.certificate()
             .map_or(opening, |held| held.ballot.height)
@@ -416,7 +419,7 @@ impl Consortium {
             fsm::Event::Decided(height, payload, _) => self.on_decided(height, &payload),
             fsm::Event::Ordered(_) => {}
             fsm::Event::Behind(certificate) => {
-                self.on_certificate(now, Verified::vouch(certificate), out);
+                self.on_certificate(now, vouch(certificate), out);
             }
             fsm::Event::Regency(regency, is_synchronised) => {
                 self.on_regency(regency, is_synchronised, out);

@@ -19,26 +19,29 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use consortium_blocks::{
+    BatchRef, Body, CheckedBatch, CheckpointRules, FORMAT_VERSION, Founder, Genesis, Group,
+    Parameters, Proposal, SignedGroup, Transaction, ViewRules,
+};
+use consortium_committee::{Certificate, Height, KeyProof, MemberId, Taken, ViewId, Voter};
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, SecretKey, Verified};
+use consortium_fsm::{self as fsm, PaceOptions};
+use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
+use consortium_membership::OverlayInput;
+use consortium_membership::register::{Register, Stage};
 
 use super::message::BeaconPart;
 use super::replica::Restored;
 use super::*;
-use crate::blocks::{
-    BatchRef, Body, CheckedBatch, CheckpointRules, FORMAT_VERSION, Founder, Genesis, Group,
-    Parameters, Proposal, SignedGroup, Transaction, ViewRules,
-};
-use crate::committee::{Certificate, Height, KeyProof, MemberId, Taken, ViewId, Voter};
-use crate::crypto::{Digest, SecretKey, Verified, Verifier};
-use crate::fsm::{self, PaceOptions};
-use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
-use crate::membership::OverlayInput;
-use crate::membership::register::{Register, Stage};
 
 const WORLD: Digest = Digest([7; 32]);
 
 fn secret(kind: u8, n: usize) -> SecretKey {
     let n = u8::try_from(n).expect("few members");
-    SecretKey::simulated([kind * 16 + n; 32], WORLD)
+    simulated_key([kind * 16 + n; 32], WORLD)
 }
 
 thread_local! {
@@ -96,7 +99,7 @@ fn options(n: usize) -> Options {
     Options {
         me: id(n),
         genesis: genesis(),
-        verifier: Verifier::simulated(WORLD),
+        verifier: simulated_verifier(WORLD),
         identity: secret(1, n),
         overlay: "full-gossip".into(),
         seed: [7; 32],
@@ -160,14 +163,14 @@ fn submission_signed(
         digest: signed.digest(),
         transactions,
     };
-    Verified::vouch((signed, group))
+    vouch((signed, group))
 }
 
 /// The batch of one group.
 fn checked(group: SignedGroup) -> Verified<CheckedBatch> {
     let groups = vec![group];
-    let bytes = crate::blocks::codec::encode(&crate::blocks::Batch { groups });
-    let (bounds, verifier) = (genesis().parameters.bounds(), Verifier::simulated(WORLD));
+    let bytes = consortium_blocks::codec::encode(&consortium_blocks::Batch { groups });
+    let (bounds, verifier) = (genesis().parameters.bounds(), simulated_verifier(WORLD));
     let batch = CheckedBatch::verify(bytes.into(), &genesis().chain(), &bounds, &verifier);
     batch.expect("a good batch")
 }
@@ -199,7 +202,7 @@ impl serve::Archive for Kept<'_> {
             let Record::Batch(bytes) = record else {
                 return None;
             };
-            let named = Digest::of(crate::crypto::Domain::Batch, bytes);
+            let named = Digest::of(consortium_crypto::Domain::Batch, bytes);
             (named == *digest).then(|| bytes.clone())
         })
     }
@@ -284,7 +287,7 @@ impl Bench {
                 Output::Save(record) => self.records[n].push(record),
                 Output::Send { to, message } => {
                     if let Message::Batch(bytes) = &message {
-                        let digest = Digest::of(crate::crypto::Domain::Batch, bytes);
+                        let digest = Digest::of(consortium_crypto::Domain::Batch, bytes);
                         self.spread[n].insert(digest);
                     }
                     let to = |other: &usize| match to {
@@ -405,7 +408,7 @@ impl Bench {
         let (Some((censor, origin)), Message::Batch(bytes)) = (self.censor, message) else {
             return false;
         };
-        let digest = Digest::of(crate::crypto::Domain::Batch, bytes);
+        let digest = Digest::of(consortium_crypto::Domain::Batch, bytes);
         if from == origin {
             self.censored.insert(digest);
         }
@@ -681,7 +684,7 @@ fn is_kept_for(height: Height) -> bool {
     let mut restored = fresh(0);
     let payload = fsm::Payload { digest, bytes };
     restored.payloads.push((height, payload));
-    restored.batches.push(Verified::vouch(over));
+    restored.batches.push(vouch(over));
     let replica = Consortium::new(options(0), restored, Time(0)).expect("a view");
     replica.pool.get(&named).is_some()
 }
@@ -722,7 +725,7 @@ fn every_certificate_above_what_is_applied_is_kept_until_it_is_reached() {
         let Record::Certificate(certificate) = record else {
             return None;
         };
-        Some(Verified::vouch(certificate.clone()))
+        Some(vouch(certificate.clone()))
     });
     let held: Vec<Verified<Certificate>> = held.collect();
     assert_eq!(held.len(), 2);
@@ -819,7 +822,7 @@ fn a_batch_that_a_proposal_waits_for_is_taken_after_the_leader_changed() {
     let mut out = Outbox::new();
     let proposal = (Height(2), Digest::ZERO);
     replica.await_batches(Time(0), proposal, vec![digest], &mut out);
-    let regency = fsm::Event::Regency(crate::committee::Regency(1), true);
+    let regency = fsm::Event::Regency(consortium_committee::Regency(1), true);
     replica.on_event(Time(0), regency, &mut out);
     let message = Heard::Batch(batch);
     let from = id(0);
@@ -864,9 +867,10 @@ fn batches_beyond_what_a_new_leader_is_given_at_once_are_committed_too() {
     };
     // The log of the origin has more than one answer carries.
     let mut bench = Bench::new(|n| Restored {
-        batches: match n == origin {
-            true => all.iter().map(batch).collect(),
-            false => Vec::new(),
+        batches: if n == origin {
+            all.iter().map(batch).collect()
+        } else {
+            Vec::new()
         },
         ..fresh(n)
     });
@@ -912,7 +916,7 @@ fn a_logged_batch_that_executed_is_not_taken_up_again() {
     ] {
         let restored = Restored {
             ledger,
-            batches: vec![Verified::vouch(batch.clone())],
+            batches: vec![vouch(batch.clone())],
             ..fresh(0)
         };
         let replica = Consortium::new(options(0), restored, Time(0)).expect("a view");
@@ -925,9 +929,10 @@ fn own_batches_are_spread_again_in_turn_and_the_oldest_keep_nobody_waiting() {
     let follower = Bench::new(fresh).follower();
     let logged = |sequence| checked(large(sequence).into_inner().0);
     let mut bench = Bench::new(|n| Restored {
-        batches: match n == follower {
-            true => (1..=20).map(logged).collect(),
-            false => Vec::new(),
+        batches: if n == follower {
+            (1..=20).map(logged).collect()
+        } else {
+            Vec::new()
         },
         ..fresh(n)
     });

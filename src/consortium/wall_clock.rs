@@ -3,10 +3,11 @@
 //! Timers never use the wall clock, so it may jump in either direction. A proposal that may already
 //! have been decided is never checked against the clock, so the clock cannot affect safety.
 
+use consortium_committee::{Height, MemberId};
+use consortium_machine::{Span, Time};
+
 use super::ledger::TIMESTAMP_US_MAX;
 use super::replica::Consortium;
-use crate::committee::{Height, MemberId};
-use crate::machine::{Span, Time};
 
 /// How far a leader's clock may be ahead of ours before we refuse to vote for its new proposals.
 pub const SKEW_MAX: Span = Span::from_ms(600_000);

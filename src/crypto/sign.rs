@@ -123,7 +123,8 @@ impl SignBytes {
 
     /// Starts a statement by which a client agrees that the ledger may register a name for its key.
     /// This statement has its own domain tag.
-    pub(crate) fn of_client(chain: &Digest) -> Self {
+    #[doc(hidden)]
+    pub fn of_client(chain: &Digest) -> Self {
         Self::open(b"consort/client\0\0", chain)
     }
 

@@ -24,6 +24,7 @@ pub(super) fn add(bytes: u64) {
 }
 
 /// Returns the number of bytes hashed since the process started.
-pub(crate) fn hashed_bytes() -> u64 {
+#[doc(hidden)]
+pub fn hashed_bytes() -> u64 {
     HASHED.load(Ordering::Relaxed)
 }

@@ -12,7 +12,7 @@ use rand::{SeedableRng, rngs::ChaCha12Rng};
 use super::keys::simulated_signature;
 use super::{Digest, Domain, Hasher, PublicKey, SignBytes, Signature};
 
-/// A value whose signatures have been verified. Only code in this crate can create one.
+/// A value whose signatures have been verified. Only the crates of this workspace can create one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified<T>(T);
 

@@ -8,6 +8,9 @@
 //!
 //! The `regency` module describes the protocol and decides which event triggers which action.
 
+use consortium_committee::{Regency, Voter};
+use consortium_machine::Span;
+use consortium_machine::mutants::{self, Mutant};
 use statig::prelude::*;
 
 use super::core::Scene;
@@ -16,9 +19,6 @@ use super::regency::{RegencyChange, State, Watch};
 use super::slow_leader::Step;
 use super::sync::settle;
 use super::{Event as Told, Timer};
-use crate::committee::{Regency, Voter};
-use crate::machine::Span;
-use crate::mutants::{self, Mutant};
 
 /// How many timeout periods a complaint about censorship or a slow leader lasts. During this time
 /// we keep asking for a new leader even if blocks are being ordered. That gives the other committee
@@ -208,9 +208,10 @@ impl RegencyChange {
     /// Joins a leader change that f + 1 committee members want. At least one of them is correct, so
     /// faulty members cannot start a change alone.
     pub(super) fn join(&mut self, context: &mut Scene<'_>) {
-        let f1 = match mutants::is(Mutant::EagerJoin) {
-            true => 1,
-            false => context.core.view.sizes().f + 1,
+        let f1 = if mutants::is(Mutant::EagerJoin) {
+            1
+        } else {
+            context.core.view.sizes().f + 1
         };
         let joined = self.stops.wanted_by(f1, None, context.now);
         let is_new = joined > context.core.asked.max(context.core.regency);

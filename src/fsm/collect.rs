@@ -17,10 +17,13 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::{
+    Certificate, Claim, Height, Lock, Regency, Seat, StopData, View, Voter,
+};
+
 use super::core::Core;
 use super::message::{Message, Sync};
 use super::sync::{is_proved, needed};
-use crate::committee::{Certificate, Claim, Height, Lock, Regency, Seat, StopData, View, Voter};
 
 /// The latest leader-change report (STOP-DATA) from each committee member, with its certificates.
 #[derive(Debug, Default)]

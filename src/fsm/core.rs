@@ -10,16 +10,17 @@
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::evidence::Evidence;
+use consortium_committee::{Certificate, Height, Regency, Seat, View, Vote, Voter, VoterRecord};
+use consortium_crypto::Digest;
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Outbox, Span, Time, To};
+
 use super::instance::Instance;
 use super::message::{Message, Payload, Status, Sync};
 use super::presence::Presence;
 use super::rollback_check::Recall;
 use super::{Event, Options, Ordering, Record, Resumed};
-use crate::blocks::evidence::Evidence;
-use crate::committee::{Certificate, Height, Regency, Seat, View, Vote, Voter, VoterRecord};
-use crate::crypto::Digest;
-use crate::machine::{Outbox, Span, Time, To};
-use crate::mutants::{self, Mutant};
 
 /// The shared consensus state of one member.
 #[derive(Debug)]

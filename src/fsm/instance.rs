@@ -9,12 +9,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_committee::{Certificate, Lock, Regency, Seat, SeatSet, View, Vote};
+use consortium_crypto::{Digest, Verified};
+use consortium_machine::Time;
+use consortium_machine::mutants::{self, Mutant};
 
 use super::message::Payload;
-use crate::committee::{Certificate, Lock, Regency, Seat, SeatSet, View, Vote};
-use crate::crypto::{Digest, Verified};
-use crate::machine::Time;
-use crate::mutants::{self, Mutant};
 
 /// The maximum number of payloads held for one height. There can be several, because each leader
 /// may propose a different one. At the limit, the oldest payload is evicted unless it is currently
@@ -168,9 +168,10 @@ impl Instance {
 
     /// Returns a WRITE certificate for `regency` if a quorum has voted for one digest.
     pub(super) fn written(&self, view: &View, regency: Regency) -> Option<Verified<Certificate>> {
-        let need = match mutants::is(Mutant::BlindAccept) {
-            true => 1,
-            false => view.sizes().q,
+        let need = if mutants::is(Mutant::BlindAccept) {
+            1
+        } else {
+            view.sizes().q
         };
         let of_regency = self.writes.values();
         let of_regency = of_regency

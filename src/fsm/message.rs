@@ -4,14 +4,13 @@
 //! verifies them before it passes the message to the protocol as [`Heard`].
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-
-use crate::committee::{
+use consortium_committee::{
     CLAIMS_MAX, Certificate, CertificateError, Height, Kind, Regency, Seat, StopData, View, ViewId,
     Vote,
 };
-use crate::crypto::{Check, Digest, Verified};
-use crate::mutants::{self, Mutant};
+use consortium_crypto::{Check, Digest, Verified};
+use consortium_machine::mutants::{self, Mutant};
+use serde::{Deserialize, Serialize};
 
 /// The maximum number of certificates in a leader-change message (STOP-DATA or SYNC).
 pub(super) const PROOFS_MAX: usize = 2 * CLAIMS_MAX;

@@ -62,14 +62,15 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::{Height, Kind, Seat};
+use consortium_crypto::Digest;
+use consortium_crypto::internal::vouch;
+use consortium_machine::{Span, Time};
 use statig::prelude::*;
 
 use super::Role;
 use super::core::Scene;
 use super::message::{Heard, Message, Payload, Status};
-use crate::committee::{Height, Kind, Seat};
-use crate::crypto::{Digest, Verified};
-use crate::machine::{Span, Time};
 
 /// An input to the `normal` machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -321,10 +322,10 @@ impl Normal {
         }
         match &*heard {
             Message::Propose(vote, payload) => {
-                context.on_propose(Verified::vouch(*vote), payload.clone());
+                context.on_propose(vouch(*vote), payload.clone());
             }
             Message::Vote(vote) => {
-                let vote = Verified::vouch(*vote);
+                let vote = vouch(*vote);
                 match vote.ballot.kind {
                     Kind::Write => context.on_write(vote),
                     Kind::Accept => context.on_accept(vote),
@@ -405,7 +406,8 @@ impl Normal {
 
 impl State {
     /// Returns whether a member in this state votes.
-    pub(crate) fn votes(&self) -> bool {
+    #[doc(hidden)]
+    pub fn votes(&self) -> bool {
         matches!(
             self,
             State::Follower {} | State::Leader {} | State::Checkpointing {}
@@ -422,7 +424,8 @@ impl State {
     }
 
     /// Returns the name of the state, as shown in `status`.
-    pub(crate) fn name(&self) -> &'static str {
+    #[doc(hidden)]
+    pub fn name(&self) -> &'static str {
         match self {
             State::Initial {} => "initial",
             State::Recovering {} => "recovering",

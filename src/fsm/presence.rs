@@ -9,9 +9,10 @@
 
 use std::collections::BTreeSet;
 
+use consortium_committee::Seat;
+use consortium_machine::Time;
+
 use super::message::{Message, Recall};
-use crate::committee::Seat;
-use crate::machine::Time;
 
 /// The committee members that can vote and those that are disconnected.
 #[derive(Debug)]

@@ -16,8 +16,8 @@
 
 use std::collections::VecDeque;
 
-use crate::machine::{Span, Time};
-use crate::mutants::{self, Mutant};
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Span, Time};
 
 /// The number of latency measurements (laps) that are remembered. Each is the time between two
 /// consecutive decisions.
@@ -206,14 +206,16 @@ impl ProgressTimeout {
     }
 
     fn set(&mut self, now: Time, us: u64) {
-        let most = match mutants::is(Mutant::FlatTimeout) {
-            true => self.timeout,
-            false => self.options.most,
+        let most = if mutants::is(Mutant::FlatTimeout) {
+            self.timeout
+        } else {
+            self.options.most
         };
         let may_fall = now >= self.doubted_until && !mutants::is(Mutant::TrustLost);
-        let least = match may_fall {
-            true => self.options.least,
-            false => self.timeout,
+        let least = if may_fall {
+            self.options.least
+        } else {
+            self.timeout
         };
         self.timeout = Span(us.clamp(least.0, most.0.max(least.0)));
         self.set_at = now;

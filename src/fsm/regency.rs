@@ -63,6 +63,8 @@
     reason = "in statig, `_ => Super` passes an event to the superstate"
 )]
 
+use consortium_committee::{Certificate, Regency, Seat, StopData, View};
+use consortium_machine::{Span, Time};
 use statig::prelude::*;
 
 use super::Options;
@@ -72,8 +74,6 @@ use super::message::Sync;
 use super::progress_timeout::ProgressTimeout;
 use super::slow_leader::SlowLeaderGuard;
 use super::stops::Stops;
-use crate::committee::{Certificate, Regency, Seat, StopData, View};
-use crate::machine::{Span, Time};
 
 /// An input to the `regency` machine.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,13 +7,15 @@
 //! A retransmitted vote is identical to the original, so it makes no new promise. Responses to a
 //! status are limited in count and size.
 
+use consortium_committee::{Height, Lock, Regency, Seat, Vote};
+use consortium_crypto::Digest;
+use consortium_crypto::internal::vouch;
+use consortium_machine::Span;
+
 use super::Timer;
 use super::core::Scene;
 use super::instance::Instance;
 use super::message::{Message, Payload, Status};
-use crate::committee::{Height, Lock, Regency, Seat, Vote};
-use crate::crypto::{Digest, Verified};
-use crate::machine::Span;
 
 /// An idle member announces its status once in this many resend periods.
 const REST_FACTOR: u64 = 16;
@@ -50,7 +52,7 @@ impl Scene<'_> {
             if let Some(Ok((_, vote))) = written.map(|w| voter.write(regency, height, w.digest)) {
                 instance.write(vote);
             }
-            if let Some(Ok((_, vote))) = lock.map(|lock| voter.accept(&Verified::vouch(lock))) {
+            if let Some(Ok((_, vote))) = lock.map(|lock| voter.accept(&vouch(lock))) {
                 instance.accept(vote);
             }
         }

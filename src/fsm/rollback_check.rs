@@ -16,16 +16,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_blocks::evidence::{Evidence, forgets};
+use consortium_committee::{
+    Height, Kind, Lapse, Memory, Promised, Seat, StopData, Vote, Voter, VoterRecord,
+};
+use consortium_crypto::Digest;
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Outbox, Span, Time};
+
 use super::core::{Core, Scene};
 use super::instance::Instance;
 use super::message::{HELD_VOTES_MAX, Held, Message, Recall as Said};
-use crate::blocks::evidence::{Evidence, forgets};
-use crate::committee::{
-    Height, Kind, Lapse, Memory, Promised, Seat, StopData, Vote, Voter, VoterRecord,
-};
-use crate::crypto::Digest;
-use crate::machine::{Outbox, Span, Time};
-use crate::mutants::{self, Mutant};
 
 /// The state of our own rollback check. It also keeps other members' signed statements, so that we
 /// can answer their checks.
@@ -186,9 +187,10 @@ impl Core {
         }
         let was_cleared = self.is_cleared();
         self.recall.answered.insert(holder);
-        match self.is_cleared() && !was_cleared {
-            true => Verdict::Cleared,
-            false => Verdict::Same,
+        if self.is_cleared() && !was_cleared {
+            Verdict::Cleared
+        } else {
+            Verdict::Same
         }
     }
 

@@ -10,8 +10,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::committee::Regency;
-use crate::machine::{Span, Time};
+use consortium_committee::Regency;
+use consortium_machine::{Span, Time};
 
 /// A leader must reach this percentage of the best recent throughput.
 const SHARE_PERCENT: u64 = 80;

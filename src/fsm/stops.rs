@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::committee::{Regency, Seat};
-use crate::machine::{Span, Time};
+use consortium_committee::{Regency, Seat};
+use consortium_machine::{Span, Time};
 
 /// The lifetime of a STOP, in retransmission periods.
 const LIFE: u64 = 8;

@@ -16,10 +16,11 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::{Certificate, Claim, Height, Kind, StopData, View};
+use consortium_crypto::Digest;
+use consortium_machine::mutants::{self, Mutant};
+
 use super::message::Sync;
-use crate::committee::{Certificate, Claim, Height, Kind, StopData, View};
-use crate::crypto::Digest;
-use crate::mutants::{self, Mutant};
 
 /// The starting state of a leader term.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,9 +62,10 @@ pub(super) fn settle(sync: &Sync, view: &View) -> Result<Settled, SyncError> {
     for claim in sync.set.iter().flat_map(|data| &data.claims) {
         by_height.entry(claim.height).or_default().push(claim);
     }
-    let floor = match mutants::is(Mutant::DecisionProvesBelow) {
-        true => decided_below(&by_height).max(floor),
-        false => floor,
+    let floor = if mutants::is(Mutant::DecisionProvesBelow) {
+        decided_below(&by_height).max(floor)
+    } else {
+        floor
     };
     let mut bound = BTreeMap::new();
     for (height, claims) in by_height {
@@ -173,9 +175,10 @@ fn bind(claims: &[&Claim], proofs: &[Certificate]) -> Result<Digest, SyncError> 
 fn must_be_proved(claim: &Claim, claims: &[&Claim]) -> bool {
     let locks = claims.iter().filter(|c| !c.is_decided);
     let regencies = locks.map(|c| c.lock.regency);
-    let highest = match mutants::is(Mutant::LowestLock) {
-        true => regencies.min(),
-        false => regencies.max(),
+    let highest = if mutants::is(Mutant::LowestLock) {
+        regencies.min()
+    } else {
+        regencies.max()
     };
     claim.is_decided || Some(claim.lock.regency) == highest
 }

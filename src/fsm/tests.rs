@@ -10,13 +10,16 @@ mod views;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use consortium_committee::{Kind, MemberId, SeatKey, ViewId};
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Domain, SecretKey, Verified};
+use consortium_machine::{Output, To};
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng};
 
 use super::*;
-use crate::committee::{Kind, MemberId, SeatKey, ViewId};
-use crate::crypto::{Domain, SecretKey, Verified, Verifier};
-use crate::machine::{Output, To};
 
 fn options() -> Options {
     let pace = PaceOptions {
@@ -33,7 +36,7 @@ fn options() -> Options {
 }
 
 fn secret(i: usize) -> SecretKey {
-    SecretKey::simulated(
+    simulated_key(
         [u8::try_from(i).expect("small") + 1; 32],
         Digest::of(Domain::Audit, b"w"),
     )
@@ -229,8 +232,8 @@ impl World {
             }
             let seat = Seat(u16::try_from(from).expect("small"));
             let checks = message.checks(&self.view, seat).expect("well-formed");
-            assert!(Verifier::simulated(Digest::of(Domain::Audit, b"w")).all_valid(&checks));
-            let message = Verified::vouch(message);
+            assert!(simulated_verifier(Digest::of(Domain::Audit, b"w")).all_valid(&checks));
+            let message = vouch(message);
             self.input(
                 to,
                 Input::Message {
@@ -479,7 +482,7 @@ fn a_vote_from_far_ahead_neither_hides_a_true_regency_nor_keeps_a_member_awake()
         let signed = voter.map(|mut v| v.write(Regency(regency), Height(1), Digest::ZERO));
         let (_, vote) = signed.expect("a seat").expect("a fresh voter signs");
         let from = Seat(u16::try_from(from).expect("small"));
-        let message = Verified::vouch(Message::Vote(vote.into_inner()));
+        let message = vouch(Message::Vote(vote.into_inner()));
         let mut out = Outbox::new();
         world.nodes[0].handle(world.now, Input::Message { from, message }, &mut out);
         let asks = |output: &Output<Ordering>| {
@@ -501,12 +504,12 @@ fn a_vote_from_far_ahead_neither_hides_a_true_regency_nor_keeps_a_member_awake()
 
 fn votes_of(
     view: &View,
-    kind: crate::committee::Kind,
+    kind: consortium_committee::Kind,
     regency: Regency,
     height: Height,
     digest: Digest,
 ) -> Certificate {
-    use crate::committee::Ballot;
+    use consortium_committee::Ballot;
     let ballot = Ballot {
         kind,
         view: view.id(),
@@ -518,7 +521,7 @@ fn votes_of(
         .map(|i| {
             let signature = secret(i).sign(&ballot.sign_bytes(view.chain()));
             let seat = Seat(u16::try_from(i).expect("small"));
-            Verified::vouch(Vote {
+            vouch(Vote {
                 ballot,
                 seat,
                 signature,
@@ -531,7 +534,7 @@ fn votes_of(
 
 #[test]
 fn a_decision_of_a_later_regency_does_not_stop_a_member_from_joining_it() {
-    use crate::committee::Kind;
+    use consortium_committee::Kind;
     let mut world = World::new(4, 1);
     for _ in 0..60 {
         world.step();
@@ -550,7 +553,7 @@ fn a_decision_of_a_later_regency_does_not_stop_a_member_from_joining_it() {
         world.nodes[lagging].state(),
         "follower" | "leader"
     ));
-    let heard = |message| Verified::vouch(message);
+    let heard = |message| vouch(message);
     world.input(
         lagging,
         Input::Message {
@@ -577,7 +580,7 @@ fn a_decision_of_a_later_regency_does_not_stop_a_member_from_joining_it() {
 
 #[test]
 fn a_vote_of_one_seat_for_a_height_that_nobody_proposed_changes_no_regency() {
-    use crate::committee::{Ballot, Kind};
+    use consortium_committee::{Ballot, Kind};
     let mut world = World::new(4, 1);
     world.run_until(Height(3));
     while !world.wires.is_empty() {

@@ -36,12 +36,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_blocks::body::NextSeat;
+use consortium_blocks::{Call, NextKey};
+use consortium_committee::{Height, KeyProof, MemberId, Seat, Sizes, View};
+use consortium_machine::mutants::{self, Mutant};
 use statig::prelude::*;
-
-use crate::blocks::body::NextSeat;
-use crate::blocks::{Call, NextKey};
-use crate::committee::{Height, KeyProof, MemberId, Seat, Sizes, View};
-use crate::mutants::{self, Mutant};
 
 /// A request for fresh consensus keys, made by the block that announces the next committee.
 #[derive(Clone, Debug, PartialEq, Eq)]

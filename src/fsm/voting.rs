@@ -11,13 +11,14 @@
 //! - We send ACCEPT only after the WRITE certificate is durable as our lock.
 //! - We count votes only for heights within a bounded window ahead of the decided blocks.
 
+use consortium_committee::{Certificate, Height, Kind, Vote, VoterRecord};
+use consortium_crypto::{Digest, Verified};
+use consortium_machine::mutants::{self, Mutant};
+
 use super::core::Scene;
 use super::instance::{Counted, Decided, Instance};
 use super::message::{Message, Payload};
 use super::{Event, Record};
-use crate::committee::{Certificate, Height, Kind, Vote, VoterRecord};
-use crate::crypto::{Digest, Verified};
-use crate::mutants::{self, Mutant};
 
 impl Scene<'_> {
     /// Returns the instance for `height`, and records the time of its first activity.

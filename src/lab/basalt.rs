@@ -4,13 +4,14 @@
 //! The reference figures come from basalt-sim, the simulator of the BASALT paper (Auvolat et al.,
 //! 2023).
 
+use consortium_membership::basalt;
+use consortium_membership::brahms::pushes_for;
+
 use super::brahms::{Attack, Pushes, large, with_tickets};
 use super::{Bench, Chart, Experiment, Target};
-use crate::membership::basalt;
-use crate::membership::brahms::pushes_for;
 
 /// The experiments of `lab basalt`.
-pub(crate) static EXPERIMENTS: &[Experiment] = &[Experiment {
+pub static EXPERIMENTS: &[Experiment] = &[Experiment {
     number: 18,
     title: "BASALT and Brahms under a flood, and BASALT with 100,000 members",
     run: flood,

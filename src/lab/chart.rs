@@ -26,9 +26,9 @@ const LEGEND_COLUMNS: usize = 3;
 
 /// A line chart whose vertical axis starts at zero.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Chart {
+pub struct Chart {
     /// The base name of the chart's files, for example `swim-load`.
-    pub(crate) name: &'static str,
+    pub name: &'static str,
     title: String,
     x: &'static str,
     y: &'static str,
@@ -64,12 +64,12 @@ impl Chart {
     }
 
     /// Returns the column headings for [`Chart::rows`].
-    pub(crate) fn heads(&self) -> [&'static str; 3] {
+    pub fn heads(&self) -> [&'static str; 3] {
         ["line", self.x, self.y]
     }
 
     /// Returns one row per point.
-    pub(crate) fn rows(&self) -> Vec<Vec<String>> {
+    pub fn rows(&self) -> Vec<Vec<String>> {
         let mut rows = Vec::new();
         for (name, points) in &self.lines {
             let row = |(x, y): &(f64, f64)| vec![name.clone(), number(*x), number(*y)];
@@ -79,7 +79,7 @@ impl Chart {
     }
 
     /// Renders the chart as SVG.
-    pub(crate) fn svg(&self) -> Result<String, DrawError> {
+    pub fn svg(&self) -> Result<String, DrawError> {
         let mut svg = String::new();
         self.draw(SVGBackend::with_string(&mut svg, (640, 400)))?;
         Ok(svg)
@@ -105,9 +105,12 @@ impl Chart {
             .x_label_area_size(42)
             .y_label_area_size(64)
             .build_cartesian_2d(left..right, 0.0..top)?;
-        let x_label = |x: &f64| match self.is_logarithmic {
-            true => number(10_f64.powf(*x).round()),
-            false => number(*x),
+        let x_label = |x: &f64| {
+            if self.is_logarithmic {
+                number(10_f64.powf(*x).round())
+            } else {
+                number(*x)
+            }
         };
         chart
             .configure_mesh()

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 /// The range in which a measurement is expected to lie.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Target {
+pub enum Target {
     /// No expectation: the value is only reported.
     None,
     /// At most this value.
@@ -49,7 +49,7 @@ impl fmt::Display for Target {
 
 /// A row in the table of results.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct Figure {
+pub struct Figure {
     /// The number of the experiment.
     pub(crate) experiment: u32,
     /// What was measured, with its unit and the number of members.
@@ -66,8 +66,7 @@ pub(crate) struct Figure {
 
 impl Figure {
     /// The column headings for [`Figure::cells`].
-    pub(crate) const HEADS: [&str; 6] =
-        ["experiment", "figure", "ours", "paper", "target", "verdict"];
+    pub const HEADS: [&str; 6] = ["experiment", "figure", "ours", "paper", "target", "verdict"];
 
     pub(super) fn new(experiment: u32, what: String, ours: f64, paper: &str, to: Target) -> Self {
         Self {
@@ -81,7 +80,7 @@ impl Figure {
     }
 
     /// Returns the cells of this row for a table or CSV.
-    pub(crate) fn cells(&self) -> Vec<String> {
+    pub fn cells(&self) -> Vec<String> {
         let verdict = self.met.map(|is_met| if is_met { "met" } else { "MISSED" });
         vec![
             self.experiment.to_string(),
@@ -99,9 +98,10 @@ impl Figure {
 pub(super) fn number(value: f64) -> String {
     let decimals = (3.0 - value.abs().log10().floor()).clamp(0.0, 9.0) as usize;
     let text = format!("{value:.decimals$}");
-    match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text,
+    if text.contains('.') {
+        text.trim_end_matches('0').trim_end_matches('.').to_owned()
+    } else {
+        text
     }
 }
 

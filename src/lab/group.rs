@@ -4,10 +4,12 @@
 
 use std::sync::Arc;
 
-use crate::committee::MemberId;
-use crate::crypto::{Digest, Domain, SecretKey, Verifier};
-use crate::membership::OverlaySetup;
-use crate::membership::directory::{Directory, Place};
+use consortium_committee::MemberId;
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::{Digest, Domain, SecretKey, Verifier};
+use consortium_membership::OverlaySetup;
+use consortium_membership::directory::{Directory, Place};
 
 /// The signature scheme of a simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +36,7 @@ impl Group {
         let secret = |i: usize| {
             let seed = digest([seed, i as u64, u64::MAX]).0;
             match scheme {
-                Scheme::Simulated => SecretKey::simulated(seed, chain),
+                Scheme::Simulated => simulated_key(seed, chain),
                 Scheme::Ed25519 => SecretKey::from_seed(seed),
             }
         };
@@ -47,7 +49,7 @@ impl Group {
             directory: Arc::new(directory),
             chain,
             verifier: match scheme {
-                Scheme::Simulated => Verifier::simulated(chain),
+                Scheme::Simulated => simulated_verifier(chain),
                 Scheme::Ed25519 => Verifier::ed25519(),
             },
         }

@@ -14,13 +14,13 @@ use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_machine::{Span, Time};
+use consortium_membership::directory::{Directory, Place};
+use consortium_membership::{DATAGRAM_BYTES_MAX, Overlay, OverlayInput, OverlayOutput};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::Group;
-use crate::machine::{Span, Time};
-use crate::membership::directory::{Directory, Place};
-use crate::membership::{DATAGRAM_BYTES_MAX, Overlay, OverlayInput, OverlayOutput};
 
 /// The network's delay and loss.
 #[derive(Clone, Copy, Debug)]
@@ -253,18 +253,20 @@ impl<O: Overlay> World<O> {
         let links = &self.links;
         let machine = &self.members[from].machine;
         let is_datagram = bytes.len() <= DATAGRAM_BYTES_MAX && machine.is_datagram(bytes);
-        let loss = match is_datagram {
-            true => links.datagram_loss,
-            false => links.link_loss,
+        let loss = if is_datagram {
+            links.datagram_loss
+        } else {
+            links.link_loss
         };
         if (links.is_cut)(from, to) || (loss > 0.0 && self.rng.random_bool(loss)) {
             return;
         }
         let (delays, pair) = (links.delay.0.0..=links.delay.1.0, from.min(to) as u64);
         let pair = self.seed ^ (pair << 32 | from.max(to) as u64);
-        let delay = Span(match is_datagram {
-            true => self.rng.random_range(delays),
-            false => Xoshiro256PlusPlus::seed_from_u64(pair).random_range(delays),
+        let delay = Span(if is_datagram {
+            self.rng.random_range(delays)
+        } else {
+            Xoshiro256PlusPlus::seed_from_u64(pair).random_range(delays)
         });
         let event = Event::Message(from as Place, bytes.clone());
         self.agenda.push(self.free_at(from) + delay, to, event);

@@ -3,7 +3,7 @@
 //! It uses the generic cell rate algorithm (ITU-T I.371), which needs one timestamp per limit. Over
 //! any interval, it admits at most the rate for that interval plus one burst.
 
-use crate::machine::{Span, Time};
+use consortium_machine::{Span, Time};
 
 /// A rate limit. Up to four seconds' worth may be used at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,8 +3,9 @@
 //!
 //! A parameter is rejected if it is repeated, unknown to the overlay, or out of range.
 
+use consortium_crypto::{Digest, SecretKey, Verifier};
+
 use super::{Overlay, OverlayPlugin, OverlayRegistryError, OverlaySetup, overlays};
-use crate::crypto::{Digest, SecretKey, Verifier};
 
 /// A registered overlay and the parameters chosen for it.
 #[derive(Clone, Debug)]
@@ -49,9 +50,10 @@ impl<'a> OverlayChoice<'a> {
         for (name, value) in &self.parameters {
             let Some(parameter) = known.iter().find(|parameter| parameter.name == *name) else {
                 let names: Vec<_> = known.iter().map(|parameter| parameter.name).collect();
-                return Err(self.refusal(match names.is_empty() {
-                    true => format!("it has no parameters, so remove {name:?}"),
-                    false => format!("unknown parameter {name:?}; known: {}", names.join(", ")),
+                return Err(self.refusal(if names.is_empty() {
+                    format!("it has no parameters, so remove {name:?}")
+                } else {
+                    format!("unknown parameter {name:?}; known: {}", names.join(", "))
                 }));
             };
             let range = &parameter.range;

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::consensus::{Engine, Finality};
+use consortium_consensus::{Engine, Finality};
 
 /// Whether correct members can hold different lists at one height.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,15 +3,15 @@
 //! Members are numbered in order of id. Overlays refer to members by that index, which lets
 //! thousands of simulated overlays share one copy of the list.
 
-use crate::committee::MemberId;
-use crate::crypto::PublicKey;
+use consortium_committee::MemberId;
+use consortium_crypto::PublicKey;
 
 /// A member's index in a [`Directory`]. It is valid only for that directory.
-pub(crate) type Place = u32;
+pub type Place = u32;
 
 /// Members sorted by id. Each id is unique and is the digest of its key.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Directory {
+pub struct Directory {
     members: Vec<(MemberId, PublicKey)>,
     /// An index for fast lookups by id. The id space is split into as many equal ranges as there
     /// are members. This table holds the position of the first member in each range, and finally
@@ -21,7 +21,7 @@ pub(crate) struct Directory {
 
 impl Directory {
     /// Builds a directory, dropping duplicates and any entry whose id does not match its key.
-    pub(crate) fn new(mut members: Vec<(MemberId, PublicKey)>) -> Self {
+    pub fn new(mut members: Vec<(MemberId, PublicKey)>) -> Self {
         members.retain(|(id, key)| MemberId::of(key) == *id);
         members.sort_unstable();
         members.dedup();
@@ -32,12 +32,12 @@ impl Directory {
     }
 
     /// Returns the number of members.
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         self.members.len()
     }
 
     /// Returns the index of the member `id`, or `None` if it is not in this directory.
-    pub(crate) fn place(&self, id: &MemberId) -> Option<Place> {
+    pub fn place(&self, id: &MemberId) -> Option<Place> {
         let place = self.below(id);
         let is_listed = self.members.get(place).is_some_and(|(at, _)| at == id);
         is_listed.then_some(place as Place)
@@ -45,7 +45,7 @@ impl Directory {
 
     /// Returns the number of members whose id is lower than `id`. `id` itself need not be in this
     /// directory.
-    pub(crate) fn below(&self, id: &MemberId) -> usize {
+    pub fn below(&self, id: &MemberId) -> usize {
         let part = part(id, self.len());
         let Some(&[first, end]) = self.parts.get(part..part + 2) else {
             return 0; // the directory is empty
@@ -55,12 +55,12 @@ impl Directory {
     }
 
     /// Returns the id of the member at `place`.
-    pub(crate) fn id(&self, place: Place) -> MemberId {
+    pub fn id(&self, place: Place) -> MemberId {
         self.members[place as usize].0
     }
 
     /// Returns the identity key of the member at `place`.
-    pub(crate) fn key(&self, place: Place) -> &PublicKey {
+    pub fn key(&self, place: Place) -> &PublicKey {
         &self.members[place as usize].1
     }
 }
@@ -76,8 +76,9 @@ fn part(id: &MemberId, parts: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use consortium_crypto::{Digest, Domain};
+
     use super::*;
-    use crate::crypto::{Digest, Domain};
 
     #[test]
     fn places_follow_the_order_of_ids_and_strangers_have_none() {

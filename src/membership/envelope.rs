@@ -6,12 +6,14 @@
 //! size limit. Callers check membership and duplicates.
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_committee::MemberId;
+use consortium_crypto::{
+    Digest, PublicKey, SecretKey, SignBytes, Signature, Tag, Verifier, sha256,
+};
 use serde::{Deserialize, Serialize};
 
 use super::{OverlaySetup, UserEvent};
-use crate::blocks::codec;
-use crate::committee::MemberId;
-use crate::crypto::{Digest, PublicKey, SecretKey, SignBytes, Signature, Tag, Verifier, sha256};
 
 /// The maximum size of a broadcast's content. A larger broadcast is dropped by its sender, and
 /// receivers reject it.

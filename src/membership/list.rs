@@ -11,12 +11,12 @@
 
 use std::collections::VecDeque;
 
+use consortium_blocks::Genesis;
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
 use super::register::{Member, Register, Status};
-use crate::blocks::Genesis;
-use crate::committee::{Height, MemberId};
-use crate::crypto::PublicKey;
 
 /// The number of changes that a [`Roster`] retains. [`Roster::changes`] returns an error for older
 /// ones.

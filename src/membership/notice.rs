@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
+use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
-
-use crate::committee::MemberId;
-use crate::crypto::PublicKey;
 
 /// The maximum total size of the names and values of one member's tags.
 pub const TAGS_BYTES_MAX: usize = 512;

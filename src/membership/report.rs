@@ -2,9 +2,10 @@
 //!
 //! Reports are one member's local, weakly consistent opinion. They never affect the chain.
 
+use consortium_committee::MemberId;
+use consortium_machine::Span;
+
 use super::Tags;
-use crate::committee::MemberId;
-use crate::machine::Span;
 
 /// An overlay's capabilities. Outside this crate, start from the default and set fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -26,7 +27,8 @@ impl Offers {
     /// Returns whether the overlay has no capability other than broadcast. The connection handshake
     /// omits the name of such an overlay, so that members on an older release can still exchange
     /// overlay messages with us.
-    pub(crate) fn is_plain(mut self) -> bool {
+    #[doc(hidden)]
+    pub fn is_plain(mut self) -> bool {
         self.broadcast = false;
         self == Self::default()
     }

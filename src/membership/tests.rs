@@ -7,22 +7,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_blocks::{Founder, Genesis, Parameters, codec};
+use consortium_committee::Height;
+use consortium_crypto::Domain;
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
 use proptest::prelude::*;
 use rand::SeedableRng as _;
 use rand::rngs::ChaCha12Rng;
 
 use super::envelope::{Envelope, Kind, Seal};
 use super::*;
-use crate::blocks::{Founder, Genesis, Parameters, codec};
-use crate::committee::Height;
-use crate::crypto::Domain;
 
 fn world_secret() -> Digest {
     Digest::of(Domain::Audit, b"overlays")
 }
 
 fn secret(i: usize) -> SecretKey {
-    SecretKey::simulated([u8::try_from(i).expect("few") + 1; 32], world_secret())
+    simulated_key([u8::try_from(i).expect("few") + 1; 32], world_secret())
 }
 
 fn member(i: usize) -> MemberId {
@@ -37,7 +39,7 @@ fn setup(i: usize) -> OverlaySetup {
     OverlaySetup {
         chain: Digest::of(Domain::Chain, b"test"),
         identity: secret(i),
-        verifier: Verifier::simulated(world_secret()),
+        verifier: simulated_verifier(world_secret()),
         seed: [u8::try_from(i).expect("few") * 20; 32],
         first_counter: 1 << 40,
     }

@@ -4,8 +4,7 @@
 //! by a first byte with which no certificate starts.
 
 use bytes::Bytes;
-
-use crate::blocks::codec;
+use consortium_blocks::codec;
 
 /// The maximum length of an event's name.
 const NAME_BYTES_MAX: usize = 64;

@@ -27,7 +27,8 @@ const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
 /// What happened to a datagram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Fate {
+#[doc(hidden)]
+pub enum Fate {
     /// The operating system accepted it for sending.
     Sent,
     /// The operating system failed to send it.
@@ -66,7 +67,8 @@ impl Fate {
     ];
 
     /// Returns the label that is used in metrics.
-    pub(crate) const fn name(self) -> &'static str {
+    #[doc(hidden)]
+    pub const fn name(self) -> &'static str {
         match self {
             Fate::Sent => "sent",
             Fate::Unsent => "unsent",
@@ -84,11 +86,12 @@ impl Fate {
 
 /// The counters of the UDP socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct DatagramStats {
+#[doc(hidden)]
+pub struct DatagramStats {
     /// The number of datagrams with each fate since startup, including zero counts.
-    pub(crate) fates: BTreeMap<Fate, u64>,
+    pub fates: BTreeMap<Fate, u64>,
     /// The keys in keyring order, each with its number of encryptions and decryptions.
-    pub(crate) keys: Vec<(KeyId, u64, u64)>,
+    pub keys: Vec<(KeyId, u64, u64)>,
 }
 
 /// A key with its usage counters.

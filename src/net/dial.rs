@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_crypto::{Digest, Domain, Hasher};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -31,7 +32,6 @@ use super::name_lookup::Names;
 use super::stats::add;
 use super::tls::Agreed;
 use super::{Lane, Refusal, Shared, lock, stopped, tls};
-use crate::crypto::{Digest, Domain, Hasher};
 
 /// The target size of one write to the socket. Small payloads are combined up to this size, and
 /// large ones are split.

@@ -10,7 +10,7 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use crate::crypto::{Digest, Domain};
+use consortium_crypto::{Digest, Domain};
 
 /// The number of processes that are remembered for each peer.
 const LIVES_MAX: usize = 4;

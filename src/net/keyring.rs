@@ -10,9 +10,8 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use consortium_crypto::sha256;
 use zeroize::Zeroizing;
-
-use crate::crypto::sha256;
 
 /// The maximum number of keys. Decrypting a datagram may have to try each of them.
 pub(crate) const KEYS_MAX: usize = 8;
@@ -21,18 +20,20 @@ const KEY_TEXT_BYTES: usize = 44;
 
 /// A secret key of 32 bytes, which is written in base64.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Key(pub(crate) Zeroizing<[u8; 32]>);
+pub struct Key(pub Zeroizing<[u8; 32]>);
 
 impl Key {
     /// Returns the key's id, which is safe to log and to send.
-    pub(crate) fn id(&self) -> KeyId {
+    #[doc(hidden)]
+    pub fn id(&self) -> KeyId {
         let digest = sha256(&[b"consortium 1 keyring", self.0.as_slice()]);
         let [a, b, c, d, e, f, g, h, ..] = digest.0;
         KeyId([a, b, c, d, e, f, g, h])
     }
 
     /// Returns the secret key in base64.
-    pub(crate) fn reveal(&self) -> Zeroizing<String> {
+    #[doc(hidden)]
+    pub fn reveal(&self) -> Zeroizing<String> {
         Zeroizing::new(STANDARD.encode(self.0.as_slice()))
     }
 }
@@ -55,7 +56,7 @@ impl fmt::Debug for Key {
 
 /// A truncated hash that identifies a key without revealing it. It is written as 16 hex digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct KeyId(pub(super) [u8; 8]);
+pub struct KeyId(pub(super) [u8; 8]);
 
 impl FromStr for KeyId {
     type Err = KeyringError;
@@ -78,23 +79,24 @@ impl fmt::Display for KeyId {
 
 /// An ordered list of distinct keys. The default is empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Keyring(Vec<Key>);
+pub struct Keyring(Vec<Key>);
 
 impl Keyring {
     /// Parses one key per line. Fails if a key is invalid, or if there are none or too many.
-    pub(crate) fn parse(text: &str) -> Result<Self, KeyringError> {
+    pub fn parse(text: &str) -> Result<Self, KeyringError> {
         let mut keyring = Self::default();
         for word in text.split_whitespace() {
             keyring = keyring.with(word.parse()?)?;
         }
-        match keyring.0.is_empty() {
-            true => Err(KeyringError::Empty),
-            false => Ok(keyring),
+        if keyring.0.is_empty() {
+            Err(KeyringError::Empty)
+        } else {
+            Ok(keyring)
         }
     }
 
     /// Returns the secret keys in the format that [`Keyring::parse`] reads.
-    pub(crate) fn reveal(&self) -> Zeroizing<String> {
+    pub fn reveal(&self) -> Zeroizing<String> {
         // Reserve the full size, because a reallocation would leave a copy of the keys in memory.
         let mut text = Zeroizing::new(String::with_capacity(KEYS_MAX * (KEY_TEXT_BYTES + 1)));
         for key in &self.0 {
@@ -105,37 +107,38 @@ impl Keyring {
     }
 
     /// Returns the keys. The first one is used for encryption.
-    pub(crate) fn keys(&self) -> &[Key] {
+    pub fn keys(&self) -> &[Key] {
         &self.0
     }
 
     /// Returns the ids of the keys, in order.
-    pub(crate) fn ids(&self) -> Vec<KeyId> {
+    pub fn ids(&self) -> Vec<KeyId> {
         self.0.iter().map(Key::id).collect()
     }
 
     /// Returns a keyring with `key` appended, unless it is already present. Fails if there is no
     /// room.
-    pub(crate) fn with(&self, key: Key) -> Result<Self, KeyringError> {
+    pub fn with(&self, key: Key) -> Result<Self, KeyringError> {
         let mut keys = self.0.clone();
         if !keys.contains(&key) {
             keys.push(key);
         }
-        match keys.len() > KEYS_MAX {
-            true => Err(KeyringError::Full),
-            false => Ok(Self(keys)),
+        if keys.len() > KEYS_MAX {
+            Err(KeyringError::Full)
+        } else {
+            Ok(Self(keys))
         }
     }
 
     /// Returns a keyring in which the key `id` is first. Fails if that key is not installed.
-    pub(crate) fn using(&self, id: KeyId) -> Result<Self, KeyringError> {
+    pub fn using(&self, id: KeyId) -> Result<Self, KeyringError> {
         let mut keys = self.0.clone();
         keys[..=self.place(id)?].rotate_right(1);
         Ok(Self(keys))
     }
 
     /// Returns a keyring without the key `id`. Fails if that key is not installed or is the first.
-    pub(crate) fn without(&self, id: KeyId) -> Result<Self, KeyringError> {
+    pub fn without(&self, id: KeyId) -> Result<Self, KeyringError> {
         let mut keys = self.0.clone();
         match self.place(id)? {
             0 => return Err(KeyringError::InUse { id }),
@@ -152,7 +155,7 @@ impl Keyring {
 
 /// The reason why a keyring could not be parsed or changed. The previous keyring stays in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum KeyringError {
+pub enum KeyringError {
     /// The text is not a key. The message does not quote it, because it may be a mistyped secret.
     #[error("invalid key: expected 32 bytes in base64 ({KEY_TEXT_BYTES} characters)")]
     NoKey,

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use consortium_crypto::PublicKey;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::AbortHandle;
 
@@ -18,7 +19,6 @@ use super::queue::Queue;
 use super::stats::{Counters, PeerStats, add};
 use super::tls::Agreed;
 use super::{Event, Lane, Limits, Peer, PeerId, Sent, Shared, lock};
-use crate::crypto::PublicKey;
 
 /// The state of one peer.
 pub(super) struct Link {

@@ -3,9 +3,10 @@
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
+use consortium_crypto::{Digest, SecretKey};
+
 use super::Peer;
 use super::frame::{BULK_FRAME_BYTES_MAX, FRAME_CHARGE_BYTES, HEADER_BYTES};
-use crate::crypto::{Digest, SecretKey};
 
 /// Room for two frames of the maximum size with their overhead, which is slightly more than 8 MiB.
 const LANE_BYTES_MAX: usize = 2 * (BULK_FRAME_BYTES_MAX + FRAME_CHARGE_BYTES);

@@ -15,19 +15,21 @@ use super::{Lane, Net, PeerId, lock};
 
 /// The network options for a member's overlay. The default offers no overlay and no datagrams.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OverlayOptions {
+#[doc(hidden)]
+pub struct OverlayOptions {
     /// The name that is announced in handshakes. If it is `None`, every peer is assumed to run the
     /// same overlay.
-    pub(crate) name: Option<&'static str>,
+    pub name: Option<&'static str>,
     /// The keyring, if the overlay uses datagrams. It is ignored if `name` is `None`.
-    pub(crate) keyring: Option<Keyring>,
+    pub keyring: Option<Keyring>,
     /// The percentage of datagrams that are dropped deliberately to simulate loss.
-    pub(crate) loss_percent: u8,
+    pub loss_percent: u8,
 }
 
 /// How an overlay's small messages reach a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Route {
+#[doc(hidden)]
+pub enum Route {
     /// The peer is not connected.
     Down,
     /// The peer runs a different overlay, so nothing is sent.
@@ -40,17 +42,19 @@ pub(crate) enum Route {
 
 /// The route to a peer, and the keys that it has.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PeerRoute {
+#[doc(hidden)]
+pub struct PeerRoute {
     /// How messages reach the peer.
-    pub(crate) route: Route,
+    pub route: Route,
     /// The key ids that the peer last reported, or `None` if it is down or does not support
     /// datagrams.
-    pub(crate) keys: Option<Vec<KeyId>>,
+    pub keys: Option<Vec<KeyId>>,
 }
 
 impl Net {
     /// Returns whether `peer` runs our overlay.
-    pub(crate) fn shares_overlay(&self, peer: &PeerId) -> bool {
+    #[doc(hidden)]
+    pub fn shares_overlay(&self, peer: &PeerId) -> bool {
         let book = self.shared.book();
         self.shared.overlay.is_none() || book.get(peer).is_some_and(|link| self.shares(link))
     }
@@ -61,7 +65,8 @@ impl Net {
 
     /// Sends a message of the gossip overlay. It uses UDP if `may_be_lost` is true, the payload
     /// fits into a datagram, and UDP is known to reach the peer. Otherwise it uses TCP.
-    pub(crate) fn send_overlay(&self, to: PeerId, lane: Lane, payload: Bytes, may_be_lost: bool) {
+    #[doc(hidden)]
+    pub fn send_overlay(&self, to: PeerId, lane: Lane, payload: Bytes, may_be_lost: bool) {
         let book = self.shared.book();
         let Some(link) = book.get(&to).filter(|link| self.shares(link)) else {
             return;
@@ -78,19 +83,22 @@ impl Net {
     }
 
     /// Replaces the keyring that encrypts datagrams.
-    pub(crate) fn set_keyring(&self, keyring: &Keyring) {
+    #[doc(hidden)]
+    pub fn set_keyring(&self, keyring: &Keyring) {
         if let Some(datagrams) = &self.shared.datagrams {
             datagrams.set_keyring(keyring);
         }
     }
 
     /// Returns the datagram counters, or `None` if there is no UDP socket.
-    pub(crate) fn datagram_stats(&self) -> Option<DatagramStats> {
+    #[doc(hidden)]
+    pub fn datagram_stats(&self) -> Option<DatagramStats> {
         Some(self.shared.datagrams.as_ref()?.stats())
     }
 
     /// Returns the route to each peer.
-    pub(crate) fn routes(&self) -> BTreeMap<PeerId, PeerRoute> {
+    #[doc(hidden)]
+    pub fn routes(&self) -> BTreeMap<PeerId, PeerRoute> {
         let of = |link: &Link| {
             let is_open = lock(&link.path).as_ref().is_some_and(|path| path.is_open());
             let route = match (link.is_up(), self.shares(link), is_open) {

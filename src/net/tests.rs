@@ -13,6 +13,8 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::mpsc::{Receiver, channel};
 
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::{Domain, SecretKey};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -27,7 +29,6 @@ use super::frame::{
     FRAME_CHARGE_BYTES, FrameError, FrameReader, HEADER_BYTES, Kind, header, parse,
 };
 use super::*;
-use crate::crypto::{Domain, SecretKey};
 
 /// How long a test waits for what must come; reached only when it fails.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -723,7 +724,7 @@ fn a_taken_port_is_named() {
 fn a_key_of_the_simulated_scheme_is_refused() {
     let (a, _) = socket();
     let simulated = Options {
-        identity: SecretKey::simulated([1; 32], Digest::ZERO),
+        identity: simulated_key([1; 32], Digest::ZERO),
         ..options(1, a, vec![])
     };
     let error = Net::start(simulated, |_| {}, |_| {}).expect_err("it makes no TLS signature");

@@ -11,6 +11,7 @@
 
 use std::sync::Arc;
 
+use consortium_crypto::{Digest, PublicKey, SecretKey};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
 use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature_with_raw_key};
@@ -28,7 +29,6 @@ use rustls::{
 use zeroize::Zeroizing;
 
 use super::{Lane, NetError, Refusal};
-use crate::crypto::{Digest, PublicKey, SecretKey};
 
 /// The version of the framing protocol. Peers with different versions cannot connect.
 const WIRE_VERSION: u8 = 1;

@@ -11,19 +11,19 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use consortium_blocks::saved_text;
+use consortium_bootstrap::Pin;
+use consortium_committee::MemberId;
+use consortium_crypto::PublicKey;
+use consortium_fsm::PaceOptions;
+use consortium_machine::Span;
+use consortium_storage::replace_file;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::text::{merged, settled};
 use super::http::api_hosts::ApiHosts;
 use super::http::settings::HttpSettings;
 use super::overlay::settings::OverlaySettings;
-use crate::blocks::saved_text;
-use crate::bootstrap::Pin;
-use crate::committee::MemberId;
-use crate::crypto::PublicKey;
-use crate::fsm::PaceOptions;
-use crate::machine::Span;
-use crate::storage::replace_file;
 
 /// The name of the settings file in a member's directory.
 pub const CONFIG_FILE: &str = "member.toml";
@@ -74,9 +74,8 @@ pub struct Config {
 
 /// Serialises the `pin` setting, with an empty string for `None`.
 mod pin_text {
+    use consortium_bootstrap::Pin;
     use serde::{Deserialize, Deserializer, Serializer};
-
-    use crate::bootstrap::Pin;
 
     #[expect(clippy::ref_option, reason = "serde passes each field by reference")]
     pub(super) fn serialize<S: Serializer>(pin: &Option<Pin>, to: S) -> Result<S::Ok, S::Error> {
@@ -193,7 +192,8 @@ impl Timing {
     /// Returns longer timeouts for a ledger whose members all run on one machine. The work per
     /// block grows with the square of the number of `members`, and resending messages too early
     /// would add more work.
-    pub(crate) fn sharing_a_machine(members: usize) -> Self {
+    #[doc(hidden)]
+    pub fn sharing_a_machine(members: usize) -> Self {
         let usual = Self::default();
         let most = usual.progress_timeout_most_ms;
         let times =

@@ -5,18 +5,19 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use consortium_application::RegistryError;
+use consortium_blocks::{GenesisError, Link};
+use consortium_committee::{Height, MemberId, ViewId};
+use consortium_crypto::Digest;
+use consortium_net::NetError;
+use consortium_storage::{LogError, PackError, SealedError, StoreError, StoreId, TableError};
+
 use super::config::ConfigError;
 use super::keys::KeyError;
 use super::recovery::predecessor_state::PredecessorStateError;
 use super::recovery::restore_snapshot::RestoreSnapshotError;
 use super::store::index::IndexError;
 use super::store::snapshot_store::SnapshotStoreError;
-use crate::application::RegistryError;
-use crate::blocks::{GenesisError, Link};
-use crate::committee::{Height, MemberId, ViewId};
-use crate::crypto::Digest;
-use crate::net::NetError;
-use crate::storage::{LogError, PackError, SealedError, StoreError, StoreId, TableError};
 
 /// The error message that is shown if the ledger needs threshold cryptography and this program was
 /// built without it.
@@ -31,7 +32,7 @@ pub enum NodeError {
     Config(#[from] ConfigError),
     /// The genesis file or the settings name a plug-in that is not available.
     #[error(transparent)]
-    Plug(crate::consortium::PlugError),
+    Plug(consortium_replica::PlugError),
     /// A key file is missing or invalid.
     #[error(transparent)]
     Key(#[from] KeyError),
@@ -254,9 +255,10 @@ pub enum ReplayError {
 
 impl From<LogError> for NodeError {
     fn from(error: LogError) -> Self {
-        match matches!(error, LogError::Ended) {
-            true => NodeError::Ended,
-            false => NodeError::Log(error),
+        if matches!(error, LogError::Ended) {
+            NodeError::Ended
+        } else {
+            NodeError::Log(error)
         }
     }
 }
@@ -332,8 +334,9 @@ impl NodeError {
 
 #[cfg(test)]
 mod tests {
+    use consortium_bootstrap::Pin;
+
     use super::*;
-    use crate::bootstrap::Pin;
 
     #[test]
     fn a_reading_that_was_ended_is_nobodys_fault() {

@@ -24,7 +24,7 @@ const TABLES: &str = "tables";
 
 /// What the process is going to do with a member's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// Read all of it, as `verify` does.
     Read,
     /// Run the member.
@@ -33,7 +33,7 @@ pub(crate) enum Purpose {
 
 /// Checks that the next view's keys can be created in `dir`, and that the old ones can be erased.
 /// The error names the inaccessible path.
-pub(crate) fn check_keys(dir: &Path) -> Result<(), NodeError> {
+pub fn check_keys(dir: &Path) -> Result<(), NodeError> {
     may(dir, Access::READ_OK | Access::WRITE_OK | Access::EXEC_OK)?;
     for name in [keys::CONSENSUS_FILE, keys::NEXT_FILE] {
         may(&dir.join(name), Access::READ_OK | Access::WRITE_OK)?;
@@ -42,7 +42,7 @@ pub(crate) fn check_keys(dir: &Path) -> Result<(), NodeError> {
 }
 
 /// Checks that the data directory can be used for `purpose`. The error names the inaccessible path.
-pub(crate) fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Result<(), NodeError> {
+pub fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Result<(), NodeError> {
     let data = dir.join(&config.data);
     let entered = match purpose {
         Purpose::Read => Access::READ_OK | Access::EXEC_OK,
@@ -64,9 +64,10 @@ pub(crate) fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Resul
     FOLDERS.iter().try_for_each(|name| {
         // Only the database's files need write access. Older log files and snapshot files are never
         // modified.
-        let file = match *name == TABLES && purpose == Purpose::Run {
-            true => Access::READ_OK | Access::WRITE_OK,
-            false => Access::READ_OK,
+        let file = if *name == TABLES && purpose == Purpose::Run {
+            Access::READ_OK | Access::WRITE_OK
+        } else {
+            Access::READ_OK
         };
         check_below(&data.join(name), entered, file)
     })
@@ -92,9 +93,10 @@ fn may(path: &Path, wanted: Access) -> Result<(), NodeError> {
         Ok(()) | Err(rustix::io::Errno::NOENT) => return Ok(()),
         Err(error) => error.into(),
     };
-    let act = match wanted.contains(Access::WRITE_OK) {
-        true => "write",
-        false => "read",
+    let act = if wanted.contains(Access::WRITE_OK) {
+        "write"
+    } else {
+        "read"
     };
     let me = rustix::process::getuid().as_raw();
     let whose = fs::metadata(path).map_or_else(
@@ -135,7 +137,7 @@ mod tests {
     #[test]
     fn what_has_no_right_is_named_and_is_no_damage() {
         if rustix::process::getuid().is_root() {
-            eprintln!("not judged here: root has every right; tests/rights.rs judges it");
+            eprintln!("not judged here: root has every right; tests/system/rights.rs judges it");
             return;
         }
         let run = |dir: &Path| check_data(dir, &Config::default(), Purpose::Run);

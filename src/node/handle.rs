@@ -8,6 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
+use consortium_application::{Application, Reader};
+use consortium_blocks::{Genesis, SignedGroup};
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::{PublicKey, SecretKey};
+use consortium_net::{Net, Stats};
+use consortium_replica::{Block, Executed, Overview};
+use consortium_storage::LogCounts;
 use tokio::sync::{oneshot, watch};
 
 use super::forgettable::Holdings;
@@ -21,13 +28,6 @@ use super::replica::wakeup::WakingSender;
 use super::status::{Certified, SharedStatus, Tip};
 use super::store::index::{Index, IndexError};
 use super::sync::request_queue::Missed;
-use crate::application::{Application, Reader};
-use crate::blocks::{Genesis, SignedGroup};
-use crate::committee::{Height, MemberId};
-use crate::consortium::{Block, Executed, Overview};
-use crate::crypto::{PublicKey, SecretKey};
-use crate::net::{Net, Stats};
-use crate::storage::LogCounts;
 
 /// The member's identity and ledger.
 pub(crate) struct Who {

@@ -9,12 +9,13 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use consortium_blocks::{GENESIS_VERSION, Genesis, Parameters};
+use consortium_storage::create_file;
+
 use super::config::{CONFIG_FILE, Config, Neighbours, Observer};
 use super::error::NodeError;
 use super::http::api_hosts::ApiHosts;
 use super::keys;
-use crate::blocks::{GENESIS_VERSION, Genesis, Parameters};
-use crate::storage::create_file;
 
 /// The name of the genesis file in a member's directory.
 pub const GENESIS_FILE: &str = "genesis.json";

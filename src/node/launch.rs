@@ -9,6 +9,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use consortium_api::{self as api, Entrance};
+use consortium_committee::MemberId;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -20,8 +22,6 @@ use super::member_files::{name_of, read_genesis};
 use super::recovery::start_progress::{Progress, StartingMember};
 use super::spawner::no_thread;
 use super::start::{Node, Options};
-use crate::api::{self, Entrance};
-use crate::committee::MemberId;
 
 /// How long the threads may take to shut down.
 const END_MAX: Duration = Duration::from_secs(6);
@@ -164,11 +164,12 @@ pub async fn run(
             sync_request.await.ok(); // the server logs its own errors
             let restarts = node.restarts();
             finish(node).await?;
-            return match restarts {
-                true => Err(NodeError::Failed {
+            return if restarts {
+                Err(NodeError::Failed {
                     reason: "this member must restart to recover its data: start it again".into(),
-                }),
-                false => Ok(()),
+                })
+            } else {
+                Ok(())
             };
         }
         Ok(None) => Ok(()),
@@ -181,7 +182,8 @@ pub async fn run(
 
 /// Ignores SIGHUP from now on, so that neither a closing terminal nor an attempt to reload the
 /// settings stops the member. Must be called within a Tokio runtime.
-pub(crate) fn outlive_hangups() {
+#[doc(hidden)]
+pub fn outlive_hangups() {
     use tokio::signal::unix::{SignalKind, signal};
     let mut hangups = match signal(SignalKind::hangup()) {
         Ok(hangups) => hangups,

@@ -7,6 +7,13 @@
 use std::fs;
 use std::path::Path;
 
+use consortium_application::{Plugin, Registry};
+use consortium_blocks::{Genesis, saved_text};
+use consortium_committee::{MemberId, View};
+use consortium_crypto::{SecretKey, Verifier};
+use consortium_replica::Options as ReplicaOptions;
+use consortium_storage::Store;
+
 use super::config::Config;
 use super::error::{GenesisFile, NodeError, Unusable};
 use super::folder_access::{self, Purpose};
@@ -18,12 +25,6 @@ use super::recovery::predecessor_state::PredecessorState;
 use super::recovery::start_progress::Progress;
 use super::recovery::{self, Opening, Recovered};
 use super::start::Options;
-use crate::application::{Plugin, Registry};
-use crate::blocks::{Genesis, saved_text};
-use crate::committee::{MemberId, View};
-use crate::consortium::Options as ReplicaOptions;
-use crate::crypto::{SecretKey, Verifier};
-use crate::storage::Store;
 
 /// Reads the genesis file that `config` specifies for the member in `dir`.
 ///
@@ -76,9 +77,10 @@ impl MemberFiles {
         let is_founder = view.seat_of(&me).is_some();
         if is_founder == options.config.observer {
             let (dir, chain, member) = (dir.clone(), genesis.chain(), me);
-            return Err(match is_founder {
-                true => Unusable::Seated { dir, member },
-                false => Unusable::Stranger { dir, member, chain },
+            return Err(if is_founder {
+                Unusable::Seated { dir, member }
+            } else {
+                Unusable::Stranger { dir, member, chain }
             }
             .into());
         }

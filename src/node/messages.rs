@@ -27,26 +27,26 @@
 
 use std::sync::Arc;
 
+use consortium_application::{self as application, Change};
+use consortium_blocks::{Call, Group, SignedGroup};
+use consortium_checkpoint::assembler::ASKS_MAX;
+use consortium_committee::{Height, MemberId, View};
+use consortium_crypto::{Digest, PublicKey, Verified};
+use consortium_machine::Input;
+use consortium_membership::register::Register;
+use consortium_membership::{Notice, UserEvent};
+use consortium_replica::hosted::Job;
+use consortium_replica::ledger::Base;
+use consortium_replica::log_records::Name;
+use consortium_replica::{
+    Answer, Applied, Command, Consortium, Event, Execute, Executed, Message, Standing, Wanted,
+};
+use consortium_storage::{LogError, Position};
 use tokio::sync::oneshot;
 
 use super::intake::pending_replies::{Promise, Refused, Settlement};
 use super::replica::save_barrier::GROUPS_MAX;
 use super::store::index::Kept;
-use crate::application::{self, Change};
-use crate::blocks::{Call, Group, SignedGroup};
-use crate::checkpoint::assembler::ASKS_MAX;
-use crate::committee::{Height, MemberId, View};
-use crate::consortium::hosted::Job;
-use crate::consortium::ledger::Base;
-use crate::consortium::log_records::Name;
-use crate::consortium::{
-    Answer, Applied, Command, Consortium, Event, Execute, Executed, Message, Standing, Wanted,
-};
-use crate::crypto::{Digest, PublicKey, Verified};
-use crate::machine::Input;
-use crate::membership::register::Register;
-use crate::membership::{Notice, UserEvent};
-use crate::storage::{LogError, Position};
 
 /// A batch of verified inputs for the replica.
 pub(crate) type Inputs = Vec<Input<Consortium>>;

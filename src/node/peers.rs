@@ -15,16 +15,17 @@
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::{Body, Genesis};
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::PublicKey;
+use consortium_machine::{Span, Time};
+use consortium_membership::register::{Deed, Register};
+use consortium_net::Peer;
+use consortium_replica::Ledger;
+use consortium_replica::serve::Archive;
+
 use super::config::Neighbours;
 use super::removal::{Removal, is_member};
-use crate::blocks::{Body, Genesis};
-use crate::committee::{Height, MemberId};
-use crate::consortium::Ledger;
-use crate::consortium::serve::Archive;
-use crate::crypto::PublicKey;
-use crate::machine::{Span, Time};
-use crate::membership::register::{Deed, Register};
-use crate::net::Peer;
 
 /// The number of former members that are remembered. Older ones are treated as strangers.
 const FORMER_MAX: usize = 64;

@@ -16,13 +16,13 @@ use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use consortium_blocks::Genesis;
+use consortium_committee::{MemberId, Sizes};
+use consortium_replica::GATHER;
 use serde::Serialize;
 
 use super::config::{CONFIG_FILE, Config, ConfigError, Timing};
 use super::error::NodeError;
-use crate::blocks::Genesis;
-use crate::committee::{MemberId, Sizes};
-use crate::consortium::GATHER;
 
 /// The maximum number of syncs to measure.
 const SYNCS_MAX: usize = 128;

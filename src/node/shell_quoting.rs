@@ -3,7 +3,7 @@
 use std::path::Path;
 
 /// Returns `path` as one POSIX shell word, quoting it if it contains spaces or special characters.
-pub(crate) fn word(path: &Path) -> String {
+pub fn word(path: &Path) -> String {
     let text = path.display().to_string();
     let quoted = shlex::try_quote(&text).map(|quoted| quoted.into_owned());
     // Only a NUL byte cannot be quoted, and a path cannot contain one.

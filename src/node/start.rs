@@ -15,6 +15,15 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use consortium_bootstrap::Pin;
+use consortium_committee::Height;
+use consortium_crypto::threshold;
+use consortium_net::{self as net, Net};
+use consortium_replica::newcomer_overlay::NewcomerOverlay;
+use consortium_replica::serve::Archive;
+use consortium_replica::{Consortium, PrefetchedBlocks, Restored};
+use consortium_storage::Store;
+
 use super::config::Config;
 use super::error::{NodeError, RootError, UNFIT};
 use super::handle::Handle;
@@ -33,14 +42,6 @@ use super::store::index::Index;
 use super::store::view_chain::{self, Opened};
 use super::sync::state_sync::{self, Setup};
 use super::{keys, open_files, selftest, threads};
-use crate::bootstrap::Pin;
-use crate::committee::Height;
-use crate::consortium::newcomer_overlay::NewcomerOverlay;
-use crate::consortium::serve::Archive;
-use crate::consortium::{Consortium, PrefetchedBlocks, Restored};
-use crate::crypto::threshold;
-use crate::net::{self, Net};
-use crate::storage::Store;
 
 /// How long shutdown waits for the overlay to announce that this member is leaving.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);

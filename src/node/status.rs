@@ -9,6 +9,13 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use consortium_api::Condition;
+use consortium_blocks::Header;
+use consortium_bootstrap::Pin;
+use consortium_committee::{Certificate, Height, MemberId, Taken, View};
+use consortium_crypto::Digest;
+use consortium_membership::register::Register;
+use consortium_replica::{Change, Fault, Overview, Untimely};
 use tokio::sync::watch;
 
 use super::error::RootError;
@@ -16,13 +23,6 @@ use super::http::view_health::ViewHealth;
 use super::removal::Removal;
 use super::shell_quoting::word;
 use super::sync::lag::Lag;
-use crate::api::Condition;
-use crate::blocks::Header;
-use crate::bootstrap::Pin;
-use crate::committee::{Certificate, Height, MemberId, Taken, View};
-use crate::consortium::{Change, Fault, Overview, Untimely};
-use crate::crypto::Digest;
-use crate::membership::register::Register;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::watch";
@@ -508,7 +508,7 @@ pub(crate) fn of_removal(removal: &Removal) -> String {
 }
 
 /// Explains to the operator that two blocks were certified at one height.
-fn of_fork(height: Height, culprits: &[crate::committee::MemberId]) -> String {
+fn of_fork(height: Height, culprits: &[consortium_committee::MemberId]) -> String {
     let culprits: Vec<String> = culprits.iter().map(ToString::to_string).collect();
     format!(
         "the committee certified two blocks at height {height}, and {} signed both. This \

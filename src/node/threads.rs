@@ -6,6 +6,14 @@
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 
+use consortium_application::records;
+use consortium_bootstrap::QuotaOptions;
+use consortium_committee::MemberId;
+use consortium_net::{self as net, Net};
+use consortium_replica::hosted::Job;
+use consortium_replica::{Command, PrefetchedBlocks};
+use consortium_storage::{GroupCommit, GroupOptions};
+
 use super::config::{Config, Observer};
 use super::error::NodeError;
 use super::forgettable::files::Files;
@@ -42,13 +50,6 @@ use super::store::write_behind::WriteBehind;
 use super::sync::prefetched_blocks::PrefetchedServer;
 use super::sync::request_queue::{Missed, sync_queue};
 use super::sync::sync_server::{SharedLeases, SyncServer, quota};
-use crate::application::records;
-use crate::bootstrap::QuotaOptions;
-use crate::committee::MemberId;
-use crate::consortium::hosted::Job;
-use crate::consortium::{Command, PrefetchedBlocks};
-use crate::net::{self, Net};
-use crate::storage::{GroupCommit, GroupOptions};
 
 /// The maximum number of network threads. A member starts one thread for every two processors,
 /// because more threads would spend their time waking each other.

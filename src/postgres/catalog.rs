@@ -8,12 +8,12 @@
 //! stream. Each table therefore has a *mark*, which is a fingerprint of its definition that changes
 //! with every such operation.
 
+use consortium_tables::{Column, NAME_BYTES_MAX, Schema, is_portable, is_table_name};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::connect::{qualified, quoted};
 use super::halt::{Halt, plain};
-use crate::tables::{Column, NAME_BYTES_MAX, Schema, is_portable, is_table_name};
 
 /// Selects the tables of publication `$2` and the tables with the OIDs in `$1`. The copies that
 /// `apply` maintains are excluded unless they are in `$1`. The query also supports servers before
@@ -137,9 +137,10 @@ pub(super) fn demand_fit(tables: &[Table]) -> Result<(), Halt> {
         "run the following SQL, then run share again:\n    {}",
         mend.join("\n    ")
     );
-    match what.is_empty() {
-        true => Ok(()),
-        false => Err(Halt::stop(what.join("; "), next)),
+    if what.is_empty() {
+        Ok(())
+    } else {
+        Err(Halt::stop(what.join("; "), next))
     }
 }
 
@@ -156,16 +157,17 @@ impl Table {
             "ONLY "
         };
         let mark = blake3::hash(row.get::<_, &str>("mark").as_bytes()).to_hex();
+        let mut schema = Schema::new(
+            columns().map(|(name, kind)| column(name, kind)).collect(),
+            row.get("key"),
+        );
+        schema.copied = Some(mark[..16].into());
         let mut table = Self {
             number: row.get("number"),
             target: format!("{only}{}", qualified(row.get("schema"), &name)),
             name,
             filter: row.get("filter"),
-            schema: Schema {
-                columns: columns().map(|(name, kind)| column(name, kind)).collect(),
-                key: row.get("key"),
-                copied: Some(mark[..16].into()),
-            },
+            schema,
             files: row.get("files"),
             may_be_full: row.get("is_whole"),
             flaws: Vec::new(),

@@ -9,15 +9,15 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_application::records::{LIMIT_MAX, Moment, Query, Range};
+use consortium_client::{Members, Page, Rules};
+use consortium_tables::{Row, Schema};
 use futures_util::TryStreamExt;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::connect::quoted;
 use super::halt::Halt;
-use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
-use crate::client::{Members, Page, Rules};
-use crate::tables::{Row, Schema};
 
 /// The interval at which a query is retried, for up to `CERTIFIED_WITHIN`. Retrying helps because a
 /// member reports a block slightly before it can prove the state after that block.
@@ -26,9 +26,11 @@ const CERTIFIED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The members to query, and the rules for verifying their responses.
 #[derive(Clone)]
-pub(crate) struct Ledger {
-    pub(crate) members: Members,
-    pub(crate) rules: Rules,
+pub struct Ledger {
+    /// The members to read from.
+    pub members: Members,
+    /// The rules that responses are verified against.
+    pub rules: Rules,
 }
 
 /// Selects the state of the ledger to read.

@@ -9,10 +9,10 @@ use std::error::Error;
 use std::fmt::Display;
 use std::time::Duration;
 
+use consortium_client::{AskError, ClientError, OTHER_LEDGER_CODE};
 use tokio::time::{Instant, sleep};
 
 use super::lag::Report;
-use crate::client::{AskError, ClientError, OTHER_LEDGER_CODE};
 
 /// The SQLSTATE prefixes of transient errors: connection failures, rollbacks, insufficient
 /// resources, an object in use, an unavailable lock, and a server that is stopping or starting.
@@ -42,7 +42,7 @@ const PAUSE_MOST: Duration = Duration::from_secs(3);
 
 /// The reason why `share` or `apply` was interrupted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Halt {
+pub enum Halt {
     /// A transient error, after which the work is retried.
     Passing(String),
     /// A fatal error: what happened, and what the operator should do.
@@ -80,9 +80,12 @@ impl Halt {
 /// Truncates `text` and escapes its control characters, so that another member's data cannot
 /// manipulate the terminal.
 pub(super) fn plain(text: &str) -> String {
-    let shown = |letter: char| match letter.is_control() {
-        true => letter.escape_debug().to_string(),
-        false => letter.into(),
+    let shown = |letter: char| {
+        if letter.is_control() {
+            letter.escape_debug().to_string()
+        } else {
+            letter.into()
+        }
     };
     text.chars().take(2000).map(shown).collect()
 }
@@ -96,13 +99,14 @@ impl From<tokio_postgres::Error> for Halt {
         }
         let cause = error.source();
         let what = cause.map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
-        match error.is_closed() || cause.is_some_and(|cause| cause.is::<std::io::Error>()) {
-            true => Self::passing(format!("the database: {what}")),
-            false => Self::stop(
+        if error.is_closed() || cause.is_some_and(|cause| cause.is::<std::io::Error>()) {
+            Self::passing(format!("the database: {what}"))
+        } else {
+            Self::stop(
                 format!("the database: {what}"),
                 "check the connection string. A password can be given there, in PGPASSWORD or in \
                  ~/.pgpass",
-            ),
+            )
         }
     }
 }
@@ -158,9 +162,10 @@ pub(super) async fn persist(
             Err(Halt::Passing(why)) => report.waits(Some(&why)),
             Err(stop @ Halt::Stop(..)) => return stop,
         }
-        pause = match start.elapsed() > PAUSE_MOST {
-            true => PAUSE_LEAST,
-            false => (pause * 2).min(PAUSE_MOST),
+        pause = if start.elapsed() > PAUSE_MOST {
+            PAUSE_LEAST
+        } else {
+            (pause * 2).min(PAUSE_MOST)
         };
         sleep(pause).await;
     }

@@ -9,15 +9,17 @@ pub(super) const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The changes that have not reached their destination yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct Lag {
-    pub(crate) rows: u64,
-    pub(crate) bytes: u64,
+pub struct Lag {
+    /// The number of rows.
+    pub rows: u64,
+    /// The size of those rows in bytes.
+    pub bytes: u64,
     /// The age of the oldest of these changes.
-    pub(crate) seconds: f64,
+    pub seconds: f64,
 }
 
 /// Receives the status of a running `share` or `apply`.
-pub(crate) trait Report {
+pub trait Report {
     /// Reports something that the operator should know.
     fn note(&self, text: &str);
     /// Reports why the work is waiting, or `None` when it resumes.

@@ -6,7 +6,7 @@
 
 use std::fmt;
 
-use crate::crypto::Digest;
+use consortium_crypto::Digest;
 
 /// The state of the hash.
 #[derive(Clone, Debug)]

@@ -7,13 +7,14 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::rc::Rc;
 
+use consortium_committee::Taken;
+use consortium_replica::{Command, Execution, Timer};
+
 use super::actors::clients::Submission;
 use super::actors::member::Leaving;
 use super::actors::state_sync::StateSyncTimer;
 use super::faults::newcomer_crashes::Step;
 use super::transport::Frame;
-use crate::committee::Taken;
-use crate::consortium::{Command, Execution, Timer};
 
 /// A simulation event. In the variants, a `usize` is a member's index. A `u64` that follows the
 /// index is usually that member's start count (`Member::life`). The simulator uses the count to

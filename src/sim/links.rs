@@ -3,8 +3,9 @@
 //! Without loss and reordering, a link delivers frames of the same priority (`Lane`) in order. A
 //! cut link delivers nothing, and a clogged link delivers everything at once when the clog ends.
 
+use consortium_replica::Lane;
+
 use super::rng::Rng;
-use crate::consortium::Lane;
 
 /// The bandwidth of a link (400 Mbit/s).
 const BYTES_PER_US: u64 = 50;

@@ -8,10 +8,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
+use consortium_machine::mutants::Mutant;
 use serde::Serialize;
 
 use super::{Options, run};
-use crate::mutants::Mutant;
 
 /// Bugs that are found quickly only if a member uses a particular Byzantine strategy.
 const VILLAINS: &[(Mutant, &str)] = &[

@@ -7,6 +7,18 @@
 
 use std::collections::BTreeMap;
 
+use consortium_application::{kv, records};
+use consortium_blocks::{
+    Call, CheckpointRules, Clients, Founder, GENESIS_VERSION, Genesis, Parameters, ViewRules,
+};
+use consortium_bootstrap::Leases;
+use consortium_committee::{EVERYONE_BELOW, KeyProof, MemberId, SEATS_MAX, View, ViewId};
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::{Digest, Domain, SecretKey, Verifier};
+use consortium_fsm::PaceOptions;
+use consortium_machine::Span;
+
 use super::Options;
 use super::actors::member::{Fate, Member};
 use super::actors::membership_plan::NEWCOMERS_MAX;
@@ -19,15 +31,6 @@ use super::links::{Spread, Weather};
 use super::rng::Rng;
 use super::villain::{self, VillainKind};
 use super::world::BEGINNING_US;
-use crate::application::{kv, records};
-use crate::blocks::{
-    Call, CheckpointRules, Clients, Founder, GENESIS_VERSION, Genesis, Parameters, ViewRules,
-};
-use crate::bootstrap::Leases;
-use crate::committee::{EVERYONE_BELOW, KeyProof, MemberId, SEATS_MAX, View, ViewId};
-use crate::crypto::{Digest, Domain, SecretKey, Verifier};
-use crate::fsm::PaceOptions;
-use crate::machine::Span;
 
 /// The maximum drift of a clock in parts per million (1%).
 const DRIFT_MAX: u64 = 10_000;
@@ -194,7 +197,7 @@ impl Setting {
     fn secret_of(&self, text: &str) -> SecretKey {
         let seed = Digest::of(Domain::Audit, text.as_bytes()).0;
         match self.world {
-            Some(world) => SecretKey::simulated(seed, world),
+            Some(world) => simulated_key(seed, world),
             None => SecretKey::from_seed(seed),
         }
     }
@@ -246,7 +249,7 @@ impl Setting {
         let view = genesis
             .view()
             .expect("the founders must have distinct keys");
-        let verifier = self.world.map_or(Verifier::ed25519(), Verifier::simulated);
+        let verifier = self.world.map_or(Verifier::ed25519(), simulated_verifier);
         (genesis, view, verifier)
     }
 
@@ -269,14 +272,16 @@ impl Setting {
                 None => MemberId::of(&self.secret(0, n).public()),
             },
             identity: self.secret(0, n),
-            keys: match n < self.founders {
-                true => Keyring::of(self.secret(1, n)),
-                false => Keyring::default(),
+            keys: if n < self.founders {
+                Keyring::of(self.secret(1, n))
+            } else {
+                Keyring::default()
             },
             disk: {
-                let disk = match self.is_complete {
-                    true => Disk::stored(n),
-                    false => Disk::default(),
+                let disk = if self.is_complete {
+                    Disk::stored(n)
+                } else {
+                    Disk::default()
                 };
                 disk.keeping(self.keeping.map(|keeping| keeping.of(n)))
             },
@@ -319,9 +324,10 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
         // Raise the member count at which the committee becomes a random sample. Without this,
         // simulations with many members would use sampling, which needs a threshold key that is
         // expensive to generate.
-        everyone_below: match options.members as u64 + NEWCOMERS_MAX < EVERYONE_BELOW.into() {
-            true => EVERYONE_BELOW,
-            false => u32::try_from(SEATS_MAX).expect("the maximum committee size must fit in u32"),
+        everyone_below: if options.members as u64 + NEWCOMERS_MAX < EVERYONE_BELOW.into() {
+            EVERYONE_BELOW
+        } else {
+            u32::try_from(SEATS_MAX).expect("the maximum committee size must fit in u32")
         },
         ..ViewRules::default()
     };
@@ -329,9 +335,10 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
     let seal_every = [1, 3, 8, 16][rng.index(4)];
     let committee_engine = options.committee_engine.clone();
     let group_engine = options.group_engine.clone();
-    let application = match options.records {
-        true => records::PLUGIN.name,
-        false => kv::PLUGIN.name,
+    let application = if options.records {
+        records::PLUGIN.name
+    } else {
+        kv::PLUGIN.name
     };
     Parameters {
         application: application.into(),
@@ -348,9 +355,10 @@ fn parameters(rng: &mut Rng, options: &Options) -> Parameters {
             every_bytes: 0,
             segment_bytes: 1 << 10,
         },
-        views: match options.sample {
-            true => threshold_keys::rules(views),
-            false => views,
+        views: if options.sample {
+            threshold_keys::rules(views)
+        } else {
+            views
         },
         ..Parameters::default()
     }

@@ -12,14 +12,15 @@ mod overlays;
 mod records;
 mod rollbacks;
 
+use consortium_committee::Height;
+use consortium_machine::{Input, Span};
+use consortium_replica::Command;
+
 use super::event_queue::Happening;
 use super::links::Spread;
 use super::rng::Rng;
 use super::setting::Setting;
 use super::*;
-use crate::committee::Height;
-use crate::consortium::Command;
-use crate::machine::{Input, Span};
 
 fn world(seed: u64, faults: &str) -> Options {
     Options {

@@ -10,16 +10,16 @@ use std::collections::HashSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_committee::{Kind, MemberId, ViewId, Vote};
+use consortium_crypto::{Check, Digest};
+use consortium_fsm as fsm;
+use consortium_machine::{Input, To};
+use consortium_replica::{Command, Fault, FrameChecker, HearError, Heard, Lane, Message};
 
 use super::audit::brief;
 use super::event_queue::Happening;
 use super::world::World;
-use crate::blocks::codec;
-use crate::committee::{Kind, MemberId, ViewId, Vote};
-use crate::consortium::{Command, Fault, FrameChecker, HearError, Heard, Lane, Message};
-use crate::crypto::{Check, Digest};
-use crate::fsm;
-use crate::machine::{Input, To};
 
 /// The assumed size of a message without its payload.
 const VOTE_BYTES: usize = 200;

@@ -10,6 +10,13 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use consortium_blocks::Genesis;
+use consortium_committee::{Height, MemberId, View, ViewId};
+use consortium_crypto::{Digest, Verifier};
+use consortium_fsm::PaceOptions;
+use consortium_machine::Input;
+use consortium_replica::{Command, FrameChecker};
+
 use super::actors::abuser::Abuser;
 use super::actors::checkpoint_hints::Hints;
 use super::actors::clients::{Clients, Submission};
@@ -31,12 +38,6 @@ use super::setting::Setting;
 use super::villain::VillainKind;
 use super::villain::sync_liars::Liars;
 use super::{Options, Report, Violation};
-use crate::blocks::Genesis;
-use crate::committee::{Height, MemberId, View, ViewId};
-use crate::consortium::{Command, FrameChecker};
-use crate::crypto::{Digest, Verifier};
-use crate::fsm::PaceOptions;
-use crate::machine::Input;
 
 /// The virtual time at which every run starts, in microseconds since the Unix epoch.
 pub(crate) const BEGINNING_US: u64 = 1_700_000_000_000_000;
@@ -287,7 +288,7 @@ impl World {
     }
 
     #[cfg(test)]
-    pub(crate) fn overviews(&self) -> impl Iterator<Item = crate::consortium::Overview> + '_ {
+    pub(crate) fn overviews(&self) -> impl Iterator<Item = consortium_replica::Overview> + '_ {
         let running = self
             .members
             .iter()

@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 ///
 /// The bytes go to a temporary file, which is synced and then renamed. An existing file keeps its
 /// permissions. If `path` is a symbolic link, the link is kept and its target is replaced.
-pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+#[doc(hidden)]
+pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let path = &fs::canonicalize(path).unwrap_or_else(|_| path.into());
     let draft = draft_path(path);
     let mut file = File::create(&draft)?;
@@ -23,7 +24,8 @@ pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 }
 
 /// Like [`replace_file`], but fails with [`io::ErrorKind::AlreadyExists`] if `path` exists.
-pub(crate) fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+#[doc(hidden)]
+pub fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     if fs::symlink_metadata(path).is_ok() {
         return Err(io::ErrorKind::AlreadyExists.into());
     }

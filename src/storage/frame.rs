@@ -219,7 +219,8 @@ pub(super) fn encode_mark(salt: Salt, offset: u32) -> [u8; FRAME_HEADER_BYTES as
 
 /// Why a place in a log file cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FrameDamage {
+#[doc(hidden)]
+pub enum FrameDamage {
     TrailingBytes,
     Header,
     Length,

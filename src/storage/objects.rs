@@ -30,6 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use consortium_util::without_secrets;
 use futures_util::TryStreamExt;
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
@@ -39,7 +40,6 @@ use object_store::{
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
-pub use self::address::without_secrets;
 use self::address::{Place, place};
 use self::environment::Environment;
 use self::refusal::{Again, Refusal};
@@ -76,12 +76,12 @@ pub struct Objects {
     folder: Option<PathBuf>,
     runtime: Runtime,
     /// Called before each operation, so that a test can simulate a concurrent writer.
-    #[cfg(test)]
+    #[cfg(any(test, feature = "testing"))]
     before: Option<Box<Before>>,
 }
 
 /// A test hook that receives the name of the operation and of the object.
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 type Before = dyn Fn(&'static str, &str) + Send + Sync;
 
 /// An entry in a listing of objects.
@@ -228,25 +228,22 @@ impl Objects {
             prefix,
             folder: None,
             runtime,
-            #[cfg(test)]
+            #[cfg(any(test, feature = "testing"))]
             before: None,
         })
     }
 
     /// Returns `doors` handles that all share one in-memory store.
-    #[cfg(test)]
-    pub(crate) fn in_memory(doors: usize) -> Vec<Self> {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn in_memory(doors: usize) -> Vec<Self> {
         let store: Arc<dyn ObjectStore> = Arc::new(object_store::memory::InMemory::new());
         let door = |_| Self::of(Arc::clone(&store), Key::default()).expect("a runtime");
         (0..doors).map(door).collect()
     }
 
     /// Installs a hook that is called before each operation.
-    #[cfg(test)]
-    pub(crate) fn tell_before(
-        &mut self,
-        told: impl Fn(&'static str, &str) + Send + Sync + 'static,
-    ) {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn tell_before(&mut self, told: impl Fn(&'static str, &str) + Send + Sync + 'static) {
         self.before = Some(Box::new(told));
     }
 
@@ -300,9 +297,10 @@ impl Objects {
             most,
         };
         let bytes = got.map_err(too_long)?;
-        match bytes.len() as u64 > most {
-            true => Err(too_long(bytes.len() as u64)),
-            false => Ok(bytes),
+        if bytes.len() as u64 > most {
+            Err(too_long(bytes.len() as u64))
+        } else {
+            Ok(bytes)
         }
     }
 
@@ -339,7 +337,8 @@ impl Objects {
     /// # Errors
     ///
     /// Fails if the object cannot be deleted or overwritten.
-    pub(crate) fn erase(&self, name: &str) -> Result<(), ObjectsError> {
+    #[doc(hidden)]
+    pub fn erase(&self, name: &str) -> Result<(), ObjectsError> {
         let key = self.key(name)?;
         let path = self.folder.as_ref().map(|folder| folder.join(name));
         let open = |path| File::options().write(true).open(path).ok();
@@ -457,9 +456,10 @@ impl Objects {
         // permissions first, so they respond with "forbidden" if our credentials may create objects
         // but not overwrite them.
         let is_refused = is_new && Refusal::of(&error).is_some();
-        match is_refused && matches!(self.version(key).await, Ok(Some(_))) {
-            true => Ok(false),
-            false => Err(error),
+        if is_refused && matches!(self.version(key).await, Ok(Some(_))) {
+            Ok(false)
+        } else {
+            Err(error)
         }
     }
 
@@ -480,8 +480,8 @@ impl Objects {
     }
 
     /// Overwrites an object unconditionally, to simulate tampering.
-    #[cfg(test)]
-    pub(crate) fn replace(&self, name: &str, bytes: Bytes) -> Result<(), ObjectsError> {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn replace(&self, name: &str, bytes: Bytes) -> Result<(), ObjectsError> {
         let key = self.key(name)?;
         self.act("replace", name, async {
             self.store.put(&key, bytes.into()).await.map(drop)
@@ -503,7 +503,7 @@ impl Objects {
         name: &str,
         doing: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, ObjectsError> {
-        #[cfg(test)]
+        #[cfg(any(test, feature = "testing"))]
         self.before.iter().for_each(|before| before(act, name));
         let failed = |what: String| ObjectsError::Failed {
             act,
@@ -584,12 +584,13 @@ fn told(error: &dyn std::error::Error) -> String {
     {
         told.replace_range(from + "string ".len()..=to, "…");
     }
-    let words = told
-        .split_whitespace()
-        .map(|word| match word.contains("://") {
-            true => without_secrets(word),
-            false => word.to_owned(),
-        });
+    let words = told.split_whitespace().map(|word| {
+        if word.contains("://") {
+            without_secrets(word)
+        } else {
+            word.to_owned()
+        }
+    });
     words.collect::<Vec<_>>().join(" ")
 }
 

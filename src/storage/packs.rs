@@ -21,13 +21,13 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 
 use self::record::{
     HEAD_BYTES, RECORD_HEAD_BYTES, SEGMENT_BYTES_MAX, pack_head, parse_head, record_bytes,
     record_head,
 };
 use super::medium::{Directory, Medium, MediumFile};
-use crate::crypto::Digest;
 
 /// A new pack is started when the current one reaches this size.
 const PACK_BYTES: u64 = 64 << 20;
@@ -98,11 +98,12 @@ struct State<F> {
 impl<F> State<F> {
     /// Fails if an earlier sync failed.
     fn whole(&self) -> Result<(), PackError> {
-        match self.is_broken {
-            true => Err(failed("packs", "continue")(io::Error::other(
+        if self.is_broken {
+            Err(failed("packs", "continue")(io::Error::other(
                 "an earlier sync failed, so it is unknown which data is on disk",
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 }
@@ -507,9 +508,10 @@ fn unfinished<F: MediumFile>(
 
 /// Returns [`PackError::Ended`] if the caller has cancelled.
 fn ask(go_on: &dyn Fn() -> bool) -> Result<(), PackError> {
-    match go_on() {
-        true => Ok(()),
-        false => Err(PackError::Ended),
+    if go_on() {
+        Ok(())
+    } else {
+        Err(PackError::Ended)
     }
 }
 

@@ -45,9 +45,10 @@ impl Reading<'_> {
 
     /// Returns [`LogError::Ended`] if the caller has cancelled.
     fn ask(self) -> Result<(), LogError> {
-        match (self.go_on)() {
-            true => Ok(()),
-            false => Err(LogError::Ended),
+        if (self.go_on)() {
+            Ok(())
+        } else {
+            Err(LogError::Ended)
         }
     }
 }

@@ -63,13 +63,15 @@ pub fn verify_log(
 
 /// A [`Report`] together with the kind of damage behind each unreadable record.
 #[derive(Debug)]
-pub(crate) struct DetailedReport {
-    pub(crate) report: Report,
-    pub(crate) damage: BTreeMap<Position, FrameDamage>,
+#[doc(hidden)]
+pub struct DetailedReport {
+    pub report: Report,
+    pub damage: BTreeMap<Position, FrameDamage>,
 }
 
 /// Like [`verify_log`], for callers that treat some kinds of damage differently.
-pub(crate) fn verify_log_in_detail(
+#[doc(hidden)]
+pub fn verify_log_in_detail(
     dir: &Path,
     store: StoreId,
     mut visit: impl FnMut(Record<'_>),

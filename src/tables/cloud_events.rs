@@ -8,15 +8,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use consortium_api::DetailedEvent;
+use consortium_application::records::Query;
+use consortium_client::{AskError, Members, Rules};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::part::{Change, Part, Stamp};
 use super::place::Place;
-use crate::api::DetailedEvent;
-use crate::application::records::Query;
-use crate::client::{AskError, Members, Rules};
 
 /// The maximum number of concurrent queries for previous versions.
 const UNDER_WAY_MAX: usize = 16;

@@ -5,15 +5,15 @@
 
 use std::collections::BTreeMap;
 
+use consortium_api::DetailedEvent;
+use consortium_application::Application;
+use consortium_application::records::{Effect, Entry, Operation, Records};
+use consortium_blocks::time;
 use serde::{Deserialize, Serialize};
 
 use super::place::{Place, is_table_name};
 use super::position::Position;
 use super::schema::Schema;
-use crate::api::DetailedEvent;
-use crate::application::Application;
-use crate::application::records::{Effect, Entry, Operation, Records};
-use crate::blocks::time;
 
 /// The changes that one ledger operation makes to one member's tables. This is a whole source
 /// transaction, or part of one that was too large for a single operation.

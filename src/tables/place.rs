@@ -3,7 +3,7 @@
 //! The names are chosen so that a listing in key order returns the position first, then the
 //! schemas, and then the rows.
 
-use crate::application::records::TABLES;
+use consortium_application::records::TABLES;
 
 /// The maximum length of a name. PostgreSQL would truncate a longer one.
 pub const NAME_BYTES_MAX: usize = 63;

@@ -45,6 +45,18 @@ pub struct Schema {
     pub copied: Option<String>,
 }
 
+impl Schema {
+    /// Creates the value, and leaves its other fields empty.
+    #[doc(hidden)]
+    pub fn new(columns: Vec<Column>, key: Vec<String>) -> Self {
+        Self {
+            columns,
+            key,
+            copied: None,
+        }
+    }
+}
+
 /// A column of a shared table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Column {
@@ -73,11 +85,10 @@ impl Schema {
                 return Err(format!("the type {kind:?} is not one that can be shared"));
             }
         }
-        match !schema.key.is_empty() && schema.key.iter().all(|name| names.remove(name)) {
-            true => Ok(schema),
-            false => {
-                Err("the key must consist of one or more distinct columns of the table".into())
-            }
+        if !schema.key.is_empty() && schema.key.iter().all(|name| names.remove(name)) {
+            Ok(schema)
+        } else {
+            Err("the key must consist of one or more distinct columns of the table".into())
         }
     }
 

@@ -1,11 +1,11 @@
 //! Keys, rows and schemas there and back, and what another member must not get past them.
 
+use consortium_api::DetailedEvent;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::api::DetailedEvent;
 
 fn schema(columns: &[(&str, &str)], key: &[&str]) -> Result<Schema, String> {
     let column = |(name, kind): &(&str, &str)| json!({"name": name, "type": kind});

@@ -3,6 +3,10 @@
 //! A program written against the first format, of commit c4c1c58. It is never changed, so that the
 //! compiler holds what programs of others rely on; `tests/compatibility.rs` runs it.
 
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::sync::Arc;
+
 use bytes::Bytes;
 use consortium::application::kv::{Kv, Operation};
 use consortium::application::{
@@ -12,9 +16,6 @@ use consortium::application::{
 use consortium::crypto::Digest;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use std::collections::BTreeMap;
-use std::process::ExitCode;
-use std::sync::Arc;
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]

@@ -2,14 +2,13 @@
 //!
 //! Source: `docs/use/postgres.md`. In: SQL, words. Out: what stands in the copies, what is said.
 //! Elsewhere: half an hour of faults, and figures (`examples/campaign`); the README's walk
-//! (`tests/docs.rs`).
+//! (`tests/system/docs.rs`).
 #![cfg(feature = "postgres")]
 
 use std::path::Path;
 
 use rand::SeedableRng;
 use rand::rngs::ChaCha8Rng;
-
 use tables::Rig;
 
 mod applying;

@@ -258,7 +258,7 @@ impl Drop for Running {
 }
 
 /// A `dev` in `ledger` that ends with the test.
-pub(crate) struct Dev(pub(crate) Running, pub(crate) Duration);
+pub(crate) struct Dev(pub(crate) Running);
 
 impl Dev {
     pub(crate) fn start(place: &Place, more: &[&str]) -> Self {
@@ -267,14 +267,13 @@ impl Dev {
 
     /// Runs `command`, which is a `dev`, until it is ready.
     pub(crate) fn run(mut command: Command) -> Self {
-        let start = Instant::now();
         let started = command.stdout(Stdio::piped()).spawn();
         let mut child = started.expect("it starts");
         let lines = BufReader::new(child.stdout.take().expect("piped")).lines();
         let ready = lines
             .map_while(Result::ok)
             .any(|line| line == "CONSORTIUM_READY=1");
-        let dev = Self(Running(child), start.elapsed());
+        let dev = Self(Running(child));
         assert!(ready, "it becomes ready");
         dev
     }

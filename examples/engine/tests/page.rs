@@ -1,13 +1,13 @@
 //! Runs the commands of the page about writing an engine, with the program of this package.
 //!
 //! Source: `docs/use/write-an-engine.md`. In: the page. Out: what its commands said.
-//! Elsewhere: how pages are run, and the marks of their blocks (`tests/docs.rs`).
+//! Elsewhere: how pages are run, and the marks of their blocks (`tests/system/docs.rs`).
 
 use std::fs;
 use std::path::Path;
 
 #[expect(dead_code, reason = "the other pages use the rest")]
-#[path = "../../../tests/docs/typing.rs"]
+#[path = "../../../tests/system/docs/typing.rs"]
 mod typing;
 
 const NAME: &str = "echo-engine";

@@ -14,7 +14,6 @@ use std::sync::Arc;
 use consortium::committee::Height;
 use consortium::crypto::{SecretKey, sha256};
 use consortium::membership::{ChangeKind, Edit, List, Listed, SharedListSetup};
-
 use network::Network;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;

@@ -5,6 +5,14 @@
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use consortium_blocks::body::Reconfiguration;
+use consortium_blocks::evidence::FaultKind;
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{
+    Bounds, Header, Link, ReceiptRoot, SignedGroup, Step, Transaction as Signed,
+};
+use consortium_committee::{Ballot, Certificate, Height, Kind, MemberId, Regency, SeatSet, ViewId};
+use consortium_crypto::{Digest, Domain, PublicKey, SecretKey, Signature};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -12,12 +20,6 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::super::*;
-use crate::blocks::body::Reconfiguration;
-use crate::blocks::evidence::FaultKind;
-use crate::blocks::proof::Proof;
-use crate::blocks::{Bounds, Header, Link, ReceiptRoot, SignedGroup, Step, Transaction as Signed};
-use crate::committee::{Ballot, Certificate, Height, Kind, MemberId, Regency, SeatSet, ViewId};
-use crate::crypto::{Digest, Domain, PublicKey, SecretKey, Signature};
 
 pub(super) fn chain() -> Digest {
     Digest::of(Domain::Chain, b"a test")
@@ -447,11 +449,14 @@ impl Host for Fake {
 
     /// No operation here is about a key, and nobody has a name.
     fn chosen_events(&self, from: u64, filter: EventFilter) -> Answer<'_, ChosenEvents> {
-        let choose = move |event: Event| match filter.takes(&[], &event.client, None) {
-            true => Chosen::Event(Box::new(DetailedEvent::new(event, 0, None, &[]))),
-            false => Chosen::Passed {
-                last: event.sequence,
-            },
+        let choose = move |event: Event| {
+            if filter.takes(&[], &event.client, None) {
+                Chosen::Event(Box::new(DetailedEvent::new(event, 0, None, &[])))
+            } else {
+                Chosen::Passed {
+                    last: event.sequence,
+                }
+            }
         };
         Box::pin(async move {
             let events = self.events(from).await?;
@@ -462,7 +467,7 @@ impl Host for Fake {
     fn records(&self, _: RecordsQuery) -> Answer<'_, Records> {
         self.answer(Records {
             height: Height(8),
-            time: crate::blocks::time::write(0),
+            time: consortium_blocks::time::write(0),
             sequence: 4,
             page: serde_json::Map::new(),
             proof: None,
@@ -484,7 +489,7 @@ impl Host for Fake {
             voters: 1,
             votes_needed: 1,
             changed: false,
-            parameters: crate::blocks::ViewRules::default(),
+            parameters: consortium_blocks::ViewRules::default(),
             clients_count: None,
             members: vec![MemberEntry {
                 id: MemberId::default(),

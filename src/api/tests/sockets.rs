@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 use super::super::extract::GROUP_FRAME_BYTES;
 use super::*;
-use crate::api::write_timeout::WriteTimeout;
+use crate::write_timeout::WriteTimeout;
 
 /// The body limit that the fake's bounds lead to.
 const BODY_MAX: usize = (16 << 10) - 128 + GROUP_FRAME_BYTES;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use consortium_committee::{MemberId, ViewId};
 use tokio::net::TcpListener;
 
 use super::fake::{Fake, chain};
 use super::*;
-use crate::committee::{MemberId, ViewId};
 
 struct Waiting;
 
@@ -161,7 +161,7 @@ async fn a_foreign_page_is_rejected_on_every_route_before_and_after_the_start() 
         if is_running {
             entrance.open(host.clone());
         }
-        for route in crate::api::routes::ROUTES {
+        for route in crate::routes::ROUTES {
             let url = format!("{base}{}", route.path);
             for request in [
                 client.get(&url).header("host", "page.example"),

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::json;
+use consortium_crypto::Digest;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -18,8 +20,6 @@ use super::super::{
     Signer, Signers, Snapshot, TableEntries, VerifyError,
 };
 use super::{Code, KEY, Kv, VALUE, ValueRef, entry_bytes, key_path, outcome};
-use crate::blocks::json;
-use crate::crypto::Digest;
 
 /// The result code for an operation that would make the state larger than
 /// [`STATE_BYTES_MAX`](super::STATE_BYTES_MAX).

@@ -21,6 +21,7 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_crypto::{Digest, Domain, Hasher};
 use serde_json::Value;
 
 pub use self::handler::{FULL, Handled, Handler, State, UNFIT};
@@ -34,7 +35,6 @@ use super::{
     Application, Block, Change, CheckError, Chunks, Executed, Outcome, Plugin, QueryError, Reader,
     Registration, RestoreError, Snapshot, TableEntries, VerifyError,
 };
-use crate::crypto::{Digest, Domain, Hasher};
 
 /// The maximum size of the state. Each entry counts as its key and value plus [`ENTRY_BYTES`]. A
 /// put that would exceed the limit fails with `Full`, so all members must use the same limit.

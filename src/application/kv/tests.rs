@@ -2,13 +2,13 @@
 
 use std::io;
 
+use consortium_blocks::receipts::outcome_digest;
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 
 use super::super::{ReadError, Registry, RegistryError};
 use super::*;
-use crate::blocks::receipts::outcome_digest;
 
 /// Bytes of a piece in these tests.
 const PIECE: usize = 4096;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use consortium_crypto::Digest;
+
 use super::super::map::{KEY, Map};
 use super::super::{QueryError, Reader};
 use super::Operation;
-use crate::crypto::Digest;
 
 /// The response to a read request, which is an encoded [`Operation::Get`].
 ///

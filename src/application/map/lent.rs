@@ -7,8 +7,7 @@
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-
-use crate::crypto::Digest;
+use consortium_crypto::Digest;
 
 /// An append-only trie in which each level consumes two bits of a key's digest.
 #[derive(Debug, Default)]

@@ -22,6 +22,7 @@ mod proof;
 mod tests;
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 
 use self::lent::Lent;
 pub use self::node::value_digest;
@@ -29,7 +30,6 @@ pub(crate) use self::node::{Edit, ValueRef, key_path};
 use self::node::{Node, Trie, empty_hash, held_digest, merge, side};
 pub use self::proof::{MapProof, PROOF_BYTES_MAX, ProofError};
 use super::read::Bound;
-use crate::crypto::Digest;
 
 /// The maximum length of a key in bytes. Decoders reject longer keys.
 pub const KEY_BYTES_MAX: usize = 1024;

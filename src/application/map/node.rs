@@ -18,9 +18,9 @@ use std::ops::{Deref, Range};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use consortium_crypto::{Digest, Domain, Hasher};
 
 use super::part::{Entry, Part, fits, prefix};
-use crate::crypto::{Digest, Domain, Hasher};
 
 fn hash(kind: u8, bytes: &[u8]) -> Digest {
     let mut hasher = Hasher::new(Domain::Map);

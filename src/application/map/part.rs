@@ -9,8 +9,9 @@ use std::mem;
 use std::ops::Range;
 use std::sync::Arc;
 
+use consortium_crypto::Digest;
+
 use super::node::{Edit, branch_hash, first_difference, held_digest, key_path, leaf_hash, side};
-use crate::crypto::Digest;
 
 /// The maximum number of entries that are packed into one allocation. With a higher limit, each
 /// change copies more bytes. With a lower one, the trie needs more branch nodes.

@@ -13,13 +13,13 @@
 //! indexes must strictly increase, and trailing bytes are not allowed.
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 
 use super::super::read::{Cursor, ReadError};
 use super::node::{
     branch_hash, empty_hash, first_difference, key_path, leaf_hash, side, value_digest,
 };
 use super::{VALUE, VALUE_BYTES_MAX};
-use crate::crypto::Digest;
 
 /// The format version, which is the first byte of an encoded proof.
 const PROOF_VERSION: u8 = 1;

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use consortium_crypto::{Domain, Hasher, sha256};
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
 use super::node::{branch_hash, first_difference, leaf_hash};
 use super::*;
-use crate::crypto::{Domain, Hasher, sha256};
 
 type Plain = BTreeMap<Vec<u8>, Vec<u8>>;
 

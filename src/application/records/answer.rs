@@ -184,9 +184,10 @@ impl<'a> Past<'a> {
             let middle = low + (high - low) / 2;
             let body = self.walk.get(&rows::earlier(key, middle))?.ok_or(Missing)?;
             let found = Version::read(&body, head.forgotten).or(Err(Missing))?;
-            match was_there(&found) {
-                true => (low, version) = (middle + 1, Some(found)),
-                false => high = middle,
+            if was_there(&found) {
+                (low, version) = (middle + 1, Some(found))
+            } else {
+                high = middle
             }
         }
         let is_known = version.is_some() || head.oldest > 1;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use bytes::Bytes;
+use consortium_crypto::{Digest, PublicKey};
 
 use super::super::kv::{self, outcome};
 use super::super::map::value_digest;
@@ -20,7 +21,6 @@ use super::reserved::{self, Effect, is_reserved};
 use super::rights::{Spaces, refused};
 use super::rows::{self, ENTRY, Head, SPACE, Version};
 use super::space::{Keep, Space};
-use crate::crypto::{Digest, PublicKey};
 
 /// Creating a space (an owned key prefix) purges the history of the deleted keys under its prefix.
 /// To bound that work, the creation fails if there are more deleted keys than this.
@@ -190,9 +190,10 @@ impl Step<'_> {
         } else if is_reserved(key) {
             return Err(reserved::refusal());
         }
-        match new.is_some() && self.draft.is_full() {
-            true => Err(bare(kv::Code::Full)),
-            false => Ok(head),
+        if new.is_some() && self.draft.is_full() {
+            Err(bare(kv::Code::Full))
+        } else {
+            Ok(head)
         }
     }
 

@@ -8,8 +8,7 @@
 //! and members would have to keep the value for that key after its owner had asked to erase it.
 
 use bytes::Bytes;
-
-use crate::crypto::{Digest, Domain, Hasher};
+use consortium_crypto::{Digest, Domain, Hasher};
 
 /// The prefix of the text that the ledger stores instead of an erasable value. The salted digest
 /// follows as 64 lower-case hex digits.

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_blocks::time;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -15,7 +16,6 @@ use super::super::{CheckError, Outcome};
 use super::operation::{Condition, Operation, SpaceChange, Transaction, code_name};
 use super::query::{Answer, Entry, Next, Query};
 use super::space::{Keep, Mode, Rules, Space, Who};
-use crate::blocks::time;
 
 /// The JSON tags of the variants of [`Form`].
 const NAMES: [&str; 5] = [

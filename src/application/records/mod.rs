@@ -33,7 +33,8 @@ mod rows;
 mod space;
 mod stored;
 mod view;
-pub(crate) mod wanted;
+#[doc(hidden)]
+pub mod wanted;
 
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_crypto::{Digest, Domain, Hasher};
 use serde_json::Value;
 
 pub use self::draft::ROWS_BYTES_MAX;
@@ -68,7 +70,6 @@ use super::{
     Application, Block, Change, CheckError, Chunks, Executed, Outcome, Plugin, Reader,
     Registration, RestoreError, Signers, Snapshot, Store, TableEntries, VerifyError,
 };
-use crate::crypto::{Digest, Domain, Hasher};
 
 /// The plug-in that a genesis file selects with the name `records`.
 pub static PLUGIN: Plugin = Plugin {
@@ -132,9 +133,10 @@ impl Records {
 /// ([`Operation`]). They delegate any other input to the `kv` application.
 impl Application for Records {
     fn check(&self, operation: &[u8]) -> Result<(), CheckError> {
-        match Operation::is_meant(operation) {
-            true => Operation::from_bytes(operation).map(drop).map_err(refused),
-            false => Kv::new().check(operation),
+        if Operation::is_meant(operation) {
+            Operation::from_bytes(operation).map(drop).map_err(refused)
+        } else {
+            Kv::new().check(operation)
         }
     }
 

@@ -106,9 +106,10 @@ impl Given {
 
     fn bytes(&mut self, name: &str) -> Result<Bytes, String> {
         let text = self.parameters.remove(name).unwrap_or_default();
-        let bytes = match self.is_hex {
-            true => hex::decode(text).map_err(|_| format!("{name} is not valid hex"))?,
-            false => text.into_bytes(),
+        let bytes = if self.is_hex {
+            hex::decode(text).map_err(|_| format!("{name} is not valid hex"))?
+        } else {
+            text.into_bytes()
         };
         Ok(bytes.into())
     }

@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_crypto::{Digest, Domain};
 
 use super::super::VerifyError;
 use super::super::map::MapProof;
@@ -20,7 +21,6 @@ use super::answer::answer;
 use super::draft::State;
 use super::form::{FormError, demand, unknown};
 use super::query::{Answer, Query};
-use crate::crypto::{Digest, Domain};
 
 /// The first byte of a query proof. A map proof starts with `01`.
 const VERSION: u8 = 2;
@@ -78,11 +78,12 @@ pub(super) fn check(root: &Digest, proof: &Bytes) -> Result<(Digest, Query, Answ
     let pages: BTreeMap<Digest, Page> = hashes.iter().copied().zip(pages).collect();
     let walk = Walk::of_pages(&tree, pages);
     let answer = answer(&walk, &query).map_err(|_| refused("a tree node is missing or altered"))?;
-    match walk.into_pages().keys().eq(&hashes) {
-        true => Ok((tree, query, answer)),
-        false => Err(refused(
+    if walk.into_pages().keys().eq(&hashes) {
+        Ok((tree, query, answer))
+    } else {
+        Err(refused(
             "the tree pages are out of order or include one that is not needed",
-        )),
+        ))
     }
 }
 

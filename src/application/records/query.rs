@@ -6,13 +6,13 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
+use consortium_blocks::time;
 
 use super::super::map::{KEY, KEY_BYTES_MAX};
 use super::super::read::{Bound, Cursor};
 use super::form::{FormError, copy, demand, read_some, unknown};
 use super::rows::Version;
 use super::space::Space;
-use crate::blocks::time;
 
 /// The maximum number of items in one page of results.
 pub const LIMIT_MAX: u16 = 1000;

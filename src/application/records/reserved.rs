@@ -24,9 +24,10 @@ pub(super) fn is_reserved(key: &[u8]) -> bool {
 pub(super) fn check_space(prefix: &[u8], signer: &Signer) -> Result<(), Outcome> {
     let overlaps = is_reserved(prefix) || TABLES.as_bytes().starts_with(prefix);
     let own = signer.member().map(|member| format!("{TABLES}{member}/"));
-    match !overlaps || own.is_some_and(|own| own.as_bytes() == prefix) {
-        true => Ok(()),
-        false => Err(refusal()),
+    if !overlaps || own.is_some_and(|own| own.as_bytes() == prefix) {
+        Ok(())
+    } else {
+        Err(refusal())
     }
 }
 

@@ -13,12 +13,12 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
+use consortium_crypto::{Digest, PublicKey};
 
 use super::super::{Outcome, Signer, Signers, kv};
 use super::forgettable::digest_in;
 use super::operation::{Code, SpaceChange};
 use super::space::{Mode, Rules, Space, WRITERS_MAX, Who};
-use crate::crypto::{Digest, PublicKey};
 
 /// The maximum number of spaces in a ledger. Creating another fails with `Full`.
 pub const SPACES_MAX: usize = 16_384;
@@ -53,7 +53,7 @@ impl Spaces {
             Signer::Client { member, name, .. } => {
                 Who::Client(member.to_string(), name.to_string())
             }
-            Signer::Key(_) | Signer::Vote => {
+            Signer::Key(_) | Signer::Vote | _ => {
                 let why = "only a member, or a client that it lists, makes a space";
                 return Err(refused(Code::Denied, why));
             }
@@ -177,9 +177,10 @@ fn flaw<'a>(
 impl Space {
     /// Checks that `signer` may write in this space.
     pub(super) fn check_writer(&self, signer: &Signer) -> Result<(), Outcome> {
-        match self.rules.writers.iter().any(|who| who.writes_as(signer)) {
-            true => Ok(()),
-            false => Err(self.refused(Code::Denied, "the signer is none of its writers")),
+        if self.rules.writers.iter().any(|who| who.writes_as(signer)) {
+            Ok(())
+        } else {
+            Err(self.refused(Code::Denied, "the signer is none of its writers"))
         }
     }
 
@@ -200,9 +201,10 @@ impl Space {
     }
 
     fn check_owner(&self, signer: &Signer) -> Result<(), Outcome> {
-        match self.owner.owns_as(signer) {
-            true => Ok(()),
-            false => Err(self.refused(Code::Denied, "the signer is not its owner")),
+        if self.owner.owns_as(signer) {
+            Ok(())
+        } else {
+            Err(self.refused(Code::Denied, "the signer is not its owner"))
         }
     }
 

@@ -5,11 +5,11 @@
 //! versions of a key are adjacent and sort newest first.
 
 use bytes::Bytes;
+use consortium_crypto::PublicKey;
 
 use super::super::map::{KEY, VALUE};
 use super::super::read::{Cursor, ReadError};
 use super::form::{read_flag, unknown};
-use crate::crypto::PublicKey;
 
 /// The first byte of the row for a key's newest version. The key follows, and the body is its
 /// [`Head`].

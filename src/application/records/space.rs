@@ -8,12 +8,12 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
+use consortium_blocks::{Signer, is_name};
+use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
 use super::super::read::{Bound, Cursor, ReadError};
 use super::form::{FormError, demand, read_flag, unknown};
-use crate::blocks::{Signer, is_name};
-use crate::crypto::PublicKey;
 
 /// The maximum number of writers of one space.
 pub const WRITERS_MAX: usize = 32;
@@ -67,7 +67,7 @@ impl Who {
             (Self::Client(ours, client), Signer::Client { member, name, .. }) => {
                 **member == *ours && **name == *client
             }
-            (Self::Client(..), Signer::Key(_) | Signer::Member { .. } | Signer::Vote) => false,
+            (Self::Client(..), _) => false,
         }
     }
 

@@ -8,12 +8,12 @@ mod state;
 
 use std::collections::BTreeSet;
 
+use consortium_crypto::PublicKey;
 use serde_json::json;
 
 use super::super::tree::tests::Counted;
 use super::super::{Signer, kv};
 use super::*;
-use crate::crypto::PublicKey;
 
 const SECOND: u64 = 1_000_000;
 

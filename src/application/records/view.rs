@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 
 use super::super::map::KEY;
 use super::super::{QueryError, Reader, kv};
@@ -13,7 +14,6 @@ use super::operation::Operation;
 use super::proof;
 use super::query::Query;
 use super::rows::{self, ENTRY, Head};
-use crate::crypto::Digest;
 
 /// The past states that are retained for proofs, by height.
 pub(super) type Sealed = BTreeMap<u64, (Digest, State)>;

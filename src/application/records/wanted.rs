@@ -11,6 +11,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 
 use super::super::read::Cursor;
 use super::super::tree::{Tree, Walk, read_row, write_row};
@@ -19,7 +20,6 @@ use super::forgettable::digest_in;
 use super::operation::{Condition, Operation};
 use super::rows::{self, ENTRY, Head, SPACE, Version};
 use super::space::Space;
-use crate::crypto::Digest;
 
 /// The tag byte of an internal request that reads raw rows. The tag is followed by the row count
 /// (u8), a prefix length n (u16), and the key at which to start. The response contains only rows
@@ -65,7 +65,8 @@ fn read_body(reader: &dyn Reader, row: &[u8]) -> Option<Bytes> {
 
 /// Returns the prefix of the space (owned key prefix) that contains `key`, if that space's values
 /// are erasable.
-pub(crate) fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [u8]> {
+#[doc(hidden)]
+pub fn forgettable_space<'a>(reader: &dyn Reader, key: &'a [u8]) -> Option<&'a [u8]> {
     for length in 1..=key.len() {
         let (prefix, row) = (&key[..length], rows::row(SPACE, &key[..length]));
         // Stop if no space's prefix starts with these bytes of the key. A longer part of the key
@@ -84,7 +85,8 @@ fn is_forgettable(prefix: &[u8], body: &[u8]) -> bool {
 
 /// Returns the keys for which `operation` contains a plain value instead of a salted digest,
 /// including values in conditions.
-pub(crate) fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
+#[doc(hidden)]
+pub fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
     let is_plain = |value: &[u8]| digest_in(value).is_none();
     if let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) {
         let conditions = transaction.conditions.into_iter();
@@ -111,11 +113,12 @@ pub(crate) fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
 
 /// All key prefixes whose values are erasable (the forgettable spaces).
 #[derive(Debug, Default)]
-pub(crate) struct Prefixes(BTreeSet<Bytes>);
+#[doc(hidden)]
+pub struct Prefixes(BTreeSet<Bytes>);
 
 impl Prefixes {
     /// Reads the prefixes from the state of `reader`.
-    pub(crate) fn of(reader: &dyn Reader) -> Self {
+    pub fn of(reader: &dyn Reader) -> Self {
         let (mut prefixes, mut from) = (Self::default(), vec![SPACE]);
         loop {
             let rows = read_rows(reader, &from, 1, PAGE_ROWS);
@@ -129,7 +132,7 @@ impl Prefixes {
 
     /// Updates the set of key prefixes with erasable values from `changes`, which must be sorted by
     /// key. Returns the changed keys that lie under one of those prefixes.
-    pub(crate) fn touched(&mut self, changes: &[Change]) -> Vec<Bytes> {
+    pub fn touched(&mut self, changes: &[Change]) -> Vec<Bytes> {
         let of_kind = |kind: u8| {
             let first = changes.partition_point(|(row, _)| row.first() < Some(&kind));
             let rest = changes[first..].iter();
@@ -148,7 +151,7 @@ impl Prefixes {
 
     /// Returns the next page of keys in these spaces, including deleted ones, starting at `from`.
     /// The page is empty at the end.
-    pub(crate) fn keys(&self, reader: &dyn Reader, from: &[u8]) -> Vec<Bytes> {
+    pub fn keys(&self, reader: &dyn Reader, from: &[u8]) -> Vec<Bytes> {
         let later = self.0.range::<[u8], _>((Excluded(from), Unbounded));
         let mut pages = self.around(from).into_iter().chain(later).map(|prefix| {
             let row = rows::row(ENTRY, from.max(&prefix[..]));
@@ -175,7 +178,8 @@ impl Prefixes {
 
 /// Reads the version history of one key whose values are erasable. Each version contains a salted
 /// digest in place of the value.
-pub(crate) struct StandIns<'a> {
+#[doc(hidden)]
+pub struct StandIns<'a> {
     reader: &'a dyn Reader,
     key: &'a [u8],
     head: Head,
@@ -183,7 +187,7 @@ pub(crate) struct StandIns<'a> {
 
 impl<'a> StandIns<'a> {
     /// Looks up `key`. Returns `None` if it has no version or its values are not erasable.
-    pub(crate) fn of(reader: &'a dyn Reader, key: &'a [u8]) -> Option<Self> {
+    pub fn of(reader: &'a dyn Reader, key: &'a [u8]) -> Option<Self> {
         forgettable_space(reader, key)?;
         let head = Head::from_body(&read_body(reader, &rows::row(ENTRY, key))?).ok()?;
         Some(Self { reader, key, head })
@@ -191,18 +195,18 @@ impl<'a> StandIns<'a> {
 
     /// Returns the lowest version number whose value may still be needed. Every earlier version has
     /// been erased or is no longer retained. The number never decreases.
-    pub(crate) fn floor(&self) -> u64 {
+    pub fn floor(&self) -> u64 {
         self.head.oldest.max(self.head.forgotten.saturating_add(1))
     }
 
     /// Returns the number of the newest version.
-    pub(crate) fn newest(&self) -> u64 {
+    pub fn newest(&self) -> u64 {
         self.head.version.number
     }
 
     /// Returns the salted digest in version `number`, unless that is a deletion or is no longer
     /// retained.
-    pub(crate) fn digest(&self, number: u64) -> Option<Digest> {
+    pub fn digest(&self, number: u64) -> Option<Digest> {
         if number == self.newest() {
             return digest_in(self.head.version.value.as_deref()?);
         }
@@ -211,30 +215,27 @@ impl<'a> StandIns<'a> {
     }
 
     /// Returns the highest version number whose value has been erased at the owner's request.
-    pub(crate) fn forgotten(&self) -> u64 {
+    pub fn forgotten(&self) -> u64 {
         self.head.forgotten
     }
 
     /// Returns whether an erased version of the key has the salted digest `digest`. Digests are
     /// public, so a writer could store the same digest again in a new version. Doing so must not
     /// bring the erased value back.
-    pub(crate) fn was_forgotten(&self, digest: &Digest) -> bool {
+    pub fn was_forgotten(&self, digest: &Digest) -> bool {
         self.find(1..=self.forgotten(), digest).is_some()
     }
 
     /// Returns the newest retained version in the range `numbers` that contains the salted digest
     /// `digest`.
-    pub(crate) fn find(&self, numbers: RangeInclusive<u64>, digest: &Digest) -> Option<u64> {
+    pub fn find(&self, numbers: RangeInclusive<u64>, digest: &Digest) -> Option<u64> {
         let found = self.digests(numbers).find(|(_, found)| found == digest);
         found.map(|(number, _)| number)
     }
 
     /// Returns the version number and salted digest of each retained version in the range
     /// `numbers`, newest first. Deletions are skipped. Each version is read only once, in pages.
-    pub(crate) fn digests(
-        &self,
-        numbers: RangeInclusive<u64>,
-    ) -> impl Iterator<Item = (u64, Digest)> {
+    pub fn digests(&self, numbers: RangeInclusive<u64>) -> impl Iterator<Item = (u64, Digest)> {
         let lowest = self.head.oldest.max(*numbers.start());
         let highest = (self.newest() - 1).min(*numbers.end());
         let pages = (lowest..=highest).rev().step_by(PAGE_ROWS.into());

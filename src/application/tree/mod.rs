@@ -22,6 +22,7 @@ mod walk;
 pub(crate) mod tests;
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 
 pub(crate) use self::cache::Cache;
 pub(crate) use self::edit::LEAF_BYTES_MAX;
@@ -30,7 +31,6 @@ use self::node::{Child, Node};
 pub(crate) use self::page::{BODY, Page, read_row, write_row};
 pub(crate) use self::walk::{Missing, Walk};
 use super::Change;
-use crate::crypto::Digest;
 
 /// The first byte of a key that records a page boundary (a fence).
 const FENCE: u8 = b'!';

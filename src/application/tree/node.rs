@@ -6,12 +6,12 @@
 use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 
 use super::super::{Store, Stored};
 use super::edit::LEAF_BYTES_MAX;
 use super::page::Page;
 use super::walk::Missing;
-use crate::crypto::Digest;
 
 /// An immutable, reference-counted subtree.
 #[derive(Clone, Debug)]

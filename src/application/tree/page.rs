@@ -8,10 +8,10 @@
 //! end at `04`.
 
 use bytes::Bytes;
+use consortium_crypto::{Digest, Domain};
 
 use super::super::map::VALUE_BYTES_MAX;
 use super::super::read::{Bound, Cursor, ReadError};
-use crate::crypto::{Digest, Domain};
 
 const LEAF: u8 = 5;
 const INNER: u8 = 6;

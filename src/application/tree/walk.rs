@@ -7,11 +7,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 
 use super::Tree;
 use super::node::{Leaf, Node};
 use super::page::Page;
-use crate::crypto::Digest;
 
 /// The maximum depth of the tree in a proof. No real tree is even half as deep.
 const LEVELS_MAX: u8 = 32;

@@ -6,12 +6,12 @@
 //! height, position in the block, block digest and result. For the self-contained offline proof of
 //! a single transaction, see `blocks::proof`.
 
+use consortium_committee::Height;
+use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::{Receipt, verify_several};
-use crate::blocks::Header;
-use crate::committee::Height;
-use crate::crypto::{Digest, PublicKey};
+use crate::Header;
 
 /// The maximum number of headers in one [`GroupProof`].
 pub const GROUP_HEADERS_MAX: usize = 64;
@@ -120,9 +120,10 @@ impl GroupProof {
         }
         leaves.sort_unstable_by_key(|(place, _)| *place);
         let log = &last.receipts;
-        match verify_several(&log.root, log.size, &leaves, &self.path) {
-            true => Ok(blocks),
-            false => Err(GroupProofError::NotInLog),
+        if verify_several(&log.root, log.size, &leaves, &self.path) {
+            Ok(blocks)
+        } else {
+            Err(GroupProofError::NotInLog)
         }
     }
 }

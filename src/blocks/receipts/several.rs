@@ -6,9 +6,10 @@
 
 use std::slice::Iter;
 
+use consortium_crypto::Digest;
+
 use super::tree::split;
 use super::{Nodes, ReceiptError, ReceiptTree, node_hash};
-use crate::crypto::Digest;
 
 impl<N: Nodes> ReceiptTree<N> {
     /// Returns a multiproof for the leaves at the ascending indexes `places`, in the tree of the

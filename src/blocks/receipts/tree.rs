@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::{ReceiptError, empty_root, node_hash};
-use crate::crypto::Digest;
 
 /// The right edge of a Merkle tree, which is enough to append leaves and compute the root.
 ///
@@ -44,7 +44,8 @@ impl Frontier {
 
     /// Appends a leaf hash. Also pushes onto `completed` the leaf hash and the root of every
     /// subtree that the leaf completes. [`ReceiptTree::adopt`] can then reuse those hashes.
-    pub(crate) fn append_into(&mut self, leaf: Digest, completed: &mut Vec<Digest>) {
+    #[doc(hidden)]
+    pub fn append_into(&mut self, leaf: Digest, completed: &mut Vec<Digest>) {
         self.append_with(leaf, |_, _, node| completed.push(node));
     }
 
@@ -209,7 +210,8 @@ impl<N: Nodes> ReceiptTree<N> {
 
     /// Appends leaves without hashing them again. `completed` must be the output of
     /// [`Frontier::append_into`], starting at this tree's current size.
-    pub(crate) fn adopt(&mut self, mut completed: &[Digest]) {
+    #[doc(hidden)]
+    pub fn adopt(&mut self, mut completed: &[Digest]) {
         while !completed.is_empty() {
             let index = self.frontier.size;
             // Appending a leaf completes as many subtrees as its index has trailing 1 bits. For

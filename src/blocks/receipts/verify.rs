@@ -1,7 +1,8 @@
 //! Verifies Merkle inclusion and consistency proofs as specified in RFC 9162.
 
+use consortium_crypto::Digest;
+
 use super::{empty_root, node_hash};
-use crate::crypto::Digest;
 
 /// Returns whether `path` proves that `leaf` is at `index` in the tree with `size` leaves and the
 /// given `root` (RFC 9162 §2.1.3.2).

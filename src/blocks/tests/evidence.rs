@@ -1,14 +1,14 @@
 //! Evidence convicts the member that signed it, and nobody else.
 
 use bytes::Bytes;
-
-use super::fixtures::{certify, consensus, fill, full_genesis};
-use crate::blocks::evidence::{Evidence, EvidenceError, FaultKind, Law, forgets};
-use crate::blocks::{BatchRef, Body, Bounds, FORMAT_VERSION, Genesis, Proposal};
-use crate::committee::{
+use consortium_committee::{
     Certificate, Claim, Height, Lock, Regency, Seat, StopData, View, Vote, Voter,
 };
-use crate::crypto::{Digest, Signature, Verifier};
+use consortium_crypto::{Digest, Signature, Verifier};
+
+use crate::evidence::{Evidence, EvidenceError, FaultKind, Law, forgets};
+use crate::testing::{certify, consensus, fill, full_genesis};
+use crate::{BatchRef, Body, Bounds, FORMAT_VERSION, Genesis, Proposal};
 
 struct Court {
     genesis: Genesis,
@@ -151,9 +151,10 @@ fn claims_without_the_lock_of_an_accept_convict() {
     for (base, claims, is_guilty) in cases {
         let data = court.stop(1, base, claims.clone());
         assert_eq!(forgets(&accept, &data), is_guilty, "{base} {claims:?}");
-        let want = match is_guilty {
-            true => Ok((accept.seat, FaultKind::Amnesia)),
-            false => Err(EvidenceError::Innocent),
+        let want = if is_guilty {
+            Ok((accept.seat, FaultKind::Amnesia))
+        } else {
+            Err(EvidenceError::Innocent)
         };
         assert_eq!(court.check(&Evidence::Amnesia(accept, data)), want);
     }

@@ -1,16 +1,17 @@
 //! Readers are strict: what they take encodes back to the same bytes, and nothing makes them panic.
 
+use consortium_committee::*;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::{Digest, Verifier};
 use proptest::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::fixtures::*;
-use super::view_chain::Builder;
-use crate::blocks::codec::{DecodeError, ENCODED_BYTES_MAX, decode, encode};
-use crate::blocks::receipts::{Frontier, Receipt};
-use crate::blocks::*;
-use crate::committee::*;
-use crate::crypto::{Digest, Verifier};
+use crate::codec::{DecodeError, ENCODED_BYTES_MAX, decode, encode};
+use crate::receipts::{Frontier, Receipt};
+use crate::testing::Builder;
+use crate::testing::*;
+use crate::*;
 
 /// A type that travels or is stored, reduced to what a hostile sender can do with it.
 struct Form {
@@ -254,7 +255,7 @@ proptest! {
         let genesis = full_genesis();
         let view = genesis.view().expect("founders make a view");
         let bounds = genesis.parameters.bounds();
-        let verifier = Verifier::simulated(Digest::ZERO);
+        let verifier = simulated_verifier(Digest::ZERO);
         let flip = |mut bytes: Vec<u8>| {
             let at = at.index(bytes.len());
             bytes[at] ^= change;

@@ -3,10 +3,11 @@
 
 use std::fmt::Write;
 
-use super::fixtures::*;
-use crate::blocks::*;
-use crate::committee::*;
-use crate::crypto::{Digest, SignBytes, Signature, sha256};
+use consortium_committee::*;
+use consortium_crypto::{Digest, SignBytes, Signature, sha256};
+
+use crate::testing::*;
+use crate::*;
 
 /// Little-endian fields, written one after another.
 fn cat(parts: &[&[u8]]) -> Vec<u8> {
@@ -471,7 +472,7 @@ fn the_proof_files_are_frozen_and_hold() {
     let genesis = Genesis::from_json(include_str!("../../../tests/golden/proof-genesis.json"));
     let genesis = genesis.expect("the frozen document");
     assert_eq!(genesis, full_genesis());
-    let verifier = crate::crypto::Verifier::ed25519();
+    let verifier = consortium_crypto::Verifier::ed25519();
     let transaction = include_str!("../../../tests/golden/transaction.proof.json");
     let state = include_str!("../../../tests/golden/state.proof.json");
     for text in [transaction, state] {
@@ -489,12 +490,12 @@ fn the_proof_files_are_frozen_and_hold() {
 #[test]
 fn the_proof_file_of_a_later_view_is_frozen_and_holds() {
     let genesis = full_genesis();
-    let builder = super::view_chain::Builder::rotated(&genesis, 2);
+    let builder = crate::testing::Builder::rotated(&genesis, 2);
     let text = include_str!("../../../tests/golden/view-2.proof.json");
     let proof = builder.proof(&genesis);
     assert!(
         proof
-            .verify(&genesis, &crate::crypto::Verifier::ed25519())
+            .verify(&genesis, &consortium_crypto::Verifier::ed25519())
             .is_ok()
     );
     let made = proof::Proof::State(proof).to_json();

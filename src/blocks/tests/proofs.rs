@@ -1,10 +1,11 @@
 //! A proof holds as it is and in no other form.
 
-use super::fixtures::*;
-use crate::blocks::proof::{Proof, ProofError, StateProof, TransactionProof};
-use crate::blocks::*;
-use crate::committee::{CertificateError, Height, Kind, Regency, Seat, ViewId, Voter};
-use crate::crypto::{Digest, Domain, Signature, Verifier};
+use consortium_committee::{CertificateError, Height, Kind, Regency, Seat, ViewId, Voter};
+use consortium_crypto::{Digest, Domain, Signature, Verifier};
+
+use crate::proof::{Proof, ProofError, StateProof, TransactionProof};
+use crate::testing::*;
+use crate::*;
 
 fn verify(proof: &TransactionProof, genesis: &Genesis) -> Result<(), ProofError> {
     proof.verify(genesis, &Verifier::ed25519()).map(|_| ())

@@ -1,10 +1,11 @@
 //! No signature holds for another type, chain, view, regency, height or digest than it was made
 //! for.
 
-use super::fixtures::*;
-use crate::blocks::SignedGroup;
-use crate::committee::*;
-use crate::crypto::{Check, Digest, SecretKey, SignBytes, Signature, Verifier};
+use consortium_committee::*;
+use consortium_crypto::{Check, Digest, SecretKey, SignBytes, Signature, Verifier};
+
+use crate::SignedGroup;
+use crate::testing::*;
 
 /// Each signed statement with each field that it has changed in turn, all of one key.
 fn statements(secret: &SecretKey) -> Vec<(String, SignBytes)> {

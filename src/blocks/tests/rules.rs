@@ -2,13 +2,13 @@
 //! count.
 
 use bytes::Bytes;
+use consortium_committee::*;
+use consortium_crypto::{Digest, Domain, Signature, Verifier};
 
-use super::fixtures::*;
-use crate::blocks::Link;
-use crate::blocks::body::{Assemble, Beacon, Checkpoint, Freeze};
-use crate::blocks::*;
-use crate::committee::*;
-use crate::crypto::{Digest, Domain, Signature, Verifier};
+use crate::Link;
+use crate::body::{Assemble, Beacon, Checkpoint, Freeze};
+use crate::testing::*;
+use crate::*;
 
 fn view() -> View {
     full_genesis().view().expect("founders make a view")
@@ -61,7 +61,7 @@ fn a_proposal_is_judged_by_its_bytes_and_the_view() {
         (batches(vec![inline(0)]), Inline { bytes: 0 }),
         (batches(vec![inline(too_long)]), Inline { bytes: too_long }),
         (
-            change(|p: &mut Proposal| p.body = crate::blocks::Body::Genesis(fill(1))),
+            change(|p: &mut Proposal| p.body = crate::Body::Genesis(fill(1))),
             Body(BodyError::Genesis),
         ),
         (carrying(|c| c.ballot.kind = Kind::Accept), Carried),
@@ -81,7 +81,7 @@ fn a_proposal_is_judged_by_its_bytes_and_the_view() {
     }
     for fine in [named(256), vec![inline(INLINE_BYTES_MAX)], vec![]] {
         let mut good = good.clone();
-        good.body = crate::blocks::Body::Transactions(fine);
+        good.body = crate::Body::Transactions(fine);
         assert_eq!(good.check(&view, Height(9), 32), Ok(()));
     }
 }

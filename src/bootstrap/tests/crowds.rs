@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, Domain};
+use consortium_machine::Input;
+
 use super::ledger::Ledger;
 use super::world::*;
-use crate::bootstrap::*;
-use crate::committee::MemberId;
-use crate::crypto::{Digest, Domain};
-use crate::machine::Input;
+use crate::*;
 
 #[test]
 fn sixteen_at_once_share_what_they_have() {

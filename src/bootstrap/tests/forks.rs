@@ -1,11 +1,12 @@
 //! Forged view chains: keys that were not erased mislead no newcomer that hears one correct member.
 
+use consortium_committee::ViewId;
+use consortium_machine::Input;
+
 use super::ledger::{Ledger, filler};
 use super::world::*;
-use crate::bootstrap::snapshot_source::SnapshotSource;
-use crate::bootstrap::*;
-use crate::committee::ViewId;
-use crate::machine::Input;
+use crate::snapshot_source::SnapshotSource;
+use crate::*;
 
 /// A true chain of `views`, and one that q old keys of view `at` made after it had ended.
 pub(super) fn fork(at: u64, views: u64, more: u64) -> (Ledger, Ledger) {
@@ -140,14 +141,14 @@ fn steps_that_do_not_hold_are_refused_and_their_sender_named() {
                     2 => steps[0] = vec![1, 2, 3].into(),
                     3 => {
                         let mut step =
-                            crate::blocks::Step::from_bytes(&steps[0]).expect("it is one");
+                            consortium_blocks::Step::from_bytes(&steps[0]).expect("it is one");
                         step.certificate.signatures[0].0[3] ^= 1;
                         steps[0] = step.to_bytes().into();
                     }
                     _ => {
                         let last = steps.len() - 1;
                         let mut step =
-                            crate::blocks::Step::from_bytes(&steps[last]).expect("it is one");
+                            consortium_blocks::Step::from_bytes(&steps[last]).expect("it is one");
                         step.body.members[0].address = "elsewhere:1".into();
                         steps[last] = step.to_bytes().into();
                     }
@@ -192,7 +193,7 @@ fn a_view_that_lost_its_quorum_is_not_fresh_and_a_newer_one_is_walked_to() {
         world.servers[server].ledger = newer.clone();
         let id = world.servers[server].id;
         let connected = Command::Connected(id);
-        world.tell(new, crate::machine::Input::Command(connected));
+        world.tell(new, consortium_machine::Input::Command(connected));
     }
     world.finish(60);
     assert!(is_whole(&world.newcomers[new], &newer));

@@ -4,14 +4,14 @@
 use std::fmt::Write;
 
 use bytes::Bytes;
+use consortium_blocks::Link;
+use consortium_blocks::codec;
+use consortium_checkpoint::{Holding, Leaf, Page, Section};
+use consortium_committee::{AnchorVote, Height, Nonce, Seat, ViewId};
+use consortium_crypto::{Digest, Signature};
 
 use super::ledger::Ledger;
-use crate::blocks::Link;
-use crate::blocks::codec;
-use crate::bootstrap::*;
-use crate::checkpoint::{Holding, Leaf, Page, Section};
-use crate::committee::{AnchorVote, Height, Nonce, Seat, ViewId};
-use crate::crypto::{Digest, Signature};
+use crate::*;
 
 fn n8(value: u64) -> Vec<u8> {
     value.to_le_bytes().to_vec()

@@ -1,12 +1,13 @@
 //! Newcomers whose overlay says who answers, rightly and wrongly.
 
+use consortium_checkpoint::Holding;
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, Domain};
+use consortium_machine::{Input, Span};
+
 use super::ledger::Ledger;
 use super::world::*;
-use crate::bootstrap::*;
-use crate::checkpoint::Holding;
-use crate::committee::MemberId;
-use crate::crypto::{Digest, Domain};
-use crate::machine::{Input, Span};
+use crate::*;
 
 /// A newcomer among four servers, of which its overlay suspects these.
 fn suspecting(ledger: &Ledger, suspects: &[usize]) -> World {

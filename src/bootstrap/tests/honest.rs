@@ -1,9 +1,10 @@
 //! All members are honest: newcomers arrive by the shortest way, and every member serves a part.
 
+use consortium_machine::{Input, Span};
+
 use super::ledger::{Ledger, filler};
 use super::world::*;
-use crate::bootstrap::*;
-use crate::machine::{Input, Span};
+use crate::*;
 
 #[test]
 fn a_newcomer_gathers_the_snapshot_from_four() {

@@ -1,15 +1,15 @@
 //! A small ledger: a view chain, a checkpoint with its snapshot, and a block above.
 
 use bytes::Bytes;
+use consortium_blocks::body::Checkpoint;
+use consortium_blocks::testing::Builder;
+use consortium_blocks::testing::full_genesis;
+use consortium_blocks::{Body, Genesis, Header, Link, Step};
+use consortium_checkpoint::{Holding, Leaf, Manifest, Page, Section};
+use consortium_committee::{Certificate, Height, MemberId, Taken, ViewId, Voter};
+use consortium_crypto::{Digest, Domain};
 
-use crate::blocks::body::Checkpoint;
-use crate::blocks::tests::fixtures::full_genesis;
-use crate::blocks::tests::view_chain::Builder;
-use crate::blocks::{Body, Genesis, Header, Link, Step};
-use crate::bootstrap::snapshot_source::SnapshotSource;
-use crate::checkpoint::{Holding, Leaf, Manifest, Page, Section};
-use crate::committee::{Certificate, Height, MemberId, Taken, ViewId, Voter};
-use crate::crypto::{Digest, Domain};
+use crate::snapshot_source::SnapshotSource;
 
 /// A snapshot with its block.
 #[derive(Clone)]

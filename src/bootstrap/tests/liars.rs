@@ -1,15 +1,15 @@
 //! Servers that lie, dawdle, fall silent, die or flood: newcomers still arrive, and name them.
 
 use bytes::Bytes;
+use consortium_checkpoint::{Holding, Lie, Manifest};
+use consortium_committee::{Height, MemberId, ViewId};
+use consortium_crypto::Digest;
+use consortium_machine::Input;
 use rand::RngExt as _;
 
 use super::ledger::{Ledger, filler};
 use super::world::*;
-use crate::bootstrap::*;
-use crate::checkpoint::{Holding, Lie, Manifest};
-use crate::committee::{Height, MemberId, ViewId};
-use crate::crypto::Digest;
-use crate::machine::Input;
+use crate::*;
 
 fn segments(messages: Vec<Message>, mut change: impl FnMut(u32, Bytes) -> Message) -> Vec<Message> {
     let change = |message: Message| match message.clone() {
@@ -492,10 +492,10 @@ fn a_member_that_floods_is_cut_off_and_grows_nothing() {
             )),
             _ => Message::Answer(Answer::Lacks(manifest, Lacking::Page(index))),
         };
-        world.tell(new, crate::machine::Input::Message { from, message });
+        world.tell(new, consortium_machine::Input::Message { from, message });
         let height = Height(world.rng.random());
         let seen = Command::Seen(from, height);
-        world.tell(new, crate::machine::Input::Command(seen));
+        world.tell(new, consortium_machine::Input::Command(seen));
     }
     let newcomer = &world.newcomers[new];
     assert!(newcomer.machine.is_banned(&from));
@@ -508,8 +508,8 @@ fn one_that_gives_a_step_at_a_time_and_slowly_does_not_hold_the_walk() {
     let ledger = Ledger::with_snapshot(60, 8, 512);
     let mut world = World::new(1, &ledger, 4);
     // One takes most of the second that it has.
-    let step = crate::bootstrap::snapshot_source::SnapshotSource::step(&ledger, ViewId(1))
-        .expect("there are 60");
+    let step =
+        crate::snapshot_source::SnapshotSource::step(&ledger, ViewId(1)).expect("there are 60");
     world.servers[0].pace = step.len() as u64 * 4 / 3;
     world.twist(0, |saying| a_step_at_a_time(saying.answers.clone()));
     // It is reached first.

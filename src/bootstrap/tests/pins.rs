@@ -1,12 +1,13 @@
 //! Pins above a fork: nothing below the pinned view counts before the pinned one fits.
 
+use consortium_committee::ViewId;
+use consortium_machine::{Input, Span};
+
 use super::forks::{fork, takes_the_fork};
 use super::ledger::Ledger;
 use super::world::*;
-use crate::bootstrap::snapshot_source::SnapshotSource;
-use crate::bootstrap::*;
-use crate::committee::ViewId;
-use crate::machine::{Input, Span};
+use crate::snapshot_source::SnapshotSource;
+use crate::*;
 
 /// What opened `view` on the chain of `ledger`.
 fn pin(ledger: &Ledger, view: u64) -> Option<Pin> {

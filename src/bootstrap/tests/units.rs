@@ -3,17 +3,17 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_blocks::{Link, STEP_BYTES_MAX, codec};
+use consortium_checkpoint::assembler::Bits;
+use consortium_checkpoint::{Holding, Page};
+use consortium_committee::{Height, MemberId, Nonce, ViewId, Voter};
+use consortium_crypto::{Digest, Domain, Verifier};
+use consortium_machine::{Input, Machine, Outbox, Span, Time};
 use proptest::prelude::*;
 
 use super::ledger::Ledger;
-use crate::blocks::{Link, STEP_BYTES_MAX, codec};
-use crate::bootstrap::snapshot_source::{self, ANSWER_SEGMENTS_BYTES, SnapshotSource};
-use crate::bootstrap::*;
-use crate::checkpoint::assembler::Bits;
-use crate::checkpoint::{Holding, Page};
-use crate::committee::{Height, MemberId, Nonce, ViewId, Voter};
-use crate::crypto::{Digest, Domain, Verifier};
-use crate::machine::{Input, Machine, Outbox, Span, Time};
+use crate::snapshot_source::{self, ANSWER_SEGMENTS_BYTES, SnapshotSource};
+use crate::*;
 
 fn member(n: u64) -> MemberId {
     MemberId(Digest::of(Domain::Member, &n.to_le_bytes()))
@@ -365,10 +365,10 @@ fn in_stage(stage: Stage, ledger: &Ledger) -> Bootstrap {
         now = now + Span::from_ms(1);
         machine.handle(now, input, &mut out);
         for output in out.drain() {
-            let crate::machine::Output::Send { to, message } = output else {
+            let consortium_machine::Output::Send { to, message } = output else {
                 continue;
             };
-            let crate::machine::To::One(from) = to else {
+            let consortium_machine::To::One(from) = to else {
                 continue;
             };
             let Message::Ask(ask) = message else { continue };
@@ -579,7 +579,7 @@ fn messages_that_break_a_bound_cost_their_sender_its_place() {
 }
 
 /// A machine in walk over `genesis` whose places are all taken by members without a seat.
-fn crowded(ledger: &Ledger, genesis: crate::blocks::Genesis) -> Bootstrap {
+fn crowded(ledger: &Ledger, genesis: consortium_blocks::Genesis) -> Bootstrap {
     let options = Options {
         me: member(9),
         genesis,
@@ -602,7 +602,7 @@ fn crowded(ledger: &Ledger, genesis: crate::blocks::Genesis) -> Bootstrap {
 fn who_waits_for_a_place_gets_one_when_it_is_free_or_a_view_begins_that_seats_it() {
     let ledger = Ledger::new(1);
     let mut genesis = ledger.genesis.clone();
-    genesis.founders[3].identity = crate::crypto::SecretKey::from_seed([8; 32]).public();
+    genesis.founders[3].identity = consortium_crypto::SecretKey::from_seed([8; 32]).public();
     let mut machine = crowded(&ledger, genesis);
     let (seat, other) = (ledger.member(3), member(77));
     let has = |machine: &Bootstrap, who| machine.peers.contains_key(&who);
@@ -612,7 +612,7 @@ fn who_waits_for_a_place_gets_one_when_it_is_free_or_a_view_begins_that_seats_it
     );
     assert!(!has(&machine, seat) && !has(&machine, other));
     // The next view seats it.
-    machine.chain = crate::blocks::ViewChain::of(&ledger.genesis).expect("a view");
+    machine.chain = consortium_blocks::ViewChain::of(&ledger.genesis).expect("a view");
     machine.fill_places(at(2), &mut Outbox::new());
     assert!(has(&machine, seat) && !has(&machine, other));
     assert_eq!(machine.peers.len(), PEERS_MAX);

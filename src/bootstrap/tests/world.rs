@@ -6,17 +6,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_blocks::{Step, codec};
+use consortium_checkpoint::{Holding, Page};
+use consortium_committee::{Height, MemberId, Voter};
+use consortium_crypto::{Digest, Domain, PublicKey, Verifier};
+use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::ledger::Ledger;
-use crate::blocks::{Step, codec};
-use crate::bootstrap::snapshot_source::{self, SnapshotSource};
-use crate::bootstrap::*;
-use crate::checkpoint::{Holding, Page};
-use crate::committee::{Height, MemberId, Voter};
-use crate::crypto::{Digest, Domain, PublicKey, Verifier};
-use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
+use crate::snapshot_source::{self, SnapshotSource};
+use crate::*;
 
 /// What becomes of an answer of a server.
 pub(super) type Twist = Box<dyn Fn(&mut Saying) -> Vec<Message>>;
@@ -474,27 +474,30 @@ impl World {
 struct Part<'a>(&'a Newcomer);
 
 impl SnapshotSource for Part<'_> {
-    fn newest(&self) -> crate::committee::ViewId {
+    fn newest(&self) -> consortium_committee::ViewId {
         self.0.machine.views().newest().view.id()
     }
 
-    fn opened(&self, view: crate::committee::ViewId) -> Option<Digest> {
+    fn opened(&self, view: consortium_committee::ViewId) -> Option<Digest> {
         Some(self.0.machine.views().opened(view)?.digest)
     }
 
-    fn step(&self, view: crate::committee::ViewId) -> Option<Bytes> {
+    fn step(&self, view: consortium_committee::ViewId) -> Option<Bytes> {
         let index = usize::try_from(view.0.checked_sub(1)?).ok()?;
         Some(self.0.disk.steps.get(index)?.to_bytes().into())
     }
 
-    fn header(&self, _: Height) -> Option<crate::blocks::Header> {
+    fn header(&self, _: Height) -> Option<consortium_blocks::Header> {
         None
     }
 
     fn checkpoint(
         &self,
         height: Height,
-    ) -> Option<(crate::blocks::Header, crate::blocks::body::Checkpoint)> {
+    ) -> Option<(
+        consortium_blocks::Header,
+        consortium_blocks::body::Checkpoint,
+    )> {
         let target = self.0.disk.target.as_ref()?;
         (target.checkpoint.height == height)
             .then(|| (target.checkpoint.clone(), target.body.clone()))

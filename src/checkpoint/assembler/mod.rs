@@ -27,6 +27,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_committee::{MEMBERS_MAX, MemberId, Taken};
+use consortium_crypto::Digest;
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Span, Time};
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -35,10 +39,6 @@ pub use self::server::{ASKS_MAX, LATE_MAX, WINDOW_BYTES_MAX};
 use self::server::{Holds, Server};
 pub use self::told::{Holding, Lie, Refused, Segment, Tally, Want};
 use super::manifest::{Leaf, MANIFEST_LEAVES_MAX, Manifest, ManifestError, Page, pages};
-use crate::committee::{MEMBERS_MAX, MemberId, Taken};
-use crate::crypto::Digest;
-use crate::machine::{Span, Time};
-use crate::mutants::{self, Mutant};
 
 /// The maximum number of segments in one request.
 pub const ASK_SEGMENTS_MAX: usize = 256;
@@ -172,7 +172,8 @@ impl Assembler {
     }
 
     /// Returns whether `who` is counted by [`Assembler::hopeful`].
-    pub(crate) fn may_give(&self, who: &MemberId) -> bool {
+    #[doc(hidden)]
+    pub fn may_give(&self, who: &MemberId) -> bool {
         let may = |server: &Server| server.is_useful() || server.holds == Holds::Unknown;
         self.servers.get(who).is_some_and(may)
     }
@@ -410,11 +411,8 @@ impl Assembler {
     }
 
     /// Like [`Assembler::wants`], but skips the servers in `idle`.
-    pub(crate) fn wants_but(
-        &mut self,
-        now: Time,
-        idle: BTreeSet<MemberId>,
-    ) -> Vec<(MemberId, Want)> {
+    #[doc(hidden)]
+    pub fn wants_but(&mut self, now: Time, idle: BTreeSet<MemberId>) -> Vec<(MemberId, Want)> {
         match self.manifest.clone() {
             None => self.want_pages(now, &idle),
             Some(whole) => self.want_segments(now, &whole, idle),
@@ -553,9 +551,10 @@ impl Assembler {
         let Holds::Some(bits) = holds else { return };
         for segment in bits.around(0) {
             let rarity = &mut self.rarity[segment as usize];
-            *rarity = match is_in {
-                true => rarity.saturating_add(1),
-                false => rarity.saturating_sub(1),
+            *rarity = if is_in {
+                rarity.saturating_add(1)
+            } else {
+                rarity.saturating_sub(1)
             };
         }
     }
@@ -566,9 +565,10 @@ impl Assembler {
             return Refused::Unknown;
         };
         server.strays = server.strays.saturating_add(1);
-        match server.strays > server.given.saturating_add(STRAYS_MAX) {
-            true => self.convict(who, Lie::Flood),
-            false => Refused::Unasked,
+        if server.strays > server.given.saturating_add(STRAYS_MAX) {
+            self.convict(who, Lie::Flood)
+        } else {
+            Refused::Unasked
         }
     }
 

@@ -7,8 +7,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_machine::{Span, Time};
+
 use super::Bits;
-use crate::machine::{Span, Time};
 
 /// The maximum number of outstanding requests to one server.
 pub const ASKS_MAX: usize = 16;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::STRAYS_MAX;
-use crate::checkpoint::manifest::{Leaf, ManifestError};
+use crate::manifest::{Leaf, ManifestError};
 
 /// The segments of a snapshot that a server claims to have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

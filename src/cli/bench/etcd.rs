@@ -47,9 +47,10 @@ pub(crate) struct Etcd {
 pub(crate) fn version(program: &Path) -> Result<String, Failure> {
     let told = Tool::new(program).arg("--version").output();
     let told = told.map_err(|error| {
-        let what = match error.kind() == io::ErrorKind::NotFound {
-            true => format!("cannot find the program '{}'", program.display()),
-            false => format!("{}: {error}", program.display()),
+        let what = if error.kind() == io::ErrorKind::NotFound {
+            format!("cannot find the program '{}'", program.display())
+        } else {
+            format!("{}: {error}", program.display())
         };
         Failure::refused(what, HOW_TO_GET_IT)
     })?;

@@ -169,9 +169,10 @@ async fn hear(targets: &Targets, compared: &mut Compared) -> Result<Vec<Voice>, 
         });
         silent = error;
     }
-    match heard.is_empty() {
-        true => Err(targets.in_vain(&silent)),
-        false => Ok(heard),
+    if heard.is_empty() {
+        Err(targets.in_vain(&silent))
+    } else {
+        Ok(heard)
     }
 }
 
@@ -246,11 +247,10 @@ async fn leaves(
         Err(error) => return Ok(Err(error.to_string())),
     };
     let is_it = manifest.root() == entry.manifest && manifest.bytes() == entry.bytes;
-    Ok(match is_it {
-        true => Ok(manifest.leaves().to_vec()),
-        false => {
-            Err("the member's snapshot segments do not match the manifest that it reports".into())
-        }
+    Ok(if is_it {
+        Ok(manifest.leaves().to_vec())
+    } else {
+        Err("the member's snapshot segments do not match the manifest that it reports".into())
     })
 }
 
@@ -313,9 +313,10 @@ impl Compared {
             self.uncompared.push(Uncompared {
                 member: voice.name.clone(),
                 height: None,
-                why: match heights.is_empty() {
-                    true => "it has no snapshot, but other members do".into(),
-                    false => format!("no other member has snapshot {}", heights.join(" or ")),
+                why: if heights.is_empty() {
+                    "it has no snapshot, but other members do".into()
+                } else {
+                    format!("no other member has snapshot {}", heights.join(" or "))
                 },
                 remedy: if voice.has_note {
                     Remedy::ReadNote

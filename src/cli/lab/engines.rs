@@ -92,9 +92,10 @@ pub(super) fn run(common: &Common, args: &EnginesArgs) -> Result<ExitCode, Failu
 /// Returns every combination of engine, ledger size and loss rate. The list is built first, so that
 /// an invalid combination is reported before any trial runs.
 fn trials(args: &EnginesArgs) -> Result<Vec<(&str, EngineChoice<'_>, Trial)>, Failure> {
-    let texts = match args.group_engine.is_empty() {
-        true => Role::Group.engines()?,
-        false => args.group_engine.iter().map(String::as_str).collect(),
+    let texts = if args.group_engine.is_empty() {
+        Role::Group.engines()?
+    } else {
+        args.group_engine.iter().map(String::as_str).collect()
     };
     let mut trials = Vec::new();
     for &loss_percent in &args.loss {

@@ -181,8 +181,8 @@ fn refused(name: &str, code: u16) -> Failure {
                 "choose another name, or first remove the existing client with ",
                 on_member("client strike NAME"),
             ],
-            ClientRefusal::NoClient => list(),
             ClientRefusal::NoConsent => ask_for_consent(name),
+            ClientRefusal::NoClient | _ => list(),
         };
         return Failure::refused(format!("{name}: {refusal}"), next);
     }
@@ -212,13 +212,14 @@ fn ask_for_consent(signer: &str) -> NextStep {
 }
 
 fn check_name(name: &str) -> Result<(), Failure> {
-    match is_signer_name(name) {
-        true => Ok(()),
-        false => Err(Failure::usage(
+    if is_signer_name(name) {
+        Ok(())
+    } else {
+        Err(Failure::usage(
             format!("{name:?} is not a valid client name"),
             "use 1 to 64 bytes without '/', ',' or '#'. The name must not be 'everybody' or a \
              public key",
-        )),
+        ))
     }
 }
 

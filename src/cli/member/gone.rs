@@ -77,9 +77,10 @@ fn sights(overlays: Vec<OverlayStatus>, id: MemberId) -> Result<Vec<OverlayMembe
     }
     let dead = sights.iter().filter(|it| it.state == Liveness::Dead.name());
     let (dead, count) = (dead.count(), sights.len());
-    match 2 * dead > count {
-        true => Ok(sights),
-        false => Err(Failure::refused(
+    if 2 * dead > count {
+        Ok(sights)
+    } else {
+        Err(Failure::refused(
             format!("only {dead} of {count} members consider it dead"),
             next![
                 "wait until ",
@@ -87,7 +88,7 @@ fn sights(overlays: Vec<OverlayStatus>, id: MemberId) -> Result<Vec<OverlayMembe
                 " shows it as dead, ",
                 WITHOUT
             ],
-        )),
+        ))
     }
 }
 

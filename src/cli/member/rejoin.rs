@@ -61,15 +61,17 @@ pub(crate) fn run(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failur
 async fn ask(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
     let folder = own_folder(common)?;
     node_access::check_folder(&folder)?;
-    let targets = match common.api.is_empty() {
-        true => Targets::beside(common, &folder)?,
-        false => Targets::find(common)?,
+    let targets = if common.api.is_empty() {
+        Targets::beside(common, &folder)?
+    } else {
+        Targets::find(common)?
     };
     let rules = targets.rules().await?;
     // Keep the data locked until the key is replaced, so that the member cannot start in between.
-    let _data = match args.replace_data {
-        true => replace(&targets, &folder, rules.chain(), args.replace_key).await?,
-        false => None,
+    let _data = if args.replace_data {
+        replace(&targets, &folder, rules.chain(), args.replace_key).await?
+    } else {
+        None
     };
     let key = node_access::fresh_admission(&folder, rules.chain(), args.replace_key)?;
     restore_settings(&targets, &folder).await?;

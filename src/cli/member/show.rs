@@ -19,9 +19,10 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn table(&self) -> String {
-        match self.history.is_empty() {
-            true => "the audit log has no matching entries".to_owned(),
-            false => history(&self.history),
+        if self.history.is_empty() {
+            "the audit log has no matching entries".to_owned()
+        } else {
+            history(&self.history)
         }
     }
 }

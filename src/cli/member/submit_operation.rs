@@ -95,13 +95,14 @@ pub(super) async fn submit_bytes(
 
 /// Fails if the ledger has format 1, which lacks the feature `what`.
 pub(super) fn check_format(targets: &Targets, what: &str) -> Result<(), Failure> {
-    match targets.genesis.as_ref().is_none_or(Genesis::knows_acts) {
-        true => Ok(()),
-        false => Err(Failure::refused(
+    if targets.genesis.as_ref().is_none_or(Genesis::knows_acts) {
+        Ok(())
+    } else {
+        Err(Failure::refused(
             format!("this ledger uses format 1, which does not support {what}"),
             "a ledger's format cannot be changed, so this needs a new ledger that is created \
              without --format 1",
-        )),
+        ))
     }
 }
 

@@ -151,9 +151,10 @@ impl From<ArchiveError> for Failure {
             }
             ArchiveError::Objects(error) => next_of_objects(error),
         };
-        let (exit, next) = match is_usage {
-            true => (Exit::Usage, next.to_owned()),
-            false => (Exit::Refused, next.to_owned()),
+        let (exit, next) = if is_usage {
+            (Exit::Usage, next.to_owned())
+        } else {
+            (Exit::Refused, next.to_owned())
         };
         Self::new(exit, error, next)
     }

@@ -23,12 +23,15 @@ impl Data {
         let path = dir.join(&super::load(dir)?.data);
         folder_access::check_keys(dir)?;
         let lock = path.is_dir().then(|| Store::hold(&path)).transpose();
-        let lock = lock.map_err(|error| match matches!(error, StoreError::InUse { .. }) {
-            true => Failure::refused(
-                format!("{} is using {}", process_on(&path), path.display()),
-                "stop this member before you replace its data",
-            ),
-            false => NodeError::from(error).into(),
+        let lock = lock.map_err(|error| {
+            if matches!(error, StoreError::InUse { .. }) {
+                Failure::refused(
+                    format!("{} is using {}", process_on(&path), path.display()),
+                    "stop this member before you replace its data",
+                )
+            } else {
+                NodeError::from(error).into()
+            }
         })?;
         Ok(Self { path, _lock: lock })
     }
@@ -69,9 +72,10 @@ impl Data {
             Some(to) => beside.join(to),
             None => self.path.clone(),
         };
-        let aside = match place.is_dir() {
-            true => Some(free_name(&place)?),
-            false => None,
+        let aside = if place.is_dir() {
+            Some(free_name(&place)?)
+        } else {
+            None
         };
         if let Some(aside) = &aside {
             fs::rename(&place, aside)?;

@@ -62,15 +62,16 @@ fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
         Some(cluster) => cluster.all().map(|member| member.dir.clone()).collect(),
         None => vec![dir.to_owned()],
     };
-    match folders
+    if folders
         .first()
         .is_some_and(|dir| node_access::has_keys(dir))
     {
-        true => Ok(folders),
-        false => Err(Failure::usage(
+        Ok(folders)
+    } else {
+        Err(Failure::usage(
             format!("'{}' is not a member's directory", dir.display()),
             "name the directory that contains identity.key with --dir",
-        )),
+        ))
     }
 }
 

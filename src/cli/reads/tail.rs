@@ -73,9 +73,10 @@ struct Reach {
 
 pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, Failure> {
     let prefix = key_of(args.prefix.as_deref().unwrap_or_default(), args.hex)?;
-    let prefix = match args.rows && prefix.is_empty() {
-        true => TABLES.into(),
-        false => prefix,
+    let prefix = if args.rows && prefix.is_empty() {
+        TABLES.into()
+    } else {
+        prefix
     };
     let filter = EventFilter::new(prefix, args.signer.clone());
     let targets = Targets::find(common)?;
@@ -96,9 +97,10 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
         Some(Form::Cloudevents) => chance::present(&targets).await,
         None => None,
     };
-    let rules = match args.rows {
-        true => Some(targets.rules().await?),
-        false => None,
+    let rules = if args.rows {
+        Some(targets.rules().await?)
+    } else {
+        None
     };
     let print = async |event: DetailedEvent| match (args.format, &rules) {
         (None, _) => output.line(&event, row),
@@ -140,9 +142,10 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
 
 /// Returns the note for a `--from` that is beyond the last transaction.
 fn beyond(from: u64, end: u64, follows: bool) -> String {
-    let what = match follows {
-        true => "Waiting for it",
-        false => "Add --follow to wait for it",
+    let what = if follows {
+        "Waiting for it"
+    } else {
+        "Add --follow to wait for it"
     };
     format!(
         "note: the ledger has {end} transactions, so the transaction with sequence number {from} \

@@ -115,9 +115,10 @@ pub(super) fn key_of(word: &str, is_hex: bool) -> Result<Bytes, Failure> {
             "give two hexadecimal digits for each byte",
         )
     };
-    match is_hex {
-        true => hex::decode(word).map(Bytes::from).map_err(wrong),
-        false => Ok(Bytes::copy_from_slice(word.as_bytes())),
+    if is_hex {
+        hex::decode(word).map(Bytes::from).map_err(wrong)
+    } else {
+        Ok(Bytes::copy_from_slice(word.as_bytes()))
     }
 }
 

@@ -119,9 +119,10 @@ impl Reader {
         let all = self.gather(first, how, &bar).await;
         bar.finish_and_clear();
         let all = all?;
-        let text = match Output::new(common).is_json() {
-            true => String::new(),
-            false => show::page(&all.query, &all.answer),
+        let text = if Output::new(common).is_json() {
+            String::new()
+        } else {
+            show::page(&all.query, &all.answer)
         };
         self.print(common, &all, text).await?;
         match &all.answer.next {

@@ -12,13 +12,14 @@ const VALUE_MAX: usize = 60;
 /// Describes `query` in words. If it asks about a time after `time_us` (the time of the state that
 /// was read), the text says that the answer is known only up to that time.
 pub(crate) fn question(query: &Query, time_us: u64) -> String {
-    match query.looks_beyond(time_us) {
-        true => format!(
+    if query.looks_beyond(time_us) {
+        format!(
             "{}, as far as known at {}",
             words(query),
             time::write(time_us)
-        ),
-        false => words(query),
+        )
+    } else {
+        words(query)
     }
 }
 
@@ -37,6 +38,7 @@ fn words(query: &Query) -> String {
         Query::List(range, then) => (format!("list{}", at("at", then)), range),
         Query::Diff(range, since, until) => (format!("diff {since}{}", at("to", until)), range),
         Query::Spaces(range) => ("spaces".to_owned(), range),
+        _ => return format!("{query:?}"),
     };
     let from = (!range.from.is_empty()).then(|| format!(", from {}", text(&range.from)));
     let prefix = text(&range.prefix);
@@ -51,12 +53,14 @@ pub(crate) fn page(query: &Query, answer: &Answer) -> String {
             let rows: Vec<_> = entries.map(|entry| row(entry)[1..].to_vec()).collect();
             table(&ENTRY[1..], &rows)
         }
-        Query::Get(..) | Query::List(..) => table(&ENTRY, &entries.map(row).collect::<Vec<_>>()),
         Query::Diff(..) => {
             let rows: Vec<_> = answer.differences.iter().map(difference).collect();
             table(&["key", "time", "signer", "before", "after"], &rows)
         }
         Query::Spaces(_) => spaces(&answer.spaces),
+        Query::Get(..) | Query::List(..) | _ => {
+            table(&ENTRY, &entries.map(row).collect::<Vec<_>>())
+        }
     }
 }
 

@@ -116,15 +116,12 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
     let report = Reporter::new(common, dir.as_deref(), "share", address.database());
     if args.end {
         say(
-            match share::end(&address, (ledger.rules.chain(), &owner), &report).await? {
-                true => {
-                    "the replication slot and the publication were removed. The shared rows remain \
+            if share::end(&address, (ledger.rules.chain(), &owner), &report).await? {
+                "the replication slot and the publication were removed. The shared rows remain \
                      on the ledger"
-                }
-                false => {
-                    "this database has no replication slot or publication for this member and \
+            } else {
+                "this database has no replication slot or publication for this member and \
                      ledger"
-                }
             },
         );
         report.remove_file();
@@ -223,9 +220,10 @@ fn ledger(common: &Common) -> Result<(Targets, Ledger), Failure> {
 /// Returns the directory and name of the member in `--dir`, if that is a member's directory.
 fn own_member(common: &Common) -> Result<Option<(PathBuf, String)>, Failure> {
     let dir = common.dir.clone().unwrap_or_else(|| ".".into());
-    match node_access::has_keys(&dir) {
-        true => node_access::known_member(&dir).map(|known| Some((dir, known.name))),
-        false => Ok(None),
+    if node_access::has_keys(&dir) {
+        node_access::known_member(&dir).map(|known| Some((dir, known.name)))
+    } else {
+        Ok(None)
     }
 }
 
@@ -271,13 +269,14 @@ fn print(common: &Common, checked: &[Checked]) -> Result<ExitCode, Failure> {
         }
         text
     })?;
-    match checked.iter().all(|it| it.differences_count == 0) {
-        true => Ok(ExitCode::SUCCESS),
-        false => Err(Failure::violation(
+    if checked.iter().all(|it| it.differences_count == 0) {
+        Ok(ExitCode::SUCCESS)
+    } else {
+        Err(Failure::violation(
             "the tables in this database differ from the ledger's certified state",
             "find out what changed them, then reload them by repeating this command with --again \
              instead of --check",
-        )),
+        ))
     }
 }
 

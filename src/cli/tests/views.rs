@@ -17,7 +17,7 @@ use crate::cli::views::walked;
 use crate::client::{Api, Client, ClientError, Options, Rules, Shown, check_proof};
 use crate::committee::{Height, ViewId};
 use crate::consortium::Record;
-use crate::node::verify::tests::world::World;
+use crate::node::testing::World;
 use crate::node::{self, Node};
 
 /// An observer with the log of a member whose views lasted eight blocks.

@@ -2,10 +2,10 @@
 
 use std::future::{pending, ready};
 
+use consortium_api::Problem;
 use tokio::time::timeout;
 
 use super::*;
-use crate::api::Problem;
 
 #[derive(Debug)]
 struct Answer {

@@ -1,8 +1,9 @@
 //! Who is asked when, on a clock that is paused and jumps.
 
-use super::*;
-use crate::api::Problem;
+use consortium_api::Problem;
 use tokio::time::timeout;
+
+use super::*;
 
 /// What a member does with a question, after so many milliseconds.
 #[derive(Clone, Copy, Debug)]

@@ -3,12 +3,12 @@
 use std::sync::Mutex;
 
 use bytes::Bytes;
+use consortium_api::{Outcome, Problem};
+use consortium_committee::Height;
+use consortium_crypto::SecretKey;
 use futures_util::{StreamExt, stream};
 
 use super::*;
-use crate::api::{Outcome, Problem};
-use crate::committee::Height;
-use crate::crypto::SecretKey;
 
 /// One member's stream.
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +67,7 @@ fn failure(status: u16) -> Bytes {
 }
 
 fn starting() -> AskError {
-    let code = crate::api::BOOTSTRAPPING;
+    let code = consortium_api::BOOTSTRAPPING;
     AskError::Problem(Problem::new(503, code, "it starts", "help"))
 }
 
@@ -116,9 +116,12 @@ impl Source for World {
             self.opened.lock().expect("no panic").push((member, from));
             // A filter takes every hundredth.
             let takes_all = filter.takes_all();
-            let step = move |sequence| match takes_all || sequence % 100 == 0 {
-                true => event(sequence),
-                false => format!("id: {sequence}\n\n").into(),
+            let step = move |sequence| {
+                if takes_all || sequence % 100 == 0 {
+                    event(sequence)
+                } else {
+                    format!("id: {sequence}\n\n").into()
+                }
             };
             let events = stream::iter((from..has).map(step));
             let signs = stream::unfold((), |()| async {

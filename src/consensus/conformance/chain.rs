@@ -3,9 +3,10 @@
 //! Each block is computed from its height and branch, so any simulated node can generate or
 //! validate it.
 
+use consortium_crypto::{Digest, Domain};
+
 use super::scenario::{Feed, Fork, Scenario};
-use crate::consensus::Item;
-use crate::crypto::{Digest, Domain};
+use crate::Item;
 
 /// The last height that both branches share.
 pub(super) const TRUNK: u64 = 3;

@@ -6,7 +6,7 @@
 use super::scenario::{Links, PLAIN, Scenario};
 use super::world::World;
 use super::{BrokenError, Subject};
-use crate::consensus::EngineChoice;
+use crate::EngineChoice;
 
 const LOSS_PERCENT_MAX: u32 = 50;
 const BLOCKS_MAX: u64 = 10_000;

@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_committee::MemberId;
+use consortium_crypto::Digest;
+
 use super::chain::TRUNK;
 use super::scenario::Scenario;
-use crate::committee::MemberId;
-use crate::consensus::{Agreed, Conflict, EngineFault, EngineFaultKind, Item, Mark};
-use crate::crypto::Digest;
+use crate::{Agreed, Conflict, EngineFault, EngineFaultKind, Item, Mark};
 
 /// The memory that an engine may use per participant. With four participants, an engine may
 /// therefore use four times this amount. The backlog scenario tests the limit by submitting twice

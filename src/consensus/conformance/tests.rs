@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use consortium_machine::{Span, Time};
+
 use super::chain::TRUNK;
 use super::scenario::{Crashes, FORK, Faulty};
 use super::*;
-use crate::consensus::{
+use crate::{
     Agreed, Engine, EngineFault, EngineFaultKind, EngineInput, EngineOutput, EngineSetup, Finality,
     ItemJudge, MakeError, engines, quorum_broadcast,
 };
-use crate::machine::{Span, Time};
 
 const SAMPLING: &str = "snowball:k=12,alpha=10,beta=10";
 

@@ -9,19 +9,19 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_committee::{MemberId, Sizes};
+use consortium_crypto::{Digest, Domain, SecretKey, Verifier};
+use consortium_machine::{Span, Time, To};
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::oracle::Oracle;
 use super::scenario::{Crashes, Faulty, Feed, Links, Scenario};
 use super::{MEMBERS_MAX, Subject};
-use crate::committee::{MemberId, Sizes};
-use crate::consensus::{
+use crate::{
     Agreed, Engine, EngineInput, EngineOutput, EngineSetup, Finality, JournalRecord, Mark,
     Participant,
 };
-use crate::crypto::{Digest, Domain, SecretKey, Verifier};
-use crate::machine::{Span, Time, To};
 
 /// The mean message delay.
 const DELAY: Span = Span::from_ms(10);

@@ -14,14 +14,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_committee::Sizes;
+use consortium_crypto::{Digest, SignBytes, Signature};
 use serde::{Deserialize, Serialize};
 
 use super::group::{Group, Index};
 use super::outcome::{Outcome, Parts};
 use super::wire::{self, Body, Slot};
-use crate::committee::Sizes;
-use crate::consensus::{Conflict, EngineFaultKind, EngineOutput, Item, PAYLOAD_BYTES_MAX};
-use crate::crypto::{Digest, SignBytes, Signature};
+use crate::{Conflict, EngineFaultKind, EngineOutput, Item, PAYLOAD_BYTES_MAX};
 
 /// The maximum number of signed blocks that are stored for each participant. At the limit, the
 /// block with the lowest height is evicted.

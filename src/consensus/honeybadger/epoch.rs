@@ -28,7 +28,7 @@ use super::outcome::Parts;
 use super::shards::Shards;
 use super::topic::{self, Kind, Topic};
 use super::wire::{self, FRAME_BYTES, Slot};
-use crate::consensus::{EngineFaultKind, PAYLOAD_BYTES_MAX};
+use crate::{EngineFaultKind, PAYLOAD_BYTES_MAX};
 
 /// We accept messages for at most this many rounds of binary agreement beyond our highest round.
 /// Messages for later rounds are dropped, and their sender will retransmit them.
@@ -82,9 +82,10 @@ impl Epoch {
                 group.encrypts && !slot.is_retry,
             ),
         };
-        let (schedule, about) = match encrypts {
-            true => (EncryptionSchedule::Always, contribution.clone()),
-            false => (EncryptionSchedule::Never, Bytes::new()),
+        let (schedule, about) = if encrypts {
+            (EncryptionSchedule::Always, contribution.clone())
+        } else {
+            (EncryptionSchedule::Never, Bytes::new())
         };
         let mut chance = group.chance("epoch", &wire::bytes_of(&(slot, about)));
         let name = (slot.place, u64::from(slot.is_retry));

@@ -4,15 +4,15 @@
 //! journal never contains a seed.
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, Domain, Hasher, SecretKey, SignBytes, Signature, Verifier};
+use consortium_machine::To;
 use hbbft_rand::SeedableRng;
 use hbbft_rand::rngs::StdRng;
 
 use super::rule::Rule;
 use super::wire::{self, Body, Slot};
-use crate::committee::MemberId;
-use crate::consensus::{EngineFault, EngineFaultKind, EngineOutput, EngineSetup, Participant};
-use crate::crypto::{Digest, Domain, Hasher, SecretKey, SignBytes, Signature, Verifier};
-use crate::machine::To;
+use crate::{EngineFault, EngineFaultKind, EngineOutput, EngineSetup, Participant};
 
 /// A participant's position in the list.
 pub(super) type Index = u16;

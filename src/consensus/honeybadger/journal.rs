@@ -6,14 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::group::Index;
 use super::keys::Sealed;
 use super::outcome::{Names, Outcome, name_of};
 use super::wire::{self, BUNDLE_BYTES, FRAME_BYTES, Slot};
-use crate::consensus::{EngineOutput, JournalRecord, MakeError};
-use crate::crypto::Digest;
+use crate::{EngineOutput, JournalRecord, MakeError};
 
 #[derive(Serialize, Deserialize)]
 pub(super) enum Entry {

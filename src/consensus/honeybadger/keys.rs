@@ -13,6 +13,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_crypto::{SignBytes, Signature};
 use hbbft::NetworkInfo;
 use hbbft::crypto::poly::{BivarCommitment, BivarPoly, Commitment, Poly};
 use hbbft::crypto::serde_impl::FieldWrap;
@@ -29,9 +31,7 @@ use super::group::{Group, Index};
 use super::journal::{Entry, Journal};
 use super::outcome::{Parts, name_of};
 use super::wire::{self, Body, Slot};
-use crate::blocks::codec;
-use crate::consensus::{EngineFaultKind, EngineOutput};
-use crate::crypto::{SignBytes, Signature};
+use crate::{EngineFaultKind, EngineOutput};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum KeyMessage {

@@ -18,6 +18,8 @@ mod shards;
 mod topic;
 mod wire;
 
+use consortium_machine::Time;
+
 use self::group::Group;
 use self::journal::Saved;
 use self::rule::Rule;
@@ -27,11 +29,10 @@ use super::{
     Engine, EngineInput, EngineOutput, EnginePlugin, EngineProfile, EngineRoles, EngineSetup,
     Finality, ItemJudge, MakeError, PAYLOAD_BYTES_MAX,
 };
-use crate::machine::Time;
 
 /// The maximum number of participants. With more, a participant's key generation data would not fit
 /// in one proposal.
-const PARTICIPANTS_MAX: usize = crate::blocks::genesis::HONEYBADGER_MEMBERS_MAX;
+const PARTICIPANTS_MAX: usize = consortium_blocks::genesis::HONEYBADGER_MEMBERS_MAX;
 
 /// The largest `bytes_max` that [`subsets_of`] accepts, because a contribution must fit in one
 /// message.

@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_crypto::{Digest, Domain};
 
 use super::group::Index;
-use crate::crypto::{Digest, Domain};
 
 /// Contributions and their proposers.
 pub(super) type Parts = Vec<(Index, Bytes)>;

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use consortium_machine::{Span, Time};
 
 use super::group::{Group, Index};
 use super::keys::KeyMessage;
 use super::wire::{BUNDLE_BYTES, FRAME_BYTES, Slot, Want};
-use crate::machine::{Span, Time};
 
 /// The minimum interval between responses to the same request.
 const ANSWER_PAUSE: Span = Span::from_ms(100);

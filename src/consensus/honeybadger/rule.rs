@@ -11,7 +11,7 @@ use super::backing::{self, Backings, CANDIDATE_BYTES_MAX, Candidate};
 use super::group::Group;
 use super::outcome::{Outcome, name_of};
 use super::wire;
-use crate::consensus::{EngineOutput, Item, ItemJudge, Mark, PAYLOAD_BYTES_MAX, RECENT_PLACES_MAX};
+use crate::{EngineOutput, Item, ItemJudge, Mark, PAYLOAD_BYTES_MAX, RECENT_PLACES_MAX};
 
 /// Limits how far ahead a contribution may be: at most this many heights above the last agreed
 /// height. The limit applies only when the engine orders blocks for a leaderless committee.

@@ -10,6 +10,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_machine::{Span, Time};
 
 use super::backing::{self, Candidate};
 use super::epoch::Epoch;
@@ -20,10 +21,7 @@ use super::outcome::{Outcome, Tally};
 use super::peers::Peers;
 use super::rule::Items;
 use super::wire::{self, Body, Slot, Want};
-use crate::consensus::{
-    Agreed, EngineFault, EngineFaultKind, EngineInput, EngineOutput, Item, Mark,
-};
-use crate::machine::{Span, Time};
+use crate::{Agreed, EngineFault, EngineFaultKind, EngineInput, EngineOutput, Item, Mark};
 
 /// The timer that requests retransmissions. No decision depends on it.
 const ASK: u64 = 0;

@@ -6,6 +6,9 @@ mod net;
 use std::ops::Range;
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_committee::MemberId;
+use consortium_crypto::Digest;
 use hbbft_rand::rngs::StdRng;
 use hbbft_rand::{Rng, SeedableRng};
 
@@ -13,12 +16,7 @@ use self::net::{Net, id, setup};
 use super::topic::{Estimate, Kind, Message, Step, Topic, Vote};
 use super::wire::{Body, Slot, Want};
 use super::*;
-use crate::blocks::codec;
-use crate::committee::MemberId;
-use crate::consensus::{
-    Conflict, EngineFault, EngineFaultKind, Item, JournalRecord, Mark, Participant,
-};
-use crate::crypto::{Digest, SecretKey, Verifier};
+use crate::{Conflict, EngineFault, EngineFaultKind, Item, JournalRecord, Mark, Participant};
 
 const CHAIN: Digest = Digest([9; 32]);
 const PUBLIC: &[(&str, &str)] = &[("coin", "public")];

@@ -2,14 +2,14 @@
 //! [`MESSAGE_BYTES_MAX`] bytes.
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::CONTRIBUTION_BYTES_MAX;
 use super::backing::Backing;
 use super::keys::KeyMessage;
 use super::outcome::Names;
-use crate::blocks::codec;
-use crate::crypto::Digest;
 
 /// Small messages and journal entries are batched until they reach this size.
 pub(super) const BUNDLE_BYTES: usize = 64 << 10;

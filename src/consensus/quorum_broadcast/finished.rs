@@ -4,13 +4,13 @@
 //! `docs/internals/engines.md`.
 
 use bytes::Bytes;
+use consortium_blocks::codec::{self, DecodeError};
+use consortium_committee::{MemberId, Sizes};
+use consortium_crypto::{Check, Digest, SignBytes, Signature, Verifier};
 use serde::{Deserialize, Serialize};
 
-use crate::blocks::codec::{self, DecodeError};
-use crate::committee::{MemberId, Sizes};
-use crate::consensus::Participant;
-use crate::consensus::voting::ItemId;
-use crate::crypto::{Check, Digest, SignBytes, Signature, Verifier};
+use crate::Participant;
+use crate::voting::ItemId;
 
 /// The prefix that distinguishes this record from others in the journal.
 const OPENING: &[u8; 16] = b"consort/finished";

@@ -19,6 +19,8 @@ mod finished;
 
 use std::collections::BTreeSet;
 
+use consortium_crypto::{Digest, SecretKey, Signature, Verifier};
+use consortium_machine::Time;
 use serde::{Deserialize, Serialize};
 
 pub use self::finished::FinishedRound;
@@ -28,8 +30,6 @@ use super::{
     Engine, EngineFaultKind, EngineInput, EngineOutput, EnginePlugin, EngineProfile, EngineRoles,
     EngineSetup, Finality, ItemJudge, JournalRecord, MakeError,
 };
-use crate::crypto::{Digest, SecretKey, Signature, Verifier};
-use crate::machine::Time;
 
 /// This engine's entry in the registry.
 pub(super) static PLUGIN: EnginePlugin = EnginePlugin {

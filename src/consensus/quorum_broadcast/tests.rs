@@ -1,7 +1,7 @@
 //! Transcripts of one participant of four, and the check of what it keeps.
 
 use super::*;
-use crate::consensus::voting::tests::{Bench, id, words};
+use crate::voting::tests::{Bench, id, words};
 
 fn bench() -> Bench {
     Bench::new("quorum-broadcast", 4)

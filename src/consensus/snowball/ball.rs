@@ -6,10 +6,9 @@
 
 use std::ops::RangeInclusive;
 
+use consortium_committee::Sizes;
 use rand::RngExt as _;
 use rand::rngs::ChaCha12Rng;
-
-use crate::committee::Sizes;
 
 const K_MAX: usize = 256;
 const BETA_MAX: usize = 64;

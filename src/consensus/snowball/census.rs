@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Turn;
 use super::bound::liars_max;
-use crate::consensus::voting::{Event, ItemId, Out, Tally, Voting};
-use crate::consensus::{EngineFaultKind, EngineInput, RECENT_PLACES_MAX};
+use crate::voting::{Event, ItemId, Out, Tally, Voting};
+use crate::{EngineFaultKind, EngineInput, RECENT_PLACES_MAX};
 
 /// The maximum number of voting rounds between two competing blocks. After that, the height stays
 /// undecided.

@@ -4,12 +4,12 @@
 //! rounds in lockstep. Byzantine members try to keep the correct members divided, by answering each
 //! query with the block that the asker already prefers.
 
+use consortium_committee::MEMBERS_MAX;
 use rand::SeedableRng as _;
 use rand::rngs::ChaCha12Rng;
 
 use super::ball::{Ball, Parameters};
 use super::bound::{ROUNDS_COVERED, error_bits};
-use crate::committee::MEMBERS_MAX;
 
 /// The setup of a series of simulated forks, each between two blocks at one height.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,6 +14,8 @@ mod census;
 mod experiment;
 mod sampling;
 
+use consortium_blocks::codec;
+use consortium_machine::Time;
 use serde::{Deserialize, Serialize};
 
 use self::ball::Parameters;
@@ -25,8 +27,6 @@ use super::{
     Engine, EngineInput, EngineOutput, EnginePlugin, EngineProfile, EngineRoles, EngineSetup,
     Finality, ItemJudge, JournalRecord, MakeError,
 };
-use crate::blocks::codec;
-use crate::machine::Time;
 
 /// This engine's entry in the registry.
 pub(super) static PLUGIN: EnginePlugin = EnginePlugin {

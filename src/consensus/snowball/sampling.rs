@@ -8,6 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use consortium_crypto::Digest;
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
@@ -15,9 +16,8 @@ use serde::{Deserialize, Serialize};
 use super::ball::{Ball, Parameters};
 use super::bound::ROUNDS_COVERED;
 use super::{Turn, target};
-use crate::consensus::EngineInput;
-use crate::consensus::voting::{Event, ItemId, Out, Voting};
-use crate::crypto::Digest;
+use crate::EngineInput;
+use crate::voting::{Event, ItemId, Out, Voting};
 
 /// The number of timeouts in a round after which a member that has not responded counts as silent.
 const TRIES_MAX: usize = 4;

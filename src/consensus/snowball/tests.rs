@@ -3,8 +3,8 @@
 use super::census::Votes;
 use super::sampling::{Poll, Query};
 use super::*;
-use crate::consensus::EngineChoice;
-use crate::consensus::voting::tests::{Bench, id, votes, words};
+use crate::EngineChoice;
+use crate::voting::tests::{Bench, id, votes, words};
 
 fn parameters(text: &str) -> Result<Parameters, String> {
     Parameters::parse(&EngineChoice::parse(text).unwrap().parameters)

@@ -15,6 +15,10 @@ mod tally;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_committee::{MemberId, Sizes};
+use consortium_crypto::Digest;
+use consortium_machine::{Span, To};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -23,10 +27,6 @@ use super::{
     Agreed, Conflict, EngineFault, EngineFaultKind, EngineInput, EngineOutput, EngineSetup, Item,
     ItemJudge, JournalRecord, MakeError, PAYLOAD_BYTES_MAX, Participant, RECENT_PLACES_MAX,
 };
-use crate::blocks::codec;
-use crate::committee::{MemberId, Sizes};
-use crate::crypto::Digest;
-use crate::machine::{Span, To};
 
 /// The id of the retransmission timer.
 const TIMER: u64 = 0;

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 
+use consortium_crypto::Digest;
+
 use super::ItemId;
-use crate::consensus::RECENT_PLACES_MAX;
-use crate::crypto::Digest;
+use crate::RECENT_PLACES_MAX;
 
 /// Votes indexed by item and by voter. Each vote carries a `T`, such as a signature.
 pub(crate) struct Tally<T = ()> {

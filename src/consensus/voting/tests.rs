@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use consortium_crypto::{Domain, SecretKey, Verifier};
+use consortium_machine::Time;
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
-use crate::consensus::{Engine, EngineChoice, Mark};
-use crate::crypto::{Domain, SecretKey, Verifier};
-use crate::machine::Time;
+use crate::{Engine, EngineChoice, Mark};
 
 const ENGINES: [&str; 3] = ["quorum-broadcast", "snowball", "snowball:k=2"];
 

@@ -11,21 +11,23 @@
 
 use std::collections::BTreeMap;
 
-use crate::blocks::{
+use consortium_blocks::{
     BatchRef, Body, CheckedBatch, FORMAT_VERSION, Group, PROPOSAL_BYTES_MAX, Proposal,
 };
-use crate::committee::Height;
-use crate::consortium::blocks::proposal_pacing::BLOCK_BYTES_GOAL;
-use crate::consortium::catchup::machine::Input;
-use crate::consortium::contract::{Change, Event, Execution, Record, Timer};
-use crate::consortium::ledger::{Decided, Ledger};
-use crate::consortium::message::{Block, Message};
-use crate::consortium::pool::{BLOCK_BYTES_TARGET, Committed};
-use crate::consortium::replica::{Consortium, Out};
-use crate::crypto::{Digest, PublicKey, Verified};
-use crate::fsm;
-use crate::machine::{Span, Time, To};
-use crate::mutants::{self, Mutant};
+use consortium_committee::Height;
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, PublicKey};
+use consortium_fsm as fsm;
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Span, Time, To};
+
+use crate::blocks::proposal_pacing::BLOCK_BYTES_GOAL;
+use crate::catchup::machine::Input;
+use crate::contract::{Change, Event, Execution, Record, Timer};
+use crate::ledger::{Decided, Ledger};
+use crate::message::{Block, Message};
+use crate::pool::{BLOCK_BYTES_TARGET, Committed};
+use crate::replica::{Consortium, Out};
 
 /// The minimum size of a pipelined proposal. While an earlier proposal is undecided, the leader
 /// proposes again only if it has at least this many bytes to order.
@@ -123,7 +125,7 @@ impl Consortium {
             return;
         };
         if let Some(certificate) = proposal.carried.clone() {
-            self.on_certificate(now, Verified::vouch(certificate), out);
+            self.on_certificate(now, vouch(certificate), out);
         }
         if !self.is_timely(now, height, proposal.timestamp_us) {
             return self.tell(
@@ -387,11 +389,10 @@ impl Consortium {
                 None => self.pool.pick(BLOCK_BYTES_TARGET, usize::MAX),
             };
             let bytes = self.bytes_of_all(&batches);
-            let is_worth_it = match batches.is_empty() {
-                false => is_alone || bytes >= PIPELINE_BYTES,
-                true => {
-                    control.is_some() || is_alone && (self.needs_successor() || self.may_pass())
-                }
+            let is_worth_it = if batches.is_empty() {
+                control.is_some() || is_alone && (self.needs_successor() || self.may_pass())
+            } else {
+                is_alone || bytes >= PIPELINE_BYTES
             };
             if !is_worth_it && !must_close {
                 return;

@@ -15,16 +15,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::blocks::evidence::Evidence;
-use crate::committee::{Certificate, Height, MemberId, Seat, Vote};
-use crate::consortium::catchup::machine::Input;
-use crate::consortium::contract::{Event, Record};
-use crate::consortium::message::Message;
-use crate::consortium::replica::{Consortium, Out};
-use crate::crypto::{Digest, Verified};
-use crate::fsm;
-use crate::machine::{Time, To};
-use crate::mutants::{self, Mutant};
+use consortium_blocks::evidence::Evidence;
+use consortium_committee::{Certificate, Height, MemberId, Seat, Vote};
+use consortium_crypto::{Digest, Verified};
+use consortium_fsm as fsm;
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Time, To};
+
+use crate::catchup::machine::Input;
+use crate::contract::{Event, Record};
+use crate::message::Message;
+use crate::replica::{Consortium, Out};
 
 /// The log target. It differs from the module path so that existing log filters keep working.
 const LOG_TARGET: &str = "consortium::consortium::seal";

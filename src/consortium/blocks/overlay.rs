@@ -5,13 +5,13 @@
 //! failed, that only affects which peers we ask for data.
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
+use consortium_machine::{Outbox, Time, To};
+use consortium_membership::{Notice, Overlay, OverlayInput, OverlayOutput, UserEvent};
 
-use crate::committee::MemberId;
-use crate::consortium::contract::{Change, Event, Fault, FaultKind, Timer};
-use crate::consortium::message::Message;
-use crate::consortium::replica::{Consortium, Out};
-use crate::machine::{Outbox, Time, To};
-use crate::membership::{Notice, Overlay, OverlayInput, OverlayOutput, UserEvent};
+use crate::contract::{Change, Event, Fault, FaultKind, Timer};
+use crate::message::Message;
+use crate::replica::{Consortium, Out};
 
 /// The maximum number of user events that wait for the driver. The oldest is dropped first.
 const USER_EVENTS_MAX: usize = 512;

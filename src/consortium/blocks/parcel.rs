@@ -9,13 +9,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_blocks::codec::{self, DecodeError};
+use consortium_committee::{Certificate, MemberId};
+use consortium_crypto::{Digest, Domain};
+use consortium_membership::CONTENT_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
-use crate::blocks::codec::{self, DecodeError};
-use crate::committee::{Certificate, MemberId};
-use crate::consortium::message::{Block, EXTENT_BLOCKS_MAX, Extent};
-use crate::crypto::{Digest, Domain};
-use crate::membership::CONTENT_BYTES_MAX;
+use crate::message::{Block, EXTENT_BLOCKS_MAX, Extent};
 
 /// The first byte of an encoded [`Parcel`]. It distinguishes parcels from certificates that are
 /// broadcast alone. An encoded certificate starts with its vote kind, which never has this value.
@@ -123,12 +123,11 @@ fn cut(batches: Vec<Bytes>, extent: Extent) -> Vec<Bytes> {
         }
     }
     make_room(&mut open, extent_bytes);
-    made.push(match extent_bytes <= LOAD_BYTES_MAX {
-        true => {
-            open.extent = Some(extent);
-            open.to_bytes()
-        }
-        false => codec::encode(&extent.certificate).into(),
+    made.push(if extent_bytes <= LOAD_BYTES_MAX {
+        open.extent = Some(extent);
+        open.to_bytes()
+    } else {
+        codec::encode(&extent.certificate).into()
     });
     made
 }

@@ -12,22 +12,22 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-
-use super::spread::CERTIFICATE_BYTES_MAX;
-use crate::blocks::codec;
-use crate::committee::{Certificate, Height, MemberId};
-use crate::consensus::{
+use consortium_blocks::codec;
+use consortium_committee::{Certificate, Height, MemberId};
+use consortium_consensus::{
     Engine, EngineChoice, EngineFault, EngineFaultKind, EngineInput, EngineOutput, EngineSetup,
     Finality, Item, Mark, Participant,
 };
-use crate::consortium::contract::{Fault, FaultKind, Record, Timer};
-use crate::consortium::hosted_overlay::HostedOverlay;
-use crate::consortium::journal::Entry;
-use crate::consortium::message::Message;
-use crate::consortium::replica::{Consortium, Out};
-use crate::machine::Time;
-use crate::membership::register::Register;
-use crate::membership::{List, UserEvent};
+use consortium_machine::Time;
+use consortium_membership::register::Register;
+use consortium_membership::{List, UserEvent};
+
+use super::spread::CERTIFICATE_BYTES_MAX;
+use crate::contract::{Fault, FaultKind, Record, Timer};
+use crate::hosted_overlay::HostedOverlay;
+use crate::journal::Entry;
+use crate::message::Message;
+use crate::replica::{Consortium, Out};
 
 /// The plug-ins that the genesis file and this member's settings select.
 pub(crate) struct Plugins {
@@ -61,7 +61,7 @@ impl PlugError {
 }
 
 impl Plugins {
-    pub(crate) fn make(options: &crate::consortium::Options) -> Result<Self, PlugError> {
+    pub(crate) fn make(options: &crate::Options) -> Result<Self, PlugError> {
         let parameters = &options.genesis.parameters;
         let committee = EngineChoice::parse(&parameters.committee_engine);
         if !committee
@@ -88,7 +88,7 @@ impl Plugins {
     /// members in the genesis file.
     pub(crate) fn make_engine(
         &mut self,
-        options: &crate::consortium::Options,
+        options: &crate::Options,
         certificate: Option<&Certificate>,
         mut journal: Vec<Bytes>,
     ) -> Result<(), PlugError> {

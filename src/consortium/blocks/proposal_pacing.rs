@@ -19,9 +19,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::committee::Height;
-use crate::consortium::lap_times::LapTimes;
-use crate::machine::{Span, Time};
+use consortium_committee::Height;
+use consortium_machine::{Span, Time};
+
+use crate::lap_times::LapTimes;
 
 /// The leader proposes a block without delay once this many bytes are waiting to be ordered. For a
 /// block of this size, the fixed cost per block hardly matters.

@@ -13,20 +13,21 @@
 //! like any other message.
 
 use bytes::Bytes;
+use consortium_blocks::{CheckedBatch, codec};
+use consortium_committee::{Certificate, Height, MemberId};
+use consortium_crypto::Digest;
+use consortium_crypto::internal::vouch;
+use consortium_machine::{Span, Time, To};
+use consortium_membership::OverlayInput;
 
 use super::apply::named;
 use super::parcel::{Gathered, Parcel, PushedBatches};
-use crate::blocks::{CheckedBatch, codec};
-use crate::committee::{Certificate, Height, MemberId};
-use crate::consortium::catchup::machine::Input;
-use crate::consortium::contract::{Fault, FaultKind, Record, Timer};
-use crate::consortium::forks::block_of;
-use crate::consortium::message::{Block, Extent, HearError, Heard, Message};
-use crate::consortium::pool::Taken;
-use crate::consortium::replica::{Consortium, Out};
-use crate::crypto::{Digest, Verified};
-use crate::machine::{Span, Time, To};
-use crate::membership::OverlayInput;
+use crate::catchup::machine::Input;
+use crate::contract::{Fault, FaultKind, Record, Timer};
+use crate::forks::block_of;
+use crate::message::{Block, Extent, HearError, Heard, Message};
+use crate::pool::Taken;
+use crate::replica::{Consortium, Out};
 
 /// The maximum size of an encoded certificate.
 pub(super) const CERTIFICATE_BYTES_MAX: usize = 64 << 10;
@@ -84,9 +85,10 @@ impl Consortium {
     pub(crate) fn spread(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
         let mut is_any_pushed_to = false;
         for member in self.catchup.observers() {
-            match self.is_pushed_to(member) {
-                true => is_any_pushed_to = true,
-                false => out.send(To::One(*member), Message::Certificate(certificate.clone())),
+            if self.is_pushed_to(member) {
+                is_any_pushed_to = true
+            } else {
+                out.send(To::One(*member), Message::Certificate(certificate.clone()))
             }
         }
         if is_any_pushed_to && self.spreading.reminder.is_none() {
@@ -209,7 +211,7 @@ impl Consortium {
     ) -> Result<(), HearError> {
         let message = Message::Extent(extent);
         if let Heard::Extent(extent) = self.frame_checker().hear_message(&who, message)? {
-            let certificate = Verified::vouch(extent.certificate.clone());
+            let certificate = vouch(extent.certificate.clone());
             self.catch_up(now, Input::Pushed, out);
             self.on_extent(now, extent, out);
             // If there is a gap between our chain and these blocks, they were ignored above.
@@ -263,7 +265,7 @@ impl Consortium {
             return;
         };
         let digest = batch.digest;
-        if self.pool.add(from, Verified::vouch(batch), now) == Taken::New {
+        if self.pool.add(from, vouch(batch), now) == Taken::New {
             out.save(Record::Batch(bytes));
             self.on_arrived(now, &digest, out);
         }

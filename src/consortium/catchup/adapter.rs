@@ -6,15 +6,17 @@
 
 use std::collections::BTreeSet;
 
+use consortium_committee::{Height, MemberId, View};
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, Verified};
+use consortium_fsm as fsm;
+use consortium_machine::{Time, To};
+
 use super::machine::{CatchUp, Input, Output, Surroundings};
-use crate::committee::{Height, MemberId, View};
-use crate::consortium::blocks::apply::{Source, named};
-use crate::consortium::contract::{Event, Timer};
-use crate::consortium::message::{Extent, Message};
-use crate::consortium::replica::{Consortium, Out};
-use crate::crypto::{Digest, Verified};
-use crate::fsm;
-use crate::machine::{Time, To};
+use crate::blocks::apply::{Source, named};
+use crate::contract::{Event, Timer};
+use crate::message::{Extent, Message};
+use crate::replica::{Consortium, Out};
 
 /// While more blocks than this wait to be applied, no further blocks are requested or accepted.
 const PENDING_MAX: usize = 1024;
@@ -237,7 +239,7 @@ impl Consortium {
             }
         }
         self.catch_up(now, Input::Blocks { are_first }, out);
-        self.on_certificate(now, Verified::vouch(certificate), out);
+        self.on_certificate(now, vouch(certificate), out);
         self.apply(now, out);
         self.catch_up(now, Input::More, out);
     }

@@ -11,11 +11,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::bootstrap::{Ask, Message};
-use crate::committee::{MemberId, Nonce, ViewId};
-use crate::consortium::contract::{Event, Standing, Wanted};
-use crate::consortium::replica::{Consortium, Out};
-use crate::machine::{Span, Time};
+use consortium_bootstrap::{Ask, Message};
+use consortium_committee::{MemberId, Nonce, ViewId};
+use consortium_machine::{Span, Time};
+
+use crate::contract::{Event, Standing, Wanted};
+use crate::replica::{Consortium, Out};
 
 /// The minimum interval between two anchors (signed statements of our newest certified block) for
 /// the same joining member.

@@ -7,9 +7,10 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::{Height, MemberId};
+use consortium_machine::mutants::{self, Mutant};
+
 use super::peers::Peers;
-use crate::committee::{Height, MemberId};
-use crate::mutants::{self, Mutant};
 
 /// The hints to fetch a checkpoint that peers have sent since we were last caught up.
 #[derive(Debug, Default)]

@@ -9,13 +9,14 @@
 
 use std::collections::BTreeSet;
 
+use consortium_committee::{Height, MemberId, Sizes};
+use consortium_crypto::Digest;
+use consortium_machine::Span;
+
 use super::checkpoint_hints::CheckpointHints;
 use super::missing_batches::{MissingBatches, Proposed};
 use super::peers::Peers;
 use super::pruned_peers::PrunedPeers;
-use crate::committee::{Height, MemberId, Sizes};
-use crate::crypto::Digest;
-use crate::machine::Span;
 
 /// How long one peer has to respond (its *turn*) before the next peer is asked.
 pub(super) const PATIENCE: Span = Span::from_ms(200);

@@ -7,11 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_machine::mutants::{self, Mutant};
+
 use super::FETCH_BYTES;
-use crate::committee::Height;
-use crate::consortium::message::DIGESTS_MAX;
-use crate::crypto::Digest;
-use crate::mutants::{self, Mutant};
+use crate::message::DIGESTS_MAX;
 
 /// A proposal's height and digest.
 pub(crate) type Proposed = (Height, Digest);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::committee::{MemberId, SEATS_MAX};
+use consortium_committee::{MemberId, SEATS_MAX};
 
 /// The maximum number of peers in the rotation, including members that were added from later views.
 const PEERS_MAX: usize = 2 * SEATS_MAX;
@@ -63,9 +63,10 @@ impl Peers {
 
     /// Records whether the overlay suspects a member.
     pub(super) fn suspect(&mut self, member: MemberId, is_suspected: bool) {
-        match is_suspected {
-            true => self.suspected.insert(member),
-            false => self.suspected.remove(&member),
+        if is_suspected {
+            self.suspected.insert(member)
+        } else {
+            self.suspected.remove(&member)
         };
     }
 

@@ -12,15 +12,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Unbounded};
 
 use bytes::Bytes;
+use consortium_blocks::{Body, Step, ViewChain};
+use consortium_bootstrap::{ASK_BATCHES_MAX, Ask};
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::{Digest, Domain, Verifier};
+use consortium_machine::{Span, Time};
 
-use crate::blocks::{Body, Step, ViewChain};
-use crate::bootstrap::{ASK_BATCHES_MAX, Ask};
-use crate::committee::{Height, MemberId};
-use crate::consortium::blocks::apply::named;
-use crate::consortium::message::{Block, Extent, HearError, Message};
-use crate::consortium::serve::BATCHES_BYTES_MAX;
-use crate::crypto::{Digest, Domain, Verifier};
-use crate::machine::{Span, Time};
+use crate::blocks::apply::named;
+use crate::message::{Block, Extent, HearError, Message};
+use crate::serve::BATCHES_BYTES_MAX;
 
 /// The maximum total size of the buffered frames.
 pub const PREFETCHED_BYTES_MAX: usize = 64 << 20;
@@ -155,9 +155,10 @@ impl PrefetchedBlocks {
             awaited: awaited.iter().copied().collect(),
             given: 0,
         });
-        let ask = match awaited.is_empty() {
-            true => Ask::Blocks(self.next),
-            false => Ask::Batches(awaited),
+        let ask = if awaited.is_empty() {
+            Ask::Blocks(self.next)
+        } else {
+            Ask::Batches(awaited)
         };
         Some((who, ask))
     }

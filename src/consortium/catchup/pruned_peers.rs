@@ -8,8 +8,9 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::{Height, MemberId};
+
 use super::peers::Peers;
-use crate::committee::{Height, MemberId};
 
 /// The slowest catch-up that we accept before we load a checkpoint instead. It applies once more
 /// than f peers have reported pruning the blocks that we need.
@@ -55,9 +56,10 @@ impl PrunedPeers {
         self.turns += usize::from(!self.pruned.is_empty());
         let (turns, before) = self.pace.unwrap_or((0, distance));
         let enough = (before / 2).clamp(1, PACE_BLOCKS);
-        let pace = match before.saturating_sub(distance) >= enough {
-            true => (0, distance),
-            false => (turns + 1, before),
+        let pace = if before.saturating_sub(distance) >= enough {
+            (0, distance)
+        } else {
+            (turns + 1, before)
         };
         self.pace = (self.pruned.len() > faulty).then_some(pace);
     }

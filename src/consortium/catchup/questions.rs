@@ -4,10 +4,11 @@
 //! A *turn* is the time that one peer has to respond. Sending the peer a further request does not
 //! extend its turn. If nothing arrives, we request all missing data again in the next turn.
 
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::Digest;
+
 use super::checkpoint_hints::CheckpointHints;
 use super::machine::{CatchUp, Output, PATIENCE, POLL, Surroundings};
-use crate::committee::{Height, MemberId};
-use crate::crypto::Digest;
 
 /// If we are more than this many blocks behind, we request missing batches at once instead of
 /// waiting for them to arrive by broadcast.
@@ -84,9 +85,10 @@ impl CatchUp {
         let lacks = self.batches.hold_up_blocks();
         self.is_pulling &= lacks;
         let is_near = self.is_fed && here.distance() <= PUSHED_BLOCKS_MAX;
-        match lacks && is_near && !self.is_pulling {
-            true => self.begin_turn(out),
-            false => self.ask_batches(here, out),
+        if lacks && is_near && !self.is_pulling {
+            self.begin_turn(out)
+        } else {
+            self.ask_batches(here, out)
         }
     }
 

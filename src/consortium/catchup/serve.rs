@@ -4,14 +4,14 @@
 //! always ends at a certified height, so that the receiver can verify it.
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_bootstrap::Ask;
+use consortium_committee::{Certificate, Height, Taken, ViewId};
+use consortium_crypto::Digest;
 
-use crate::blocks::codec;
-use crate::bootstrap::Ask;
-use crate::committee::{Certificate, Height, Taken, ViewId};
-use crate::consortium::contract::Wanted;
-use crate::consortium::gate::Say;
-use crate::consortium::message::{Block, DIGESTS_MAX, EXTENT_BLOCKS_MAX, Extent, Message};
-use crate::crypto::Digest;
+use crate::contract::Wanted;
+use crate::gate::Say;
+use crate::message::{Block, DIGESTS_MAX, EXTENT_BLOCKS_MAX, Extent, Message};
 
 /// The maximum total size of the blocks in one response to a request for blocks.
 pub const EXTENT_BYTES_MAX: usize = 3 << 20;

@@ -6,12 +6,13 @@
 
 use std::fmt::Write as _;
 
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::Digest;
+
 use super::machine::{CatchUp, Input, Output, Surroundings};
 use super::missing_batches::Proposed;
 use super::peers::Peers;
 use super::pruned_peers::PrunedPeers;
-use crate::committee::{Height, MemberId};
-use crate::crypto::Digest;
 
 const SEATS: [&str; 4] = ["a", "b", "c", "d"];
 /// Heights above what is applied that a seat decides itself.
@@ -57,9 +58,12 @@ fn written(batches: &[Digest]) -> String {
             Some(_) | None => ranges.push((one, one)),
         }
     }
-    let range = |(first, last): &(u64, u64)| match first == last {
-        true => format!(" {first}"),
-        false => format!(" {first}-{last}"),
+    let range = |(first, last): &(u64, u64)| {
+        if first == last {
+            format!(" {first}")
+        } else {
+            format!(" {first}-{last}")
+        }
     };
     ranges.iter().map(range).collect()
 }
@@ -153,9 +157,10 @@ impl Scene {
             ["pruned", "by", who, "below", first] => Input::Pruned {
                 from: member(who),
                 first: height(first),
-                lacking: match self.is_lacking {
-                    true => self.here.applied.next(),
-                    false => self.here.reach.next(),
+                lacking: if self.is_lacking {
+                    self.here.applied.next()
+                } else {
+                    self.here.reach.next()
                 },
             },
             ["checkpoint", "of", who, "at", at] => Input::Shorter(member(who), height(at)),

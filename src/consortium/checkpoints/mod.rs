@@ -13,15 +13,16 @@ pub mod snapshot;
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::Body;
+use consortium_blocks::body::Checkpoint;
+use consortium_committee::{CheckpointVote, Height, Seat, Taken};
+use consortium_crypto::{Digest, Verified};
+use consortium_fsm as fsm;
+use consortium_machine::{Span, Time, To};
+
 use super::contract::{Change, Event, Record, Timer};
 use super::message::Message;
 use super::replica::{Consortium, Out};
-use crate::blocks::Body;
-use crate::blocks::body::Checkpoint;
-use crate::committee::{CheckpointVote, Height, Seat, Taken};
-use crate::crypto::{Digest, Verified};
-use crate::fsm;
-use crate::machine::{Span, Time, To};
 
 /// How often our vote is retransmitted while its snapshot can still become a checkpoint.
 const VOTE_EVERY: Span = Span::from_ms(1_000);

@@ -19,16 +19,16 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_blocks::SEGMENT_BYTES_MAX;
+use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
+use consortium_checkpoint::{Leaf, MANIFEST_LEAVES_MAX, Manifest, ManifestError, Section};
+use consortium_committee::Taken;
+use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_membership::register::{ROW_KEYS, Register, RowsError};
 
-use crate::blocks::SEGMENT_BYTES_MAX;
-use crate::blocks::codec::{self, ENCODED_BYTES_MAX};
-use crate::checkpoint::{Leaf, MANIFEST_LEAVES_MAX, Manifest, ManifestError, Section};
-use crate::committee::Taken;
-use crate::consortium::contract::Executed;
-use crate::consortium::ledger::digest::{hash_base, hash_entry};
-use crate::consortium::ledger::{Base, Name, Parts};
-use crate::crypto::{Digest, Domain, Hasher};
-use crate::membership::register::{ROW_KEYS, Register, RowsError};
+use crate::contract::Executed;
+use crate::ledger::digest::{hash_base, hash_entry};
+use crate::ledger::{Base, Name, Parts};
 
 /// The version of the segment encoding and the state digest.
 const VERSION: u8 = 1;
@@ -310,9 +310,10 @@ impl Content {
         let memory = self.memory.iter();
         memory.for_each(|(name, executed)| state.entry(name, executed));
         let (got, want) = (state.finish(application), taken.state);
-        match got == want && self.parts.tip.digest() == taken.header {
-            true => Ok(()),
-            false => Err(ReadError::Other { got, want }),
+        if got == want && self.parts.tip.digest() == taken.header {
+            Ok(())
+        } else {
+            Err(ReadError::Other { got, want })
         }
     }
 }

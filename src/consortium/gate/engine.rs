@@ -9,25 +9,26 @@
 
 use std::sync::Arc;
 
-use super::{Gate, Say, engine_chain};
-use crate::blocks::codec;
-use crate::committee::{Certificate, Height, MemberId, View};
-use crate::consensus::{
+use consortium_blocks::codec;
+use consortium_committee::{Certificate, Height, MemberId, View};
+use consortium_consensus::{
     ChoiceError, EngineChoice, EngineInput, EngineOutput, EngineSetup, Item, ItemJudge, Mark,
     PAYLOAD_BYTES_MAX, Participant,
 };
-use crate::consortium::blocks::plugins::item_of;
-use crate::consortium::contract::{Change, Event, Timer};
-use crate::consortium::forks::block_of;
-use crate::consortium::message::FrameChecker;
-use crate::consortium::replica::{Consortium, Options, Out};
-use crate::crypto::{Domain, Hasher, PublicKey};
-use crate::fsm::NormalState;
-use crate::machine::{Time, To};
+use consortium_crypto::{Domain, Hasher, PublicKey};
+use consortium_fsm::NormalState;
+use consortium_machine::{Time, To};
+
+use super::{Gate, Say, engine_chain};
+use crate::blocks::plugins::item_of;
+use crate::contract::{Change, Event, Timer};
+use crate::forks::block_of;
+use crate::message::FrameChecker;
+use crate::replica::{Consortium, Options, Out};
 
 /// Returns the participants in a view's finality protocol, sorted by ID. `listed` contains the
 /// identity keys from the block that started the view.
-pub(crate) fn participants(listed: impl IntoIterator<Item = PublicKey>) -> Vec<Participant> {
+pub fn participants(listed: impl IntoIterator<Item = PublicKey>) -> Vec<Participant> {
     let all = listed.into_iter().map(|identity| Participant {
         id: MemberId::of(&identity),
         key: Some(identity),

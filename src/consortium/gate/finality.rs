@@ -14,15 +14,17 @@
 
 use std::collections::BTreeSet;
 
+use consortium_committee::{Certificate, MemberId};
+use consortium_crypto::Verified;
+use consortium_crypto::internal::vouch;
+use consortium_machine::{Time, To};
+
 use super::{CANDIDATES_MAX, Gate, Newest, Note, Say};
-use crate::committee::{Certificate, MemberId};
-use crate::consortium::blocks::certify::AHEAD_MAX;
-use crate::consortium::contract::Event;
-use crate::consortium::forks::{BlockId, block_of};
-use crate::consortium::message::Extent;
-use crate::consortium::replica::{Consortium, Out};
-use crate::crypto::Verified;
-use crate::machine::{Time, To};
+use crate::blocks::certify::AHEAD_MAX;
+use crate::contract::Event;
+use crate::forks::{BlockId, block_of};
+use crate::message::Extent;
+use crate::replica::{Consortium, Out};
 
 /// The maximum number of fetched block ranges that wait to be confirmed as final, with at most one
 /// per sender. Further ranges are dropped and requested again later.
@@ -173,7 +175,7 @@ impl Consortium {
             gate.finals.pop_last(); // We will get that certificate again when we fetch its block.
         }
         gate.finals.insert(block.0, certificate.clone());
-        self.on_certificate(now, Verified::vouch(certificate), out);
+        self.on_certificate(now, vouch(certificate), out);
     }
 
     /// Handles a fetched range of blocks. Unless the range is known to be final, keeps it and asks

@@ -22,25 +22,25 @@ mod wire;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_blocks::Header;
+use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
+use consortium_committee::{Certificate, Height, MemberId, Sizes, ViewId};
+use consortium_consensus::{Finality, JournalRecord, Participant};
+use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
+use consortium_machine::{Time, To};
 
-pub(crate) use self::engine::participants;
+pub use self::engine::participants;
 use self::finality::Fetched;
 use self::talk::Early;
 pub(crate) use self::tally::HEADERS_MAX;
 use self::tally::Tally;
 use self::wire::Note;
-pub(crate) use self::wire::Say;
+pub use self::wire::Say;
 use super::blocks::plugins::PlugError;
 use super::forks::{BlockId, block_of};
 use super::hosted::Hosted;
 use super::journal::{Journal, Owner};
 use super::replica::{Consortium, Options, Out, Restored};
-use crate::blocks::Header;
-use crate::blocks::codec::{self, ENCODED_BYTES_MAX};
-use crate::committee::{Certificate, Height, MemberId, Sizes, ViewId};
-use crate::consensus::{Finality, JournalRecord, Participant};
-use crate::crypto::{Digest, Domain, Hasher, PublicKey};
-use crate::machine::{Time, To};
 
 /// After each input, the finality gate examines at most this many of the newest certificates to
 /// find a block that can advance towards finality.
@@ -48,7 +48,7 @@ const CANDIDATES_MAX: usize = 64;
 
 /// Derives the chain ID that the finality protocol (the group engine) uses in `view`, so that its
 /// signatures are invalid in any other view.
-pub(crate) fn engine_chain(chain: &Digest, view: ViewId) -> Digest {
+pub fn engine_chain(chain: &Digest, view: ViewId) -> Digest {
     let mut hasher = Hasher::new(Domain::Chain);
     hasher.update(b"group engine").update(chain.as_bytes());
     hasher.update(&view.0.to_le_bytes());

@@ -8,15 +8,15 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_committee::{Certificate, Height, MemberId, ViewId};
+use consortium_consensus::EngineInput;
+use consortium_machine::{Time, To};
 
 use super::Say;
-use crate::committee::{Certificate, Height, MemberId, ViewId};
-use crate::consensus::EngineInput;
-use crate::consortium::contract::{Event, Fault, FaultKind, Timer, Wanted};
-use crate::consortium::forks::{BlockId, block_of};
-use crate::consortium::message::Message;
-use crate::consortium::replica::{Consortium, Out};
-use crate::machine::{Time, To};
+use crate::contract::{Event, Fault, FaultKind, Timer, Wanted};
+use crate::forks::{BlockId, block_of};
+use crate::message::Message;
+use crate::replica::{Consortium, Out};
 
 /// The maximum number and total size of the frames that are buffered for the next view. Further
 /// ones are dropped.

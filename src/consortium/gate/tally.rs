@@ -7,9 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::iter::successors;
 
-use crate::blocks::Header;
-use crate::committee::{Height, MemberId};
-use crate::consortium::forks::BlockId;
+use consortium_blocks::Header;
+use consortium_committee::{Height, MemberId};
+
+use crate::forks::BlockId;
 
 /// The maximum number of stored headers, chosen so that they all fit in one frame. The header with
 /// the lowest height is evicted first.

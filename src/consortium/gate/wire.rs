@@ -4,17 +4,17 @@
 //! The encodings are in `docs/reference/formats.md`.
 
 use bytes::Bytes;
+use consortium_blocks::{Header, codec};
+use consortium_committee::{Certificate, Height, ViewId};
 use serde::{Deserialize, Serialize};
 
-use crate::blocks::{Header, codec};
-use crate::committee::{Certificate, Height, ViewId};
-use crate::consortium::forks::BlockId;
-use crate::consortium::message::{Message, VOTES_BYTES_MAX};
+use crate::forks::BlockId;
+use crate::message::{Message, VOTES_BYTES_MAX};
 
 /// A message of the finality protocol, sent from one member's gate to another's. It is not signed,
 /// so only the connection authenticates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Say {
+pub enum Say {
     /// An opaque message of the consensus engine that all members run (the group engine).
     Engine(Bytes),
     /// A certificate that may not be final yet, with the headers from its block downwards.
@@ -34,7 +34,7 @@ impl Say {
     }
 
     /// Decodes a message and its view. Returns `None` if it is malformed.
-    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<(ViewId, Self)> {
+    pub fn from_bytes(bytes: &[u8]) -> Option<(ViewId, Self)> {
         codec::decode(bytes, VOTES_BYTES_MAX).ok()
     }
 }

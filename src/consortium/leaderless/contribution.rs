@@ -9,11 +9,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_blocks::body::BLOCK_BATCHES_MAX;
+use consortium_blocks::{BatchRef, Body, codec};
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
-
-use crate::blocks::body::BLOCK_BATCHES_MAX;
-use crate::blocks::{BatchRef, Body, codec};
-use crate::crypto::Digest;
 
 /// The maximum size of an encoded contribution.
 pub(super) const BYTES_MAX: usize = 63 << 10;

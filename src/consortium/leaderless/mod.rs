@@ -14,6 +14,15 @@
 mod contribution;
 
 use bytes::Bytes;
+use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
+use consortium_blocks::{Body, FORMAT_VERSION, Proposal};
+use consortium_committee::{Height, MemberId, View};
+use consortium_consensus::{
+    Engine, EngineChoice, EngineInput, EngineOutput, EngineSetup, Item, MakeError, Mark,
+    Participant,
+};
+use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
+use consortium_machine::{Time, To};
 
 use self::contribution::{BATCHES_MAX, Contribution};
 use super::blocks::apply::{Source, named};
@@ -25,15 +34,6 @@ use super::hosted::Hosted;
 use super::journal::{Journal, Owner};
 use super::message::Message;
 use super::replica::{Consortium, Options, Out, Restored};
-use crate::blocks::codec::{self, ENCODED_BYTES_MAX};
-use crate::blocks::{Body, FORMAT_VERSION, Proposal};
-use crate::committee::{Height, MemberId, View};
-use crate::consensus::{
-    Engine, EngineChoice, EngineInput, EngineOutput, EngineSetup, Item, MakeError, Mark,
-    Participant,
-};
-use crate::crypto::{Digest, Domain, Hasher, PublicKey};
-use crate::machine::{Time, To};
 
 /// An engine that agrees on a subset of the committee members' contributions to a block.
 #[derive(Clone, Copy)]
@@ -48,8 +48,8 @@ const ENGINES: &[Subsets] = &[
     #[cfg(feature = "hbbft")]
     Subsets {
         name: "honeybadger",
-        make: |setup| crate::consensus::honeybadger::subsets_of(setup, contribution::BYTES_MAX),
-        height_of: crate::consensus::honeybadger::open_place,
+        make: |setup| consortium_consensus::honeybadger::subsets_of(setup, contribution::BYTES_MAX),
+        height_of: consortium_consensus::honeybadger::open_place,
     },
 ];
 

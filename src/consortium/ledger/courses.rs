@@ -8,12 +8,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::{Outcome, Signers};
+use consortium_committee::Height;
+use consortium_membership::register::{Course, Draft, Drafted};
 
 use super::Ledger;
 use super::verdicts::Fresh;
-use crate::blocks::{Outcome, Signers};
-use crate::committee::Height;
-use crate::membership::register::{Course, Draft, Drafted};
 
 /// The transactions of a block that the ledger handles itself.
 #[derive(Clone, Debug)]

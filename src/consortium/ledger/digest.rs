@@ -4,10 +4,11 @@
 //! field, as `docs/reference/formats.md` specifies, so that it does not depend on a serialisation
 //! library. `checkpoints::snapshot` uses the same functions for a checkpoint's state digest.
 
+use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_membership::register::Register;
+
 use super::{Ledger, Name, Parts};
-use crate::consortium::contract::Executed;
-use crate::crypto::{Digest, Domain, Hasher};
-use crate::membership::register::Register;
+use crate::contract::Executed;
 
 impl Ledger {
     /// Returns a digest of the chain state, the membership state and the table of executed
@@ -24,7 +25,7 @@ impl Ledger {
 }
 
 /// Hashes the chain state (`parts`) and the on-chain membership state (`register`).
-pub(in crate::consortium) fn hash_base(parts: &Parts, register: &Register, hasher: &mut Hasher) {
+pub(crate) fn hash_base(parts: &Parts, register: &Register, hasher: &mut Hasher) {
     hasher.update(parts.tip.digest().as_bytes());
     for link in [&parts.checkpoint, &parts.reconfiguration] {
         hasher.update(&link.height.0.to_le_bytes());
@@ -43,11 +44,7 @@ pub(in crate::consortium) fn hash_base(parts: &Parts, register: &Register, hashe
 }
 
 /// Hashes one remembered transaction.
-pub(in crate::consortium) fn hash_entry(
-    (client, sequence): &Name,
-    executed: &Executed,
-    hasher: &mut Hasher,
-) {
+pub(crate) fn hash_entry((client, sequence): &Name, executed: &Executed, hasher: &mut Hasher) {
     hasher.update(client.as_bytes());
     for number in [
         *sequence,

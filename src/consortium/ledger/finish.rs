@@ -6,17 +6,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use consortium_blocks::receipts::Receipt;
+use consortium_blocks::{Body, FORMAT_VERSION, Header, Link, ReceiptRoot};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_machine::mutants::{self, Mutant};
+use consortium_membership::register::{self, Register};
+
 use super::verdicts::{Fate, Fresh, Judgement};
 use super::{Effect, Ledger, Name, UnderWay};
-use crate::blocks::receipts::Receipt;
-use crate::blocks::{Body, FORMAT_VERSION, Header, Link, ReceiptRoot};
-use crate::committee::Height;
-use crate::consortium::OUTCOME_BYTES_MAX;
-use crate::consortium::contract::{Answer, Applied, Executed, Execution, Outcome, Verdict};
-use crate::consortium::message::Block;
-use crate::crypto::Digest;
-use crate::membership::register::{self, Register};
-use crate::mutants::{self, Mutant};
+use crate::OUTCOME_BYTES_MAX;
+use crate::contract::{Answer, Applied, Executed, Execution, Outcome, Verdict};
+use crate::message::Block;
 
 /// The application's results do not match the executing block, which is a bug in the application or
 /// the driver. The ledger is unchanged, and still waits for the results.
@@ -68,12 +69,13 @@ impl Ledger {
         if !Arc::ptr_eq(&before, &self.register) {
             self.voters = Arc::new(self.register.voters_names());
         }
-        let mut forgotten =
-            self.memory
-                .forget_below(match mutants::is(Mutant::SequenceForgotten) {
-                    true => Height(u64::MAX),
-                    false => block.height,
-                });
+        let mut forgotten = self
+            .memory
+            .forget_below(if mutants::is(Mutant::SequenceForgotten) {
+                Height(u64::MAX)
+            } else {
+                block.height
+            });
         // Each leaf adds two tree nodes on average, including itself.
         let mut nodes = Vec::with_capacity(2 * outcomes.len() + 64);
         let (receipts, executed) = self.record(&block, outcomes, &mut nodes);

@@ -22,15 +22,17 @@ mod tests;
 use std::collections::BTreeMap;
 use std::{mem, vec};
 
-pub(crate) use self::by_place::ByPlace;
+use consortium_committee::Height;
+
+#[doc(hidden)]
+pub use self::by_place::ByPlace;
 use self::entry::Common;
 pub(super) use self::entry::Entry;
 use self::lent::Lent;
 use self::slab::{Number, Slab};
 use super::Name;
-use crate::committee::Height;
-use crate::consortium::contract::Executed;
-use crate::consortium::lookup::Finder;
+use crate::contract::Executed;
+use crate::lookup::Finder;
 
 /// The executed transactions that are remembered to detect duplicates. They take about 90 bytes
 /// each.

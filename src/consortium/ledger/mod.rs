@@ -31,9 +31,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::{Body, Genesis, Group, Header, Parameters, Transaction};
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::{Digest, PublicKey, Verifier};
+use consortium_membership::register::{self, Register, ThresholdKey};
 
 pub use self::finish::FinishError;
-pub(crate) use self::memory::ByPlace;
+#[doc(hidden)]
+pub use self::memory::ByPlace;
 pub use self::memory::{Entries, Memory};
 pub use self::parts::{Parts, RestoreError};
 pub use self::snapshot_schedule::{Base, Snapshots};
@@ -42,10 +47,6 @@ pub use self::views::{Announced, Due, Effect, Views};
 use super::OUTCOME_BYTES_MAX;
 use super::contract::{Applied, Denied, Execute, Executed, Outcome, Verdict};
 use super::message::Block;
-use crate::blocks::{Body, Genesis, Group, Header, Parameters, Transaction};
-use crate::committee::{Height, ViewId};
-use crate::crypto::{Digest, PublicKey, Verifier};
-use crate::membership::register::{self, Register, ThresholdKey};
 
 /// Identifies a transaction by its client and the sequence number that the client chose.
 pub type Name = (PublicKey, u64);

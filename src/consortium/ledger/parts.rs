@@ -1,14 +1,14 @@
 //! The ledger's chain state, such as the last header and the current view. It excludes the two
 //! large parts of the ledger's state: the membership state and the duplicate detection table.
 
+use consortium_blocks::receipts::Frontier;
+use consortium_blocks::{Genesis, Header, Link};
+use consortium_crypto::{Digest, PublicKey};
+use consortium_membership::register::Marks;
 use serde::{Deserialize, Serialize};
 
 use super::snapshot_schedule::Snapshots;
 use super::views::Views;
-use crate::blocks::receipts::Frontier;
-use crate::blocks::{Genesis, Header, Link};
-use crate::crypto::{Digest, PublicKey};
-use crate::membership::register::Marks;
 
 /// The state from which the ledger derives the next header and decides when a control block, such
 /// as a reconfiguration, is needed.

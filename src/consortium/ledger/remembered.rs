@@ -3,12 +3,13 @@
 //! A verdict is given here only if ordering the transaction would produce the same verdict and
 //! change nothing.
 
+use consortium_blocks::{CheckedBatch, Group, Transaction};
+use consortium_crypto::PublicKey;
+use consortium_machine::mutants::{self, Mutant};
+
 use super::Ledger;
 use super::memory::Entry;
-use crate::blocks::{CheckedBatch, Group, Transaction};
-use crate::consortium::{Answer, Verdict};
-use crate::crypto::PublicKey;
-use crate::mutants::{self, Mutant};
+use crate::{Answer, Verdict};
 
 impl Ledger {
     /// Returns the verdict for each transaction in `group`, if none of them needs to be ordered.
@@ -55,7 +56,7 @@ impl Ledger {
     /// Returns whether ordering the transactions in `group` would have no effect. That is the case
     /// if none would execute, and none would extend the time for which the ledger remembers an
     /// earlier execution.
-    pub(in crate::consortium) fn has_ended(&self, group: &Group) -> bool {
+    pub(crate) fn has_ended(&self, group: &Group) -> bool {
         let height = self.height();
         // A different operation with the same sequence number is a conflict only if the earlier
         // entry expires after the current height. Otherwise the entry is deleted before the next
@@ -76,7 +77,7 @@ impl Ledger {
     /// After a restart, we use this check to drop such batches instead of restoring them from the
     /// log. Without it, a committed batch that was logged after its block would look uncommitted.
     /// We would then keep retransmitting the batch, although no other member would accept it again.
-    pub(in crate::consortium) fn has_settled(&self, batch: &CheckedBatch) -> bool {
+    pub(crate) fn has_settled(&self, batch: &CheckedBatch) -> bool {
         batch.groups.iter().all(|group| self.has_ended(group))
     }
 }

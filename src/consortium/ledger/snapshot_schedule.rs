@@ -10,14 +10,14 @@
 
 use std::sync::Arc;
 
+use consortium_blocks::body::Checkpoint;
+use consortium_blocks::{Body, CheckpointRules, Group, Link};
+use consortium_committee::Height;
+use consortium_crypto::Hasher;
+use consortium_membership::register::Register;
 use serde::{Deserialize, Serialize};
 
 use super::{Ledger, Parts};
-use crate::blocks::body::Checkpoint;
-use crate::blocks::{Body, CheckpointRules, Group, Link};
-use crate::committee::Height;
-use crate::crypto::Hasher;
-use crate::membership::register::Register;
 
 /// The minimum number of blocks between the last snapshot and one that a member requests, so that a
 /// member cannot force one after every block.

@@ -4,15 +4,15 @@ mod own;
 mod signers;
 mod views;
 
+use consortium_blocks::body::{Checkpoint, Freeze, Reconfiguration};
+use consortium_blocks::receipts::{Frontier, outcome_digest};
+use consortium_blocks::{BatchRef, Clients, FORMAT_VERSION, Link, Transaction};
+use consortium_committee::SeatSet;
+use consortium_crypto::Domain;
 use proptest::prelude::*;
 
 use super::*;
-use crate::blocks::body::{Checkpoint, Freeze, Reconfiguration};
-use crate::blocks::receipts::{Frontier, outcome_digest};
-use crate::blocks::{BatchRef, Clients, FORMAT_VERSION, Link, Transaction};
-use crate::committee::SeatSet;
-use crate::consortium::contract::{Answer, Execution};
-use crate::crypto::Domain;
+use crate::contract::{Answer, Execution};
 
 fn client(number: u8) -> PublicKey {
     PublicKey(Digest([number; 32]))

@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::{Group, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_machine::mutants::{self, Mutant};
 
 use super::super::contract::Verdict;
 use super::super::lookup::Lookup;
 use super::memory::Entry;
 use super::{Ledger, Name};
-use crate::blocks::{Group, Transaction};
-use crate::committee::Height;
-use crate::crypto::Digest;
-use crate::mutants::{self, Mutant};
 
 /// The decision for one transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]

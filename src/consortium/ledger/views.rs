@@ -19,15 +19,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::body::{Assemble, Beacon, Freeze, NextSeat, Reconfiguration};
+use consortium_blocks::{Body, Link};
+use consortium_committee::{Height, MemberId, SEATS_MAX, Sizes, ViewId};
+use consortium_crypto::{Digest, Domain, Hasher, threshold};
+use consortium_machine::mutants::{self, Mutant};
+use consortium_membership::register::{Footing, Register, Stage, ThresholdKey};
 use serde::{Deserialize, Serialize};
 
 use super::Ledger;
-use crate::blocks::body::{Assemble, Beacon, Freeze, NextSeat, Reconfiguration};
-use crate::blocks::{Body, Link};
-use crate::committee::{Height, MemberId, SEATS_MAX, Sizes, ViewId};
-use crate::crypto::{Digest, Domain, Hasher, threshold};
-use crate::membership::register::{Footing, Register, Stage, ThresholdKey};
-use crate::mutants::{self, Mutant};
 
 /// Chooses the next committee when it should be drawn at random but no random beacon is available.
 ///
@@ -151,9 +151,10 @@ impl Views {
             return Some(Due::Body(Body::Freeze(Freeze { next, list })));
         }
         let seed = self.seed();
-        let committee = match is_everyone {
-            true => footing.committee(&seed).ok()?,
-            false => kept(register, &footing)?,
+        let committee = if is_everyone {
+            footing.committee(&seed).ok()?
+        } else {
+            kept(register, &footing)?
         };
         let is_named = !committee.is_empty();
         is_named.then(|| Due::Body(Body::Assemble(self.assemble(None, seed, committee))))
@@ -284,9 +285,10 @@ impl Ledger {
             (Body::Checkpoint(body), _) => self.parts.snapshots.takes(body),
             (Body::Genesis(_) | Body::Transactions(_), _) => true,
         };
-        match has_effect {
-            true => body,
-            false => Body::Transactions(Vec::new()),
+        if has_effect {
+            body
+        } else {
+            Body::Transactions(Vec::new())
         }
     }
 

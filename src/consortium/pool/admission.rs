@@ -4,21 +4,23 @@
 //! Transactions are not ordered again if the ledger already knows their results. The pool itself
 //! enforces the limits and fairness, and the `dissemination` module handles retransmission.
 
+use consortium_blocks::{BatchRef, Body, CheckedBatch, Group, SignedGroup};
+use consortium_committee::MemberId;
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, Verified};
+use consortium_fsm::NormalState;
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Span, Time, To};
+
 use super::Adopted;
-use crate::blocks::{BatchRef, Body, CheckedBatch, Group, SignedGroup};
-use crate::committee::MemberId;
-use crate::consortium::contract::{Answer, Denied, Event, Record, Timer};
-use crate::consortium::message::Message;
-use crate::consortium::pool;
-use crate::consortium::replica::{Consortium, Out};
-use crate::crypto::{Digest, Verified};
-use crate::fsm::NormalState;
-use crate::machine::{Span, Time, To};
-use crate::mutants::{self, Mutant};
+use crate::contract::{Answer, Denied, Event, Record, Timer};
+use crate::message::Message;
+use crate::pool;
+use crate::replica::{Consortium, Out};
 
 impl Consortium {
     /// Returns the verdict of each transaction in `group`, if they are all known without ordering
-    /// it. See [`crate::consortium::Ledger::recall`].
+    /// it. See [`crate::Ledger::recall`].
     ///
     /// Returns `None` if this member is still starting or has halted, because its state cannot be
     /// relied on.
@@ -36,7 +38,8 @@ impl Consortium {
 
     /// Handles a submission like `Command::Submit`, for transactions that are expected to read
     /// `read_bytes` of stored values. Those bytes count towards the client's share of the pool.
-    pub(crate) fn submit_reading(
+    #[doc(hidden)]
+    pub fn submit_reading(
         &mut self,
         now: Time,
         submission: Verified<(SignedGroup, Group)>,
@@ -207,7 +210,7 @@ impl Consortium {
                 let decoded = CheckedBatch::decode(bytes.clone(), self.view.chain(), &bounds);
                 // The signatures were verified when the proposal arrived.
                 if let Ok((batch, _)) = decoded {
-                    self.pool.ride(Verified::vouch(batch));
+                    self.pool.ride(vouch(batch));
                 }
             }
         }

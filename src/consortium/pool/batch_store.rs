@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_blocks::CheckedBatch;
+use consortium_committee::{Height, MemberId, SeatSet};
+use consortium_crypto::{Digest, Verified};
+use consortium_machine::Time;
+
 use super::client_shares::expiry;
 use super::weight::{Weight, cost};
-use crate::blocks::CheckedBatch;
-use crate::committee::{Height, MemberId, SeatSet};
-use crate::crypto::{Digest, Verified};
-use crate::machine::Time;
 
 /// Whether this member is responsible for getting a batch committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,15 +18,16 @@
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::{CheckedBatch, Group, SignedGroup};
+use consortium_committee::Height;
+use consortium_crypto::{Digest, PublicKey, Verified};
+
 use super::fair_queue::{Class, Queue, Queued};
 use super::known_clients::KnownClients;
 use super::open_batch::OpenBatch;
 use super::weight::{GROUP_EXTRA_BYTES, Weight, cost};
 use super::{BATCH_BYTES_TARGET, CLIENT_SHARE, CROWDED, FAIR_SHARE, NEW_SHARE, RETRY_AFTER_MS};
-use crate::blocks::{CheckedBatch, Group, SignedGroup};
-use crate::committee::Height;
-use crate::consortium::Denied;
-use crate::crypto::{Digest, PublicKey, Verified};
+use crate::Denied;
 
 /// Returns the last height at which any transaction of `group` can execute.
 pub(super) fn expiry(group: &Group) -> Height {
@@ -126,9 +127,10 @@ impl Admitted {
     }
 
     fn class(&self, client: &PublicKey) -> Class {
-        match self.known_clients.knows(client) {
-            true => Class::Known,
-            false => Class::New,
+        if self.known_clients.knows(client) {
+            Class::Known
+        } else {
+            Class::New
         }
     }
 

@@ -8,16 +8,17 @@
 //! A member retransmits its own batches until they are committed, with exponential backoff while
 //! the ledger makes no progress. It also serves batches to members that request them.
 
+use consortium_blocks::CheckedBatch;
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, Verified};
+use consortium_machine::{Span, Time, To};
+
 use super::INLINE_BYTES_MAX;
-use crate::blocks::CheckedBatch;
-use crate::committee::MemberId;
-use crate::consortium::DIGESTS_MAX;
-use crate::consortium::catchup::FETCH_BYTES;
-use crate::consortium::contract::{Event, Timer, Wanted};
-use crate::consortium::message::Message;
-use crate::consortium::replica::{Consortium, Out};
-use crate::crypto::{Digest, Verified};
-use crate::machine::{Span, Time, To};
+use crate::DIGESTS_MAX;
+use crate::catchup::FETCH_BYTES;
+use crate::contract::{Event, Timer, Wanted};
+use crate::message::Message;
+use crate::replica::{Consortium, Out};
 
 /// The initial delay before our uncommitted batches are retransmitted.
 const SPREAD: Span = Span::from_ms(1_000);

@@ -21,15 +21,16 @@
 //! this after dropping a batch, we accept the batch again and the leader orders it once. See
 //! [`Pool::miss`] and [`Pool::wants`].
 
+use consortium_blocks::{CheckedBatch, Group};
+use consortium_committee::{MemberId, Seat, SeatSet};
+use consortium_crypto::{Digest, Verified};
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Span, Time};
+
 use super::open_batch::OpenBatch;
 use super::weight::{Weight, cost};
 use super::{ADOPTED_SHARE, COMMITTED_MAX, Care, Pool};
-use crate::blocks::{CheckedBatch, Group};
-use crate::committee::{MemberId, Seat, SeatSet};
-use crate::consortium::Ledger;
-use crate::crypto::{Digest, Verified};
-use crate::machine::{Span, Time};
-use crate::mutants::{self, Mutant};
+use crate::Ledger;
 
 /// A grace period after we drop a redundant batch. During this period, we ignore copies and
 /// acknowledgements of the batch as late arrivals. Any that come later show that their sender is
@@ -289,7 +290,7 @@ impl Pool {
     /// ordering the batch would have no effect on the ledger.
     ///
     /// A batch can be committed without executing, because its transactions were rejected with
-    /// [`Verdict::Busy`](crate::consortium::Verdict::Busy). If its sender skipped that block by
+    /// [`Verdict::Busy`](crate::Verdict::Busy). If its sender skipped that block by
     /// loading a checkpoint, the sender does not know this and keeps retransmitting the batch. We
     /// then allow the batch to be ordered again.
     pub fn wants(&mut self, digest: &Digest, is_settled: bool, now: Time) -> bool {
@@ -328,9 +329,10 @@ impl Pool {
         let Some(dropped) = dropped.filter(|dropped| now - dropped.since >= ECHO_ENDS) else {
             return 0;
         };
-        match dropped.missed_by.insert(by) {
-            true => dropped.missed_by.count(),
-            false => 0,
+        if dropped.missed_by.insert(by) {
+            dropped.missed_by.count()
+        } else {
+            0
         }
     }
 }

@@ -1,6 +1,8 @@
 //! Tests for transactions that a client submits to several members. A member that finds the
 //! transaction in another member's batch retransmits that batch instead of creating its own.
 
+use consortium_crypto::internal::vouch;
+
 use super::tests::{
     FAR, NOW, admit, apply, batch, flush, group, groups_of, hold_by, ledger, member, one, picked,
     pool, ready, view,
@@ -58,7 +60,7 @@ fn who_sees_to_a_batch_that_nobody_else_may_have_spreads_it_once_others_could_ha
         if is_held {
             hold_by(&mut pool, &theirs.digest, &[1, 2]);
         }
-        let again = Verified::vouch(group(1, 1, FAR, 10));
+        let again = vouch(group(1, 1, FAR, 10));
         let adopted = pool
             .admit(again, &ledger(), NOW, Span(0))
             .expect("it is under way");
@@ -75,7 +77,7 @@ fn a_group_inside_an_open_proposal_is_waited_for_and_outlives_the_proposal() {
     let rider = one(1, 1, 10);
     pool.mark_proposed(Height(1), &[rider.digest]);
     pool.ride(rider.clone());
-    let again = Verified::vouch(group(1, 1, FAR, 10));
+    let again = vouch(group(1, 1, FAR, 10));
     let adopted = pool
         .admit(again, &ledger(), NOW, Span(0))
         .expect("it is under way");

@@ -15,8 +15,8 @@
 //!
 //! All arithmetic uses integers, so the result is the same on every platform.
 
-use crate::crypto::Digest;
-use crate::machine::{Span, Time};
+use consortium_crypto::Digest;
+use consortium_machine::{Span, Time};
 
 /// The initial estimate of the ledger's throughput, in bytes of work per second. It can be
 /// optimistic, because measurements under load correct it on a slower machine.

@@ -1,11 +1,12 @@
 //! Tests for admission control. The pool must admit everything under light load, and must reject
 //! excess load before the backlog can cause a leader timeout.
 
+use consortium_crypto::PublicKey;
+
 use super::tests::{
     FAR, NOW, admit_within, flush, group, groups_of, hold_by, member, one, pool, ready,
 };
 use super::*;
-use crate::crypto::PublicKey;
 
 /// The progress timeout in these tests. `PATIENCE`, the longest acceptable wait, is half of it.
 const TIMEOUT: Span = Span::from_ms(500);

@@ -11,9 +11,10 @@
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::{Group, SignedGroup};
+use consortium_crypto::PublicKey;
+
 use super::weight::{Weight, cost};
-use crate::blocks::{Group, SignedGroup};
-use crate::crypto::PublicKey;
 
 /// The class in which a client is queued.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

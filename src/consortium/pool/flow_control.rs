@@ -12,9 +12,10 @@
 //! our other batches. When the limit falls to its minimum, essentially one batch is in flight at a
 //! time, so the baseline is measured again. If nothing is in flight, a batch may always be sent.
 
-use crate::consortium::lap_times::LapTimes;
-use crate::crypto::Digest;
-use crate::machine::{Span, Time};
+use consortium_crypto::Digest;
+use consortium_machine::{Span, Time};
+
+use crate::lap_times::LapTimes;
 
 /// The lowest target latency. It is long enough for blocks to be large, and short enough that the
 /// next client in the queue waits for little more than two blocks.
@@ -158,8 +159,9 @@ impl FlowControl {
 
 #[cfg(test)]
 mod tests {
+    use consortium_crypto::Domain;
+
     use super::*;
-    use crate::crypto::Domain;
 
     /// A batch that leaves with so much before it takes so many milliseconds while others wait; the
     /// limit after it.

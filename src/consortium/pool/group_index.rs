@@ -4,10 +4,11 @@
 //! A batch that contains the same transaction group several times is listed only once. At most
 //! [`PLACES_MAX`] batches are listed for each transaction group, and later ones are ignored.
 
+use consortium_blocks::Group;
+use consortium_crypto::Digest;
+
 use super::client_shares::{GroupName, name};
-use crate::blocks::Group;
-use crate::consortium::Lookup;
-use crate::crypto::Digest;
+use crate::Lookup;
 
 /// The maximum number of batches listed for one transaction group. A faulty member could put the
 /// same group into any number of batches.

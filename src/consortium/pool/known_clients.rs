@@ -6,9 +6,10 @@
 //! executes. When the newer generation is full, the older one is discarded. An active client is
 //! therefore always retained.
 
+use consortium_crypto::PublicKey;
+
 use super::KNOWN_CLIENTS_MAX;
-use crate::consortium::Lookup;
-use crate::crypto::PublicKey;
+use crate::Lookup;
 
 /// The known clients. `late` is the newer generation, and `early` the older one.
 #[derive(Clone, Debug, Default)]

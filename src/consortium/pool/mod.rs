@@ -60,6 +60,14 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use consortium_blocks::INLINE_BYTES_MAX;
+use consortium_blocks::body::BLOCK_BATCHES_MAX;
+use consortium_blocks::{BatchRef, CheckedBatch, Group, SignedGroup};
+use consortium_committee::{Height, MemberId, Seat, SeatSet, View};
+use consortium_crypto::{Digest, Verified};
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Span, Time};
+
 use self::batch_store::{BatchStore, Care, Entry};
 use self::client_shares::Admitted;
 pub use self::duplicates::Adopted;
@@ -76,13 +84,6 @@ use self::recent_digests::RecentDigests;
 use self::unheld::Unheld;
 use self::weight::{Weight, cost};
 use super::{Denied, Ledger};
-pub use crate::blocks::INLINE_BYTES_MAX;
-use crate::blocks::body::BLOCK_BATCHES_MAX;
-use crate::blocks::{BatchRef, CheckedBatch, Group, SignedGroup};
-use crate::committee::{Height, MemberId, Seat, SeatSet, View};
-use crate::crypto::{Digest, Verified};
-use crate::machine::{Span, Time};
-use crate::mutants::{self, Mutant};
 
 /// The maximum size of the transactions that this member has admitted and not yet seen committed.
 pub const POOL_BYTES_MAX: usize = 64 << 20;

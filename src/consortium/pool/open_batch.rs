@@ -4,11 +4,12 @@
 //! The encoding is in `docs/reference/formats.md`.
 
 use bytes::Bytes;
+use consortium_blocks::{Batch, CheckedBatch, Group, SignedGroup, codec};
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, Domain, Verified};
 
 use super::fair_queue::Queued;
 use super::weight::Weight;
-use crate::blocks::{Batch, CheckedBatch, Group, SignedGroup, codec};
-use crate::crypto::{Digest, Domain, Verified};
 
 /// An encoded batch starts with the number of transaction groups in it. This is the size of that
 /// number in bytes.
@@ -64,7 +65,7 @@ impl OpenBatch {
             );
             let digest = Digest::of(Domain::Batch, &bytes);
             if !taken(&digest) {
-                return Ok(Verified::vouch(CheckedBatch {
+                return Ok(vouch(CheckedBatch {
                     digest,
                     bytes,
                     groups: self.groups,

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
-use crate::committee::Height;
-use crate::crypto::Digest;
+use consortium_committee::Height;
+use consortium_crypto::Digest;
 
 /// The batches of each open proposal.
 #[derive(Clone, Debug, Default)]

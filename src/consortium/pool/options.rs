@@ -1,11 +1,12 @@
 //! The pool's parameters, and the quotas that are derived from them.
 
+use consortium_blocks::GROUP_TRANSACTIONS_MAX;
+use consortium_blocks::body::BLOCK_BATCHES_MAX;
+use consortium_committee::MemberId;
+
 use super::overtaken::Allowance;
 use super::weight::Weight;
 use super::{ORIGINS_BYTES_MAX, ORIGINS_TRANSACTIONS_MAX, POOL_BYTES_MAX, POOL_TRANSACTIONS_MAX};
-use crate::blocks::GROUP_TRANSACTIONS_MAX;
-use crate::blocks::body::BLOCK_BATCHES_MAX;
-use crate::committee::MemberId;
 
 /// The total size of batches at which a leader closes a block.
 pub const BLOCK_BYTES_TARGET: usize = 2 << 20;

@@ -18,9 +18,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::committee::Height;
-use crate::crypto::Digest;
-use crate::machine::{Span, Time};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_machine::{Span, Time};
 
 /// The maximum number of overdue batches that we retransmit after one block, as a reminder to the
 /// leader. Further batches wait for the next block.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::CheckedBatch;
+use consortium_crypto::{Digest, Verified};
+use consortium_machine::{Span, Time};
+
 use super::Pool;
-use crate::blocks::CheckedBatch;
-use crate::consortium::PoolOverview;
-use crate::crypto::{Digest, Verified};
-use crate::machine::{Span, Time};
+use crate::PoolOverview;
 
 impl Pool {
     /// Returns the batch with this digest, if it is in the pool.

@@ -8,9 +8,10 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Iter;
 use std::iter::Peekable;
 
+use consortium_committee::MemberId;
+use consortium_crypto::Digest;
+
 use super::INLINE_BYTES_MAX;
-use crate::committee::MemberId;
-use crate::crypto::Digest;
 
 /// A batch that can be proposed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

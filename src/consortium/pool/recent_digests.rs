@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::crypto::Digest;
+use consortium_crypto::Digest;
 
 /// The most recently inserted digests, each with a value.
 #[derive(Clone, Debug)]

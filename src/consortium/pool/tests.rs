@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_blocks::{Batch, Body, FORMAT_VERSION, Genesis, Parameters, Transaction, codec};
+use consortium_committee::{SeatKey, ViewId};
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Domain, PublicKey, Signature};
 use proptest::prelude::*;
 
 use super::*;
-use crate::blocks::{Batch, Body, FORMAT_VERSION, Genesis, Parameters, Transaction, codec};
-use crate::committee::{SeatKey, ViewId};
-use crate::consortium::{Decided, Execution, Outcome};
-use crate::crypto::{Domain, PublicKey, Signature};
+use crate::{Decided, Execution, Outcome};
 
 const SEATS: u8 = 4;
 pub(super) const NOW: Time = Time(1_000_000);
@@ -126,7 +127,7 @@ pub(super) fn groups_of(of: u16, named: &[(u64, u64)], bytes: usize) -> (SignedG
 pub(super) fn batch(groups: Vec<(SignedGroup, Group)>) -> Verified<CheckedBatch> {
     let (signed, groups) = groups.into_iter().unzip();
     let bytes = Bytes::from(codec::encode(&Batch { groups: signed }));
-    Verified::vouch(CheckedBatch {
+    vouch(CheckedBatch {
         digest: Digest::of(Domain::Batch, &bytes),
         bytes,
         groups,
@@ -148,7 +149,7 @@ pub(super) fn admit_within(
     now: Time,
     patience: Span,
 ) -> Result<(), Denied> {
-    let admitted = pool.admit(Verified::vouch(group), &ledger(), now, patience);
+    let admitted = pool.admit(vouch(group), &ledger(), now, patience);
     admitted.map(drop)
 }
 
@@ -691,7 +692,7 @@ fn expected_reads_use_up_their_clients_share_until_they_are_committed() {
     for members_count in [4, 200] {
         let mut pool = pool_among(members_count);
         let submit = |pool: &mut Pool, client, sequence, read_bytes| {
-            let group = Verified::vouch(group(client, sequence, FAR, 6));
+            let group = vouch(group(client, sequence, FAR, 6));
             pool.admit_reading(group, read_bytes, &ledger(), NOW, PATIENCE)
                 .is_ok()
         };

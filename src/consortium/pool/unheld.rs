@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::machine::{Span, Time};
+use consortium_machine::{Span, Time};
 
 /// The age at which a batch that no quorum has acknowledged counts as stale. By then, it is likely
 /// that its creator sent it to only a few members.

@@ -2,7 +2,7 @@
 //! which the pool compares with its quotas. The [`cost`] function combines both into one number,
 //! for scheduling and throughput estimates.
 
-use crate::blocks::{CheckedBatch, Group, SignedGroup};
+use consortium_blocks::{CheckedBatch, Group, SignedGroup};
 
 /// The encoding overhead of a signed transaction group in a batch: the client key, the length and
 /// the signature.

@@ -1,11 +1,12 @@
 //! Committees that are samples: the chain makes a threshold key, whose beacon draws the next one.
 
+use consortium_blocks::body::{Assemble, Beacon, Freeze};
+use consortium_committee::Risk;
+use consortium_crypto::threshold;
+use consortium_membership::register::Register;
+
 use super::*;
-use crate::blocks::body::{Assemble, Beacon, Freeze};
-use crate::committee::Risk;
-use crate::consortium::ledger::Due;
-use crate::crypto::threshold;
-use crate::membership::register::Register;
+use crate::ledger::Due;
 
 /// A ledger of eight, of whom four sit once there is a beacon.
 fn sampled() -> Bench {
@@ -40,7 +41,7 @@ impl Bench {
         let owed = generation.owed(&id(n), &secret, next);
         if let Some(operation) = owed.filter(|_| !self.keyless.contains(&n)) {
             let bytes = Bytes::from(operation.to_bytes());
-            let digest = Digest::of(crate::crypto::Domain::Operation, &bytes).0;
+            let digest = Digest::of(consortium_crypto::Domain::Operation, &bytes).0;
             let sequence = u64::from_le_bytes(digest[..8].try_into().expect("eight bytes"));
             let group = submission_signed(&super::secret(1, n), sequence, bytes);
             self.input(n, Input::Command(Command::Submit(group)));

@@ -1,12 +1,13 @@
 //! Group engines that agree: what each makes of a faulty committee, and what their host keeps.
 
+use consortium_committee::View;
+use consortium_consensus::JournalRecord;
+use consortium_crypto::Domain;
+
 use super::saved_again::restored;
 use super::*;
-use crate::committee::View;
-use crate::consensus::JournalRecord;
-use crate::consortium::gate::Say;
-use crate::consortium::journal::{Entry, Journal, Owner};
-use crate::crypto::Domain;
+use crate::gate::Say;
+use crate::journal::{Entry, Journal, Owner};
 
 const HONEYBADGER: &str = "honeybadger:coin=public";
 const BROADCAST: &str = "quorum-broadcast";

@@ -6,12 +6,13 @@ use super::*;
 fn without(lost: &'static [usize]) -> Bench {
     let mut bench = Bench::new(|n| {
         let whole = fresh(n);
-        match lost.contains(&n) {
-            true => Restored {
+        if lost.contains(&n) {
+            Restored {
                 voter: None,
                 ..whole
-            },
-            false => whole,
+            }
+        } else {
+            whole
         }
     });
     for n in 0..4 {

@@ -1,8 +1,11 @@
 //! Newcomers are told our height under our signature, and a member that lags too far is told so.
 
+use consortium_bootstrap::{self as bootstrap, Ask};
+use consortium_committee::Nonce;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::internal::vouch;
+
 use super::*;
-use crate::bootstrap::{self, Ask};
-use crate::committee::Nonce;
 
 fn hear(
     replica: &mut Consortium,
@@ -35,7 +38,7 @@ fn ask(view: u64) -> Heard {
 #[test]
 fn an_idle_chain_offers_an_anchor_and_one_with_blocks_its_newest() {
     let mut bench = Bench::new(fresh);
-    let verifier = Verifier::simulated(WORLD);
+    let verifier = simulated_verifier(WORLD);
     for height in 0..2 {
         for n in 0..4 {
             let replica = &mut bench.replicas[n];
@@ -90,7 +93,10 @@ fn newcomers_are_remembered_so_many_and_so_long() {
     let replica = &mut bench.replicas[0];
     let mut words = 0;
     for n in 0..1_000_u32 {
-        let from = MemberId(Digest::of(crate::crypto::Domain::Member, &n.to_le_bytes()));
+        let from = MemberId(Digest::of(
+            consortium_crypto::Domain::Member,
+            &n.to_le_bytes(),
+        ));
         let mut out = Outbox::new();
         let message = ask(0);
         replica.handle(Time(7), Input::Message { from, message }, &mut out);
@@ -126,7 +132,7 @@ fn lagging() -> (Bench, Consortium) {
         let command = Command::Connected(id(other));
         behind.handle(Time(0), Input::Command(command), &mut out);
     }
-    let message = Heard::Certificate(Verified::vouch(newest.expect("it is certified")));
+    let message = Heard::Certificate(vouch(newest.expect("it is certified")));
     hear(&mut behind, Time(0), 0, message);
     (bench, behind)
 }
@@ -145,7 +151,7 @@ fn who_lags_behind_what_all_have_pruned_is_told_once() {
     let [Message::Extent(extent)] = &answers[..] else {
         panic!("{answers:?}");
     };
-    let extent = Heard::Extent(Verified::vouch(extent.clone()));
+    let extent = Heard::Extent(vouch(extent.clone()));
     hear(&mut behind, Time(0), 2, extent);
     let late = hear(&mut behind, Time(0), 3, Heard::Pruned(Height(1)));
     assert!(anchored(&late).is_empty(), "it is not what we lack");
@@ -196,7 +202,7 @@ fn pass_the_first(bench: &Bench, behind: &mut Consortium) {
     let [Message::Extent(extent)] = &answers[..] else {
         panic!("{answers:?}");
     };
-    let extent = Heard::Extent(Verified::vouch(extent.clone()));
+    let extent = Heard::Extent(vouch(extent.clone()));
     let outputs = hear(behind, Time(0), 2, extent);
     let execute = outputs.into_iter().find_map(|output| {
         let Output::Emit(Event::Execute(block)) = output else {
@@ -243,7 +249,7 @@ fn a_shorter_way_that_a_member_has_passed_does_not_stand_for_what_others_say() {
 #[test]
 fn who_has_no_seat_shows_nobody_a_shorter_way() {
     let (_, mut behind) = lagging();
-    let stranger = MemberId(Digest::of(crate::crypto::Domain::Member, b"stranger"));
+    let stranger = MemberId(Digest::of(consortium_crypto::Domain::Member, b"stranger"));
     let hint = || Heard::Shorter(Height(40));
     let mut out = Outbox::new();
     for command in [
@@ -263,7 +269,7 @@ fn who_has_no_seat_shows_nobody_a_shorter_way() {
 
 #[test]
 fn a_way_is_shorter_from_two_files_and_twice_the_snapshot_on() {
-    let taken = |bytes| crate::committee::Taken {
+    let taken = |bytes| consortium_committee::Taken {
         height: Height(50),
         header: Digest::ZERO,
         manifest: Digest::ZERO,

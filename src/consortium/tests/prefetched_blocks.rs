@@ -1,9 +1,11 @@
 //! Blocks that come while a snapshot is fetched: which members are asked for them, what is kept
 //! of them.
 
+use consortium_blocks::ViewChain;
+use consortium_bootstrap::Ask;
+use consortium_crypto::internal::simulated_verifier;
+
 use super::*;
-use crate::blocks::ViewChain;
-use crate::bootstrap::Ask;
 
 /// Blocks of the ledger that newcomers ask for here, each certified and with a batch of its own.
 const BLOCKS: u64 = 8;
@@ -56,7 +58,7 @@ impl Chain {
 
 fn above(snapshot: u64) -> PrefetchedBlocks {
     let views = ViewChain::of(&genesis()).expect("a view");
-    PrefetchedBlocks::above(Height(snapshot), views, Verifier::simulated(WORLD))
+    PrefetchedBlocks::above(Height(snapshot), views, simulated_verifier(WORLD))
 }
 
 fn peers(numbers: &[usize]) -> BTreeSet<MemberId> {

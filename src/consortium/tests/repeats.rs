@@ -1,8 +1,10 @@
 //! Asking again: one block is enough, whichever member is asked, and no origin can hold a
 //! transaction back.
 
+use consortium_blocks::{Batch, codec};
+use consortium_crypto::internal::simulated_verifier;
+
 use super::*;
-use crate::blocks::{Batch, codec};
 
 /// Everybody but `origin` hears this batch from it.
 fn spread(bench: &mut Bench, origin: usize, batch: &Verified<CheckedBatch>) {
@@ -51,7 +53,7 @@ fn a_copy_that_a_member_of_an_earlier_release_insists_on_stands_in_one_block() {
     let signed = submission(1).into_inner().0;
     let groups = vec![signed.clone(), signed];
     let bytes = codec::encode(&Batch { groups });
-    let (bounds, verifier) = (genesis().parameters.bounds(), Verifier::simulated(WORLD));
+    let (bounds, verifier) = (genesis().parameters.bounds(), simulated_verifier(WORLD));
     let copy = CheckedBatch::verify(bytes.into(), &genesis().chain(), &bounds, &verifier);
     let copy = copy.expect("a good batch");
     spread(&mut bench, origin, &copy);

@@ -1,8 +1,10 @@
 //! What is saved again so that a start need not read the whole log.
 
+use consortium_committee::{Regency, View};
+use consortium_crypto::internal::vouch;
+
 use super::*;
-use crate::committee::{Regency, View};
-use crate::consortium::log_replay::{self, Beside, LogReplay};
+use crate::log_replay::{self, Beside, LogReplay};
 
 /// What member `n` resumes with out of `records`, which stand behind the blocks of `all`.
 pub(super) fn restored(bench: &Bench, n: usize, all: &[Record], records: &[Record]) -> Restored {
@@ -114,7 +116,7 @@ fn a_batch_that_a_block_of_the_log_names_is_not_taken_in_after_a_restart() {
     let restored = restored(&bench, 0, &records, &records);
     let mut replica = Consortium::new(options(0), restored, Time(0)).expect("a view");
     for seconds in 0..4 {
-        let (now, batch) = (Time(seconds * 1_000_000), Verified::vouch(batch.clone()));
+        let (now, batch) = (Time(seconds * 1_000_000), vouch(batch.clone()));
         replica.on_batch(now, id(1), batch, &mut Outbox::new());
         assert!(replica.pool.get(&digest).is_none());
     }
@@ -135,7 +137,7 @@ fn a_leader_that_starts_again_proposes_nothing_twice() {
             return None;
         };
         let (batch, _) = CheckedBatch::decode(bytes.clone(), &chain, &bounds).ok()?;
-        Some(Verified::vouch(batch))
+        Some(vouch(batch))
     });
     let restored = Restored {
         batches: batch.into_iter().collect(),

@@ -3,14 +3,14 @@
 use std::fmt::Write;
 
 use bytes::Bytes;
+use consortium_blocks::{Genesis, codec};
+use consortium_checkpoint::{Leaf, Section};
+use consortium_committee::Height;
+use consortium_crypto::{Digest, Domain, PublicKey};
 
 use super::super::ledger::Base;
 use super::super::snapshot::{Reader, Whole};
 use super::super::{Executed, Ledger, Outcome};
-use crate::blocks::{Genesis, codec};
-use crate::checkpoint::{Leaf, Section};
-use crate::committee::Height;
-use crate::crypto::{Digest, Domain, PublicKey};
 
 fn remembered(sequence: u64) -> Executed {
     let bytes: Bytes = vec![1, 2, 3].into();

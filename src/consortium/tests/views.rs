@@ -1,14 +1,17 @@
 //! Views that change: committees are called, keys come, the next view takes over.
 
+use consortium_blocks::{Call, NextKey, Step, ViewChain, ViewRules};
+use consortium_committee::{Regency, View};
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+
 use super::*;
-use crate::blocks::{Call, NextKey, Step, ViewChain, ViewRules};
-use crate::committee::{Regency, View};
 
 /// A key of `n` for a call.
 pub(super) fn key_for(n: usize, call: &Call) -> SecretKey {
     let text = [&[u8::try_from(n).expect("few")][..], &call.assemble.0].concat();
-    let seed = Digest::of(crate::crypto::Domain::Audit, &text).0;
-    SecretKey::simulated(seed, WORLD)
+    let seed = Digest::of(consortium_crypto::Domain::Audit, &text).0;
+    simulated_key(seed, WORLD)
 }
 
 impl Bench {
@@ -265,7 +268,7 @@ fn what_any_replica_kept_leads_from_genesis_to_its_view() {
             }
         }
         let mut chain = ViewChain::of(&genesis()).expect("founders make a view");
-        let walked = chain.walk(&steps, &Verifier::simulated(WORLD));
+        let walked = chain.walk(&steps, &simulated_verifier(WORLD));
         assert_eq!(walked, Ok(()));
         assert!(chain.newest().view.id() >= ViewId(3));
         assert_eq!(chain.newest().view, *replica.view());

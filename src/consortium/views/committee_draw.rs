@@ -14,15 +14,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_blocks::Link;
+use consortium_blocks::body::{Assemble, Beacon};
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, threshold};
+use consortium_machine::To;
 
-use crate::blocks::Link;
-use crate::blocks::body::{Assemble, Beacon};
-use crate::committee::MemberId;
-use crate::consortium::ledger::Due;
-use crate::consortium::message::{BeaconPart, Message};
-use crate::consortium::replica::{Consortium, Out};
-use crate::crypto::{Digest, threshold};
-use crate::machine::To;
+use crate::ledger::Due;
+use crate::message::{BeaconPart, Message};
+use crate::replica::{Consortium, Out};
 
 /// The state of one random draw of the next committee. `freeze` is the block that fixed the
 /// membership list for it.

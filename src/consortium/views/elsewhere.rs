@@ -7,12 +7,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::committee::{MemberId, ViewId};
-use crate::consortium::catchup::machine::Input;
-use crate::consortium::contract::{Event, Wanted};
-use crate::consortium::message::Message;
-use crate::consortium::replica::{Consortium, Out};
-use crate::machine::{Span, Time, To};
+use consortium_committee::{MemberId, ViewId};
+use consortium_machine::{Span, Time, To};
+
+use crate::catchup::machine::Input;
+use crate::contract::{Event, Wanted};
+use crate::message::Message;
+use crate::replica::{Consortium, Out};
 
 /// The initial pause between responses to a member that is in another view. Such a member typically
 /// sends many messages in a short time, and one response is enough.
@@ -100,8 +101,9 @@ impl Consortium {
 
 #[cfg(test)]
 mod tests {
+    use consortium_crypto::Digest;
+
     use super::*;
-    use crate::crypto::Digest;
 
     fn member(number: u8) -> MemberId {
         MemberId(Digest([number; 32]))

@@ -16,11 +16,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::committee::{MemberId, Sizes, ViewId};
-use crate::consortium::message::Message;
-use crate::consortium::replica::{Consortium, Out};
-use crate::fsm::NormalState;
-use crate::machine::To;
+use consortium_committee::{MemberId, Sizes, ViewId};
+use consortium_fsm::NormalState;
+use consortium_machine::To;
+
+use crate::message::Message;
+use crate::replica::{Consortium, Out};
 
 /// The availability of the current committee's members, as far as this member knows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -134,9 +135,10 @@ impl Consortium {
                 && register
                     .get(&member)
                     .is_some_and(|listed| listed.consensus() != seat.key);
-            let said = match member == me {
-                true => is_vacant,
-                false => self.vacancies.declared.contains_key(&member),
+            let said = if member == me {
+                is_vacant
+            } else {
+                self.vacancies.declared.contains_key(&member)
             };
             if seat.key.is_none() || rejoined || said {
                 lost.push(member);

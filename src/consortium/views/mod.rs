@@ -18,6 +18,15 @@ pub(super) mod committee_draw;
 mod elsewhere;
 pub(super) mod lost_seats;
 
+use consortium_blocks::body::Reconfiguration;
+use consortium_blocks::{Body, Call, NextKey};
+use consortium_committee::{Certificate, Height, Opening, View, ViewId, Voter};
+use consortium_crypto::SecretKey;
+use consortium_crypto::internal::vouch;
+use consortium_fsm::{self as fsm, Assembly, Ordering, Resumed};
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Span, Time, To};
+
 use self::elsewhere::Elsewhere;
 use super::blocks::certify::Seals;
 use super::catchup::machine::CatchUp;
@@ -27,13 +36,6 @@ use super::ledger::{Announced, Due, Effect};
 use super::log_replay::identities;
 use super::message::Message;
 use super::replica::{Consortium, Out};
-use crate::blocks::body::Reconfiguration;
-use crate::blocks::{Body, Call, NextKey};
-use crate::committee::{Certificate, Height, Opening, View, ViewId, Voter};
-use crate::crypto::{SecretKey, Verified};
-use crate::fsm::{self, Assembly, Ordering, Resumed};
-use crate::machine::{Span, Time, To};
-use crate::mutants::{self, Mutant};
 
 /// The timer interval during a view change. We retransmit our key for the next view at most once
 /// per interval. An idle leader proposes one empty block per interval while it waits for keys.
@@ -323,7 +325,7 @@ impl Consortium {
         if is_asked && !self.handover.is_ending() {
             self.handover.own = Some(key);
             out.send(To::Committee, Message::Key(Box::new(key)));
-            self.on_key(now, &Verified::vouch(key), out);
+            self.on_key(now, &vouch(key), out);
         }
     }
 

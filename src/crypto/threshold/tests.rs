@@ -1,7 +1,7 @@
 //! Threshold keys made by a few parties, honest ones and others.
 
 use super::*;
-use crate::crypto::Domain;
+use crate::Domain;
 
 const MESSAGE: &[u8] = b"what a committee signs";
 

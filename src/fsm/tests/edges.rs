@@ -2,9 +2,11 @@
 
 use std::cell::RefCell;
 
+use consortium_committee::{Lapse, Promised, StopData};
+use consortium_crypto::internal::vouch;
+
 use super::*;
-use crate::committee::{Lapse, Promised, StopData};
-use crate::fsm::message::Held;
+use crate::message::Held;
 
 type Walk = BTreeSet<(&'static str, String, &'static str)>;
 
@@ -13,7 +15,7 @@ thread_local! {
 }
 
 /// Notes that `event` led from one state to another, where somebody watches.
-pub(in crate::fsm) fn saw(from: &'static str, event: &dyn Fn() -> String, to: &'static str) {
+pub(crate) fn saw(from: &'static str, event: &dyn Fn() -> String, to: &'static str) {
     SEEN.with_borrow_mut(|seen| {
         if let Some(seen) = seen {
             let text = event();
@@ -443,7 +445,7 @@ fn hear_quorum(node: &mut Ordering) {
         let nothing = held_nothing();
         node.core.recalled(seat(i), 1, &nothing);
         let status = Message::Status(node.core.status(false));
-        let heard = Verified::vouch(status);
+        let heard = vouch(status);
         tell(node, &normal::Event::Heard(seat(i), heard));
     }
 }
@@ -533,7 +535,7 @@ fn lapsed() -> Ordering {
 
 fn said(node: &Ordering) -> normal::Event {
     let status = Message::Status(node.core.status(false));
-    normal::Event::Heard(Seat(0), Verified::vouch(status))
+    normal::Event::Heard(Seat(0), vouch(status))
 }
 
 fn turn_of(node: &Ordering) -> u64 {

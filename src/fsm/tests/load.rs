@@ -5,8 +5,10 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::rc::Rc;
 
+use consortium_committee::Kind;
+use consortium_crypto::internal::vouch;
+
 use super::*;
-use crate::committee::Kind;
 
 const SECOND: u64 = 1_000_000;
 const N: usize = 4;
@@ -191,7 +193,7 @@ impl Load {
     fn happen(&mut self, what: What) {
         match what {
             What::Heard(to, from, message) => {
-                let message = Verified::vouch((*message).clone());
+                let message = vouch((*message).clone());
                 let from = Seat(u16::try_from(from).expect("small"));
                 self.input(to, Input::Message { from, message });
             }
@@ -355,9 +357,10 @@ impl Load {
                         // A sync takes in what came while the last one ran.
                         let begins = member.durable_at.max(now);
                         let is_running = begins > now;
-                        member.durable_at = match is_running {
-                            true => begins.max(now + self.setting.sync_us),
-                            false => now + self.setting.sync_us,
+                        member.durable_at = if is_running {
+                            begins.max(now + self.setting.sync_us)
+                        } else {
+                            now + self.setting.sync_us
                         };
                     }
                     Output::Send { to, message } => self.send(i, to, message),

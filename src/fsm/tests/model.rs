@@ -42,7 +42,7 @@
 //! - The first digest that a correct seat names at a height is the first: digests are opaque, so
 //!   their names may be swapped.
 
-use crate::mutants::{self, Mutant};
+use consortium_machine::mutants::{self, Mutant};
 
 mod member;
 mod search;

@@ -1,8 +1,8 @@
 //! The progress timeout and the guard against slow leaders, each by itself.
 
 use super::*;
-use crate::fsm::progress_timeout::ProgressTimeout;
-use crate::fsm::slow_leader::{SlowLeaderGuard, Step};
+use crate::progress_timeout::ProgressTimeout;
+use crate::slow_leader::{SlowLeaderGuard, Step};
 
 fn pace(first: u64) -> ProgressTimeout {
     ProgressTimeout::new(PaceOptions {

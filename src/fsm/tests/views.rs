@@ -1,9 +1,11 @@
 //! The view machine by itself: its picture, which keys count, when they are enough.
 
+use consortium_blocks::Call;
+use consortium_committee::KeyProof;
+use consortium_crypto::internal::simulated_key;
+
 use super::edges::{assert_drawn, watch};
 use super::*;
-use crate::blocks::Call;
-use crate::committee::KeyProof;
 
 const STATES: [&str; 6] = [
     "forming",
@@ -30,7 +32,7 @@ fn key(i: usize, call: Call, number: u8) -> NextKey {
     let world = Digest::of(Domain::Audit, b"w");
     let mut seed = [number; 32];
     seed[0] = u8::try_from(i).expect("few members");
-    let fresh = SecretKey::simulated(seed, world);
+    let fresh = simulated_key(seed, world);
     let (chain, identity) = (Digest::ZERO, secret(i));
     NextKey {
         call,
@@ -141,7 +143,7 @@ fn a_key_counts_for_the_first_who_gives_it_and_for_nobody_else() {
     let (identity, chain) = (secret(1), Digest::ZERO);
     let mut seed = [3; 32];
     seed[0] = 0;
-    let fresh = SecretKey::simulated(seed, Digest::of(Domain::Audit, b"w"));
+    let fresh = simulated_key(seed, Digest::of(Domain::Audit, b"w"));
     let same = NextKey {
         call: call(1),
         identity: identity.public(),

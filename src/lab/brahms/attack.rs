@@ -6,20 +6,20 @@
 
 use std::sync::Arc;
 
+use consortium_committee::MemberId;
+use consortium_machine::Span;
+use consortium_membership::brahms::limit::{Work, ticket};
+use consortium_membership::brahms::pushes_for;
+use consortium_membership::plumtree::{Mesh, Plumtree, Post};
+use consortium_membership::sampling::{Gossip, Ids};
+use consortium_membership::{
+    Overlay as _, OverlayInput, OverlayParameter, OverlayReport, OverlaySetup,
+};
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{SeedableRng as _, rngs::Xoshiro256PlusPlus};
 
-use crate::committee::MemberId;
-use crate::lab::plumtree::{Network, WIDE};
-use crate::lab::{Group, Scheme};
-use crate::machine::Span;
-use crate::membership::brahms::limit::{Work, ticket};
-use crate::membership::brahms::pushes_for;
-use crate::membership::plumtree::{Mesh, Plumtree, Post};
-use crate::membership::sampling::{Gossip, Ids};
-use crate::membership::{
-    Overlay as _, OverlayInput, OverlayParameter, OverlayReport, OverlaySetup,
-};
+use crate::plumtree::{Network, WIDE};
+use crate::{Group, Scheme};
 
 /// What each faulty member pushes in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -154,9 +154,10 @@ impl Siege {
             for member in &self.correct {
                 for peer in peers_of(*member) {
                     all += 1;
-                    match self.is_faulty[peer] {
-                        true => faulty += 1,
-                        false => (is_joined[*member], is_joined[peer]) = (true, true),
+                    if self.is_faulty[peer] {
+                        faulty += 1
+                    } else {
+                        (is_joined[*member], is_joined[peer]) = (true, true)
                     }
                 }
             }

@@ -6,18 +6,18 @@
 
 mod attack;
 
+use consortium_committee::MemberId;
+use consortium_crypto::Digest;
+use consortium_membership::brahms::sketch::Sketch;
+use consortium_membership::brahms::{make, pushes_for, size_for};
+use consortium_membership::sampling::Ranker;
 use rand::{RngExt as _, SeedableRng as _, rngs::Xoshiro256PlusPlus};
 
 pub(crate) use self::attack::{Attack, Pushes};
 use super::{Bench, Chart, Experiment, Target, mean, peak_mib, processor_seconds};
-use crate::committee::MemberId;
-use crate::crypto::Digest;
-use crate::membership::brahms::sketch::Sketch;
-use crate::membership::brahms::{make, pushes_for, size_for};
-use crate::membership::sampling::Ranker;
 
 /// The experiments of `lab brahms`, in order.
-pub(crate) static EXPERIMENTS: &[Experiment] = &[
+pub static EXPERIMENTS: &[Experiment] = &[
     Experiment {
         number: 16,
         title: "share of faulty members in views and samples under a balanced attack",
@@ -139,9 +139,10 @@ fn targeted(bench: &mut Bench<'_>) {
             count += isolated(n, has_history, bench.seed(seed));
             bench.progress(done * seeds + seed, 4 * seeds);
         }
-        let (kind, paper, to) = match has_history {
-            true => ("with", "none", Target::AtMost(0.0)),
-            false => ("without", "some", Target::AtLeast(1.0)),
+        let (kind, paper, to) = if has_history {
+            ("with", "none", Target::AtMost(0.0))
+        } else {
+            ("without", "some", Target::AtLeast(1.0))
         };
         let attacked = seeds * n.div_ceil(20) as u64;
         let what = format!("isolated {kind} history, {attacked} attacked, {seeds} seeds, n={n}");

@@ -1,11 +1,12 @@
 //! Worlds of samplers: attacks, probing, sizes, and what is kept on disk.
 
+use consortium_machine::Span;
+use consortium_membership::plumtree::Plumtree;
+use consortium_membership::{Notice, Overlay as _, OverlaySetup, basalt};
+
 use super::*;
-use crate::lab::plumtree::{Network, WIDE};
-use crate::lab::{Group, Scheme};
-use crate::machine::Span;
-use crate::membership::plumtree::Plumtree;
-use crate::membership::{Notice, Overlay as _, OverlaySetup, basalt};
+use crate::plumtree::{Network, WIDE};
+use crate::{Group, Scheme};
 
 type Make = fn(&OverlaySetup) -> Plumtree;
 

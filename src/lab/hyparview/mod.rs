@@ -7,12 +7,13 @@
 
 use std::collections::VecDeque;
 
+use consortium_machine::Span;
+
 use super::plumtree::{BYTES, FORMING, Network, WIDE};
 use super::{Bench, Chart, Experiment, Links, Target, mean};
-use crate::machine::Span;
 
 /// The experiments of `lab hyparview`, in order.
-pub(crate) static EXPERIMENTS: &[Experiment] = &[
+pub static EXPERIMENTS: &[Experiment] = &[
     Experiment {
         number: 11,
         title: "reliability after 10 to 95 % of the members crashed at once",

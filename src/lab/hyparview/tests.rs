@@ -1,7 +1,8 @@
 //! The mesh of `hyparview`: its shape, and what is known to go wrong in other implementations.
 
+use consortium_membership::{Notice, Overlay as _};
+
 use super::*;
-use crate::membership::{Notice, Overlay as _};
 
 fn seconds(count: u64) -> Span {
     Span::from_ms(1_000 * count)

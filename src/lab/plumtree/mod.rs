@@ -8,12 +8,13 @@
 
 mod network;
 
+use consortium_machine::Span;
+
 pub(crate) use self::network::{Network, Spread, WIDE};
 use super::{Bench, Chart, Experiment, Target, mean};
-use crate::machine::Span;
 
 /// The experiments of `lab plumtree`, in order.
-pub(crate) static EXPERIMENTS: &[Experiment] = &[
+pub static EXPERIMENTS: &[Experiment] = &[
     Experiment {
         number: 13,
         title: "payload copies and control messages per broadcast, before and after a crash",

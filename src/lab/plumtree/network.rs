@@ -5,13 +5,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
+use consortium_machine::{Span, Time};
+use consortium_membership::plumtree::{Part, Plumtree};
+use consortium_membership::{Overlay as _, OverlayInput, OverlayOutput, hyparview};
 use rand::seq::IndexedRandom as _;
 
-use crate::committee::MemberId;
-use crate::lab::{Group, Links, Scheme, World};
-use crate::machine::{Span, Time};
-use crate::membership::plumtree::{Part, Plumtree};
-use crate::membership::{Overlay as _, OverlayInput, OverlayOutput, hyparview};
+use crate::{Group, Links, Scheme, World};
 
 /// The link delays of iroh-gossip's simulations.
 pub(crate) const WIDE: Links = Links {

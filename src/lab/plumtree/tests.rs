@@ -1,11 +1,12 @@
 //! Broadcasts over each of the three tree overlays, with links told as a node tells them.
 
-use super::*;
-use crate::lab::{Group, Links, Options, Scheme};
-use crate::membership::plumtree::Plumtree;
-use crate::membership::{
+use consortium_membership::plumtree::Plumtree;
+use consortium_membership::{
     CONTENT_BYTES_MAX, Notice, Overlay as _, OverlayInput, OverlaySetup, basalt, brahms, hyparview,
 };
+
+use super::*;
+use crate::{Group, Links, Options, Scheme};
 
 type Make = fn(&OverlaySetup) -> Plumtree;
 
@@ -213,9 +214,9 @@ fn iroh_gossip_86_a_split_overlay_merges_by_itself() {
 fn every_experiment_runs_in_the_smallest_world_and_repeats_with_its_seed() {
     let all = [
         EXPERIMENTS,
-        crate::lab::hyparview::EXPERIMENTS,
-        crate::lab::brahms::EXPERIMENTS,
-        crate::lab::basalt::EXPERIMENTS,
+        crate::hyparview::EXPERIMENTS,
+        crate::brahms::EXPERIMENTS,
+        crate::basalt::EXPERIMENTS,
     ];
     let all: Vec<_> = all.into_iter().flatten().collect();
     let options = Options {
@@ -223,7 +224,7 @@ fn every_experiment_runs_in_the_smallest_world_and_repeats_with_its_seed() {
         members_max: 8,
         trials_max: 1,
     };
-    let [first, second] = [(); 2].map(|()| crate::lab::run(&all, options, &mut |_| {}));
+    let [first, second] = [(); 2].map(|()| crate::run(&all, options, &mut |_| {}));
     assert_eq!(first.charts, second.charts);
     for number in 11..=19 {
         assert!(first.figures.iter().any(|f| f.experiment == number));

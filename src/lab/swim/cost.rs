@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
+use consortium_machine::Time;
+use consortium_membership::swim::Swim;
+use consortium_membership::{Overlay, OverlayInput, OverlayOutput};
 
 use super::{PERIOD, after, machine, tag, world};
-use crate::committee::MemberId;
-use crate::lab::{Bench, Chart, Group, Links, Scheme, Target};
-use crate::lab::{peak_mib, processor_seconds, quantile};
-use crate::machine::Time;
-use crate::membership::swim::Swim;
-use crate::membership::{Overlay, OverlayInput, OverlayOutput};
+use crate::{Bench, Chart, Group, Links, Scheme, Target};
+use crate::{peak_mib, processor_seconds, quantile};
 
 /// Experiment 8: the time and memory needed to start a large number of members.
 pub(super) fn forming(bench: &mut Bench<'_>) {

@@ -12,14 +12,15 @@ mod slow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use consortium_machine::{Span, Time};
+use consortium_membership::swim::Swim;
+use consortium_membership::{Notice, Overlay, OverlayOutput, Tags};
+
 use super::{Experiment, Group, Links, World};
-use crate::machine::{Span, Time};
-use crate::membership::swim::Swim;
-use crate::membership::{Notice, Overlay, OverlayOutput, Tags};
 
 /// The experiments of `lab swim`, in order.
 #[rustfmt::skip]
-pub(crate) static EXPERIMENTS: &[Experiment] = &[
+pub static EXPERIMENTS: &[Experiment] = &[
     Experiment { number: 1, title: "messages per member and period", run: paper::load },
     Experiment { number: 2, title: "periods until a crash is detected", run: paper::detection },
     Experiment { number: 3, title: "periods for an update to spread", run: paper::infection },

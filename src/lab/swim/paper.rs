@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::f64::consts::E;
 
+use consortium_machine::Time;
+use consortium_membership::directory::Place;
+use consortium_membership::{Overlay, OverlayInput, OverlayOutput};
 use rand::seq::SliceRandom as _;
 
 use super::{PAPER, PERIOD, Parameters, after, machine, periods, sends, tag, verdicts, world};
-use crate::lab::{Bench, Chart, Group, Links, Scheme, Target, World, mean, quantile};
-use crate::machine::Time;
-use crate::membership::directory::Place;
-use crate::membership::{Overlay, OverlayInput, OverlayOutput};
+use crate::{Bench, Chart, Group, Links, Scheme, Target, World, mean, quantile};
 
 /// Experiment 1: the message load per member.
 pub(super) fn load(bench: &mut Bench<'_>) {
@@ -73,11 +73,12 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
         // after sending it, whereas the paper counts the detection in the period in which the probe
         // was sent.
         let mut found: Vec<_> = times.iter().map(|time| time.floor()).collect();
-        let target = match n < 1_000 {
+        let target = if n < 1_000 {
             // With few members, probing in round-robin order detects a crash sooner than the
             // paper's random choice.
-            true => Target::AtMost(limit * 1.02),
-            false => Target::near(limit, 2.0),
+            Target::AtMost(limit * 1.02)
+        } else {
+            Target::near(limit, 2.0)
         };
         let what = format!(
             "period of first detection, {n} members, {} crashes",

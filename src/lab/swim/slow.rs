@@ -1,9 +1,10 @@
 //! Experiments 6 and 7: slow members, as in Lifeguard's experiment with repeated anomalies, and a
 //! network whose latency changes.
 
+use consortium_machine::{Span, Time};
+
 use super::{PLAIN, Parameters, after, number, periods, sends, verdicts, world};
-use crate::lab::{Bench, Chart, Group, Links, Scheme, Target, quantile};
-use crate::machine::{Span, Time};
+use crate::{Bench, Chart, Group, Links, Scheme, Target, quantile};
 
 /// The configurations that are compared. They are plain SWIM, SWIM with one Lifeguard extension at
 /// a time, and SWIM with all three extensions. The last configuration also adds our own final ping

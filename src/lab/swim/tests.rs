@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_membership::directory::Place;
+use consortium_membership::{Liveness, OverlayInput};
 
 use super::*;
-use crate::lab::{self, Options, Scheme, mean};
-use crate::membership::directory::Place;
-use crate::membership::{Liveness, OverlayInput};
+use crate::{self as lab, Options, Scheme, mean};
 
 /// A world, and what its members told their hosts.
 struct Run {

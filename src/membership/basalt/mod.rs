@@ -6,13 +6,13 @@
 //! draws candidates from the certified list. See `docs/internals/sampling.md`.
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_committee::MemberId;
 use rand::RngExt as _;
 
 use super::plumtree::{Plumtree, Post};
 use super::sampling::{Gossip, Ids, Probes, Ranker, Sampled, Sampler, VIEW_MAX};
 use super::{OverlayParameter, OverlayPlugin, OverlayReport, OverlaySetup};
-use crate::blocks::codec;
-use crate::committee::MemberId;
 
 /// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
@@ -41,7 +41,7 @@ const KEPT_BYTES: usize = 64 + 41 * VIEW_MAX;
 type KeptSlot = (u64, Option<MemberId>);
 
 /// Creates the overlay with default parameters.
-pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
+pub fn make(setup: &OverlaySetup) -> Plumtree {
     Plumtree::new(PLUGIN.name, setup, |post| {
         Sampled::mesh(Box::new(Basalt {
             size: VIEW.default as usize,

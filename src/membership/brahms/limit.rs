@@ -4,11 +4,12 @@
 //! tickets and proofs of work. Here, either kind of proof is valid for one pusher, target, round
 //! and chain.
 
-use crate::committee::MemberId;
-use crate::crypto::sha256;
-use crate::membership::directory::Place;
-use crate::membership::plumtree::Post;
-use crate::membership::sampling::word;
+use consortium_committee::MemberId;
+use consortium_crypto::sha256;
+
+use crate::directory::Place;
+use crate::plumtree::Post;
+use crate::sampling::word;
 
 /// Returns the member to which `pusher` may push in `round` with its ticket `number`. The pusher
 /// must be on the membership list.
@@ -17,7 +18,7 @@ use crate::membership::sampling::word;
 /// position. The distance is derived from the chain id, round and ticket number, and is the same
 /// for all pushers. Every member therefore receives as many pushes as it sends, and none can choose
 /// its targets.
-pub(crate) fn ticket(pusher: &MemberId, round: u64, number: u64, post: &Post) -> Option<MemberId> {
+pub fn ticket(pusher: &MemberId, round: u64, number: u64, post: &Post) -> Option<MemberId> {
     let members = post.members();
     let (place, count) = (u64::from(members.place(pusher)?), members.len() as u64);
     let (round, number) = (round.to_le_bytes(), number.to_le_bytes());
@@ -29,17 +30,17 @@ pub(crate) fn ticket(pusher: &MemberId, round: u64, number: u64, post: &Post) ->
 /// A proof-of-work puzzle that a member must solve for each push. It is the alternative to
 /// rate-limit tickets for networks that anyone can join.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Work([u8; 32]);
+pub struct Work([u8; 32]);
 
 impl Work {
     /// Returns the puzzle that `pusher` must solve to push to `target` in `round`.
-    pub(crate) fn new(pusher: &MemberId, target: &MemberId, round: u64, post: &Post) -> Self {
+    pub fn new(pusher: &MemberId, target: &MemberId, round: u64, post: &Post) -> Self {
         let [chain, pusher, target] = [&post.chain, &pusher.0, &target.0].map(|id| &id.0[..]);
         Self(sha256(&[chain, pusher, target, &round.to_le_bytes()]).0)
     }
 
     /// Finds a valid nonce, which takes `2^bits` hashes on average.
-    pub(crate) fn solve(&self, bits: u32) -> u64 {
+    pub fn solve(&self, bits: u32) -> u64 {
         let nonce = (0..).find(|nonce| self.holds(*nonce, bits));
         nonce.expect("some 64-bit nonce should yield a hash with enough leading zeros")
     }

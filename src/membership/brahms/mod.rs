@@ -11,12 +11,14 @@
 //! - A received view counts only as the response to a pull.
 //! - A round with too many pushes leaves the view unchanged.
 
-pub(crate) mod limit;
-pub(crate) mod sketch;
+pub mod limit;
+pub mod sketch;
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_committee::MemberId;
 use rand::RngExt as _;
 
 use self::limit::{Work, ticket};
@@ -24,8 +26,6 @@ use self::sketch::{SKETCH_MAX, Sketch};
 use super::plumtree::{Plumtree, Post};
 use super::sampling::{Gossip, Ids, Probes, Ranker, Sampled, Sampler, VIEW_MAX};
 use super::{OverlayParameter, OverlayPlugin, OverlayReport, OverlaySetup};
-use crate::blocks::codec;
-use crate::committee::MemberId;
 
 /// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
@@ -75,7 +75,7 @@ const KEPT_BYTES: usize = 64 + 32 * SKETCH_MAX;
 type Push = (u64, MemberId);
 
 /// Creates the overlay with default parameters.
-pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
+pub fn make(setup: &OverlaySetup) -> Plumtree {
     Plumtree::new(PLUGIN.name, setup, |post| {
         Sampled::mesh(Box::new(Brahms::new(Ranker(post.rng.random()))))
     })
@@ -83,14 +83,14 @@ pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
 
 /// Returns the size of the view and sample for a membership of size `members`: twice the cube root,
 /// rounded to an even number.
-pub(crate) fn size_for(members: f64) -> usize {
+pub fn size_for(members: f64) -> usize {
     let is_enough = |half: &usize| (*half as f64 + 0.5).powi(3) > members;
     let half = (VIEW_LEAST / 2..SKETCH_MAX / 2).find(is_enough);
     half.map_or(SKETCH_MAX, |half| 2 * half)
 }
 
 /// Returns how many entries in a view of `size` come from pushes. The same number come from pulls.
-pub(crate) fn pushes_for(size: usize, history_percent: usize) -> usize {
+pub fn pushes_for(size: usize, history_percent: usize) -> usize {
     let rounded = (size * (100 - history_percent) + 100) / 200;
     let history_least = usize::from(history_percent > 0);
     rounded.min((size - history_least) / 2)
@@ -193,9 +193,10 @@ impl Brahms {
         let history = (self.sample(), self.size - 2 * part);
         let mut view = Vec::with_capacity(self.size);
         for (source, count) in [(pushed, part), (pulled, part), history] {
-            let source = match source.is_empty() {
-                true => self.view.clone(),
-                false => source,
+            let source = if source.is_empty() {
+                self.view.clone()
+            } else {
+                source
             };
             view.extend(post.pick(source, count).iter().cycle().take(count));
         }

@@ -6,15 +6,16 @@
 //! each slot of the sample. A single function is equally uniform, yields no duplicates, and costs
 //! one hash per id.
 
-use crate::committee::MemberId;
-use crate::membership::sampling::Ranker;
+use consortium_committee::MemberId;
+
+use crate::sampling::Ranker;
 
 /// The number of ids retained. The estimate's standard error is 1 / √126, about 9%.
 pub(crate) const SKETCH_MAX: usize = 128;
 
 /// The lowest-ranked ids seen so far, sorted by rank.
 #[derive(Debug)]
-pub(crate) struct Sketch {
+pub struct Sketch {
     ranker: Ranker,
     lowest: Vec<(u64, MemberId)>,
     has_changed: bool,
@@ -22,7 +23,7 @@ pub(crate) struct Sketch {
 
 impl Sketch {
     /// Creates an empty sketch.
-    pub(crate) fn new(ranker: Ranker) -> Self {
+    pub fn new(ranker: Ranker) -> Self {
         Self {
             ranker,
             lowest: Vec::new(),
@@ -31,7 +32,7 @@ impl Sketch {
     }
 
     /// Adds `id` if its rank is low enough and it satisfies `fits`.
-    pub(crate) fn offer(&mut self, id: MemberId, fits: impl FnOnce(&MemberId) -> bool) {
+    pub fn offer(&mut self, id: MemberId, fits: impl FnOnce(&MemberId) -> bool) {
         let entry = (self.ranker.rank(&id), id);
         let highest = self.lowest.get(SKETCH_MAX - 1);
         if highest.is_some_and(|highest| entry.0 >= highest.0) {
@@ -47,7 +48,7 @@ impl Sketch {
     }
 
     /// Estimates the number of distinct ids seen. The result is exact below [`SKETCH_MAX`].
-    pub(crate) fn estimate(&self) -> f64 {
+    pub fn estimate(&self) -> f64 {
         match self.lowest.get(SKETCH_MAX - 1) {
             Some((rank, _)) => (SKETCH_MAX - 1) as f64 * u64::MAX as f64 / (*rank).max(1) as f64,
             None => self.lowest.len() as f64,

@@ -1,8 +1,9 @@
 //! One member of Brahms: which pushes count, when the view is renewed, what the sketch keeps.
 
+use consortium_machine::Time;
+
 use super::*;
-use crate::machine::Time;
-use crate::membership::plumtree::tests::{id, post};
+use crate::plumtree::tests::{id, post};
 
 const MEMBERS: usize = 30;
 const ROUND: u64 = 100;

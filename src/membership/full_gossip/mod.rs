@@ -28,6 +28,10 @@ mod wants;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_committee::{MemberId, Sizes};
+use consortium_crypto::PublicKey;
+use consortium_machine::{Span, Time};
 
 use self::seen::Seen;
 use self::store::{Kept, Store};
@@ -38,10 +42,6 @@ use super::{
     FAULT_EVERY, Overlay, OverlayFault, OverlayFaultKind, OverlayInput, OverlayOutput,
     OverlayPlugin, OverlaySetup, OverlayStats,
 };
-use crate::blocks::codec;
-use crate::committee::{MemberId, Sizes};
-use crate::crypto::PublicKey;
-use crate::machine::{Span, Time};
 
 /// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {

@@ -11,7 +11,7 @@ const WORDS: usize = (SEEN_COUNTERS_MAX / 64) as usize;
 
 /// The anti-replay window for one member's broadcasts.
 #[derive(Clone, Debug, Default)]
-pub(in crate::membership) struct Seen {
+pub(crate) struct Seen {
     highest: u64,
     /// Bit `counter % 1024` is set if that counter in the window has been seen.
     bits: [u64; WORDS],
@@ -20,7 +20,7 @@ pub(in crate::membership) struct Seen {
 impl Seen {
     /// Returns whether `counter` is new: it has not been seen, and is not too old for the window.
     /// Counter 0 is never new.
-    pub(in crate::membership) fn is_fresh(&self, counter: u64) -> bool {
+    pub(crate) fn is_fresh(&self, counter: u64) -> bool {
         if counter > self.highest {
             return true;
         }
@@ -29,7 +29,7 @@ impl Seen {
     }
 
     /// Marks a fresh counter as seen, advancing the window if necessary.
-    pub(in crate::membership) fn mark(&mut self, counter: u64) {
+    pub(crate) fn mark(&mut self, counter: u64) {
         assert!(
             self.is_fresh(counter),
             "a counter must not be marked as seen twice"

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
 
 use super::super::envelope::Name;
-use crate::committee::MemberId;
 
 /// The maximum number of stored messages.
 pub(super) const STORE_MESSAGES_MAX: usize = 1024;
@@ -17,18 +17,18 @@ pub(super) const STORE_BYTES_MAX: usize = 16 << 20;
 
 /// A stored broadcast.
 #[derive(Clone, Debug)]
-pub(in crate::membership) struct Kept {
+pub(crate) struct Kept {
     /// The broadcast's id: its author and that author's counter.
-    pub(in crate::membership) name: Name,
+    pub(crate) name: Name,
     /// The peer that sent it to us, or this member for our own broadcasts.
-    pub(in crate::membership) from: MemberId,
+    pub(crate) from: MemberId,
     /// The encoded message, ready to send.
-    pub(in crate::membership) bytes: Bytes,
+    pub(crate) bytes: Bytes,
 }
 
 /// Verified broadcasts in order of arrival. Each has a position, which is never reused.
 #[derive(Debug, Default)]
-pub(in crate::membership) struct Store {
+pub(crate) struct Store {
     kept: VecDeque<Kept>,
     places: BTreeMap<Name, u64>,
     first: u64,
@@ -37,17 +37,17 @@ pub(in crate::membership) struct Store {
 
 impl Store {
     /// Returns the position of the oldest stored message.
-    pub(in crate::membership) fn first(&self) -> u64 {
+    pub(crate) fn first(&self) -> u64 {
         self.first
     }
 
     /// Returns the position that the next message will get.
-    pub(in crate::membership) fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         self.first + self.kept.len() as u64
     }
 
     /// Stores a message, which must not be stored already.
-    pub(in crate::membership) fn push(&mut self, kept: Kept) {
+    pub(crate) fn push(&mut self, kept: Kept) {
         let before = self.places.insert(kept.name, self.end());
         assert!(before.is_none(), "a message must not be stored twice");
         self.bytes += kept.bytes.len();
@@ -63,13 +63,13 @@ impl Store {
     }
 
     /// Returns the encoded message, if it is stored.
-    pub(in crate::membership) fn get(&self, name: &Name) -> Option<&Bytes> {
+    pub(crate) fn get(&self, name: &Name) -> Option<&Bytes> {
         let place = *self.places.get(name)?;
         self.at(place).map(|kept| &kept.bytes)
     }
 
     /// Iterates over the messages from position `place` onwards, each with its position.
-    pub(in crate::membership) fn since(&self, place: u64) -> impl Iterator<Item = (u64, &Kept)> {
+    pub(crate) fn since(&self, place: u64) -> impl Iterator<Item = (u64, &Kept)> {
         let skipped = place.saturating_sub(self.first);
         let places = (self.first..).zip(&self.kept);
         places.skip(usize::try_from(skipped).unwrap_or(usize::MAX))

@@ -7,9 +7,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use consortium_committee::MemberId;
+use consortium_machine::{Span, Time};
+
 use super::super::envelope::Name;
-use crate::committee::MemberId;
-use crate::machine::{Span, Time};
 
 /// The maximum number of missing broadcasts that one member's offers can add to our table. Further
 /// offers from that member are dropped.

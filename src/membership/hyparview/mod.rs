@@ -14,13 +14,13 @@
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::codec;
+use consortium_committee::MemberId;
+use consortium_machine::{Span, Time};
 use serde::{Deserialize, Serialize};
 
 use super::plumtree::{Mesh, Part, Plumtree, Post};
 use super::{OverlayParameter, OverlayPlugin, OverlayReport, OverlaySetup};
-use crate::blocks::codec;
-use crate::committee::MemberId;
-use crate::machine::{Span, Time};
 
 /// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
@@ -63,7 +63,7 @@ const PATIENCE: Span = Span::from_ms(2_000);
 const LAG_MAX: (u64, Span) = (4, Span::from_ms(10_000));
 
 /// Creates the overlay with default parameters.
-pub(crate) fn make(setup: &OverlaySetup) -> Plumtree {
+pub fn make(setup: &OverlaySetup) -> Plumtree {
     Plumtree::new(PLUGIN.name, setup, |_| {
         Box::new(HyParView {
             sizes: (ACTIVE.default as usize, PASSIVE.default as usize),
@@ -157,9 +157,10 @@ impl HyParView {
                 return;
             };
             let is_urgent = is_alone && self.asked.is_empty();
-            let request = match self.has_joined {
-                true => Message::Ask { is_urgent },
-                false => Message::Join,
+            let request = if self.has_joined {
+                Message::Ask { is_urgent }
+            } else {
+                Message::Join
             };
             self.tries -= 1;
             self.ask(id, &request, post);
@@ -188,9 +189,10 @@ impl HyParView {
     /// Tries to add `id` as a neighbour and sends it the result. Returns whether it was added.
     fn accept(&mut self, id: MemberId, is_urgent: bool, post: &mut Post) -> bool {
         let has_room = self.add(id, is_urgent, post);
-        let answer = match has_room {
-            true => Message::Accept { is_urgent },
-            false => Message::Refuse,
+        let answer = if has_room {
+            Message::Accept { is_urgent }
+        } else {
+            Message::Refuse
         };
         post.send(id, Part::Mesh, &answer);
         has_room
@@ -337,9 +339,10 @@ impl HyParView {
             Message::Join => self.joined(from, post),
             Message::Ask { is_urgent } => {
                 let taken = self.active.len() + self.asked.keys().filter(|id| **id != from).count();
-                match is_urgent || is_neighbour || taken < self.sizes.0 {
-                    true => _ = self.accept(from, is_urgent, post),
-                    false => post.send(from, Part::Mesh, &Message::Refuse),
+                if is_urgent || is_neighbour || taken < self.sizes.0 {
+                    _ = self.accept(from, is_urgent, post)
+                } else {
+                    post.send(from, Part::Mesh, &Message::Refuse)
                 }
             }
             Message::Accept { is_urgent } => {

@@ -14,18 +14,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_committee::MemberId;
+use consortium_machine::{Span, Time};
 use serde::{Deserialize, Serialize};
 
 use super::wants::{WANTS_MAX, WANTS_OF_ONE_MAX, Wants};
 use super::{Part, Post};
-use crate::blocks::codec;
-use crate::committee::MemberId;
-use crate::machine::{Span, Time};
-use crate::membership::budget::{Budget, Share};
-use crate::membership::envelope::{CONTENT_BYTES_MAX, Envelope, Kind, Name};
-use crate::membership::full_gossip::seen::Seen;
-use crate::membership::full_gossip::store::{Kept, Store};
-use crate::membership::{OverlayFaultKind, OverlayOutput, OverlayReport};
+use crate::budget::{Budget, Share};
+use crate::envelope::{CONTENT_BYTES_MAX, Envelope, Kind, Name};
+use crate::full_gossip::seen::Seen;
+use crate::full_gossip::store::{Kept, Store};
+use crate::{OverlayFaultKind, OverlayOutput, OverlayReport};
 
 /// The maximum number of broadcast ids in one message.
 pub(super) const NAMES_MAX: usize = WANTS_OF_ONE_MAX;
@@ -117,9 +117,10 @@ struct Origin {
 
 impl Origin {
     fn tree(&mut self, counter: u64) -> &mut Tree {
-        match counter >= self.newer.first {
-            true => &mut self.newer,
-            false => &mut self.older,
+        if counter >= self.newer.first {
+            &mut self.newer
+        } else {
+            &mut self.older
         }
     }
 
@@ -450,9 +451,10 @@ impl Forest {
                 Some(parent) if parent != from => post.now + PULL_AFTER,
                 Some(_) | None => post.now,
             };
-            match self.wants.offer(*name, from, due) {
-                true => self.wake(due),
-                false => post.stats.dropped += 1,
+            if self.wants.offer(*name, from, due) {
+                self.wake(due)
+            } else {
+                post.stats.dropped += 1
             }
         }
     }

@@ -15,16 +15,16 @@ mod wants;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
+use consortium_machine::{Span, Time};
 
 use self::forest::Forest;
-pub(crate) use self::post::{Part, Post};
+pub use self::post::{Part, Post};
 use super::directory::Directory;
 use super::{
     Notice, Offers, Overlay, OverlayFaultKind, OverlayInput, OverlayOutput, OverlayParameter,
     OverlayReport, OverlaySetup, OverlayStats,
 };
-use crate::committee::MemberId;
-use crate::machine::{Span, Time};
 
 /// The timer for the periodic rounds of the protocol that chooses neighbours.
 const ROUND: u64 = 0;
@@ -43,7 +43,7 @@ const PERIOD: OverlayParameter = OverlayParameter {
 ///
 /// Both ends of an edge must eventually agree that it exists. An id passed as an argument is always
 /// a known peer, but ids inside a message have not been checked.
-pub(crate) trait Mesh: Send {
+pub trait Mesh: Send {
     /// Handles a change to the list of members or observers.
     fn relist(&mut self, post: &mut Post);
     /// Runs one periodic round.
@@ -81,7 +81,7 @@ pub(crate) trait Mesh: Send {
 
 /// The overlay: a protocol that chooses neighbours (the mesh), and the broadcast trees built over
 /// those neighbours.
-pub(crate) struct Plumtree {
+pub struct Plumtree {
     post: Post,
     mesh: Box<dyn Mesh>,
     forest: Forest,
@@ -93,7 +93,7 @@ pub(crate) struct Plumtree {
 impl Plumtree {
     /// Creates the overlay `name` with the mesh that `mesh` returns. The first three letters of the
     /// name must be unique, because they tag its frames.
-    pub(crate) fn new(
+    pub fn new(
         name: &'static str,
         setup: &OverlaySetup,
         mesh: impl FnOnce(&mut Post) -> Box<dyn Mesh>,
@@ -111,7 +111,7 @@ impl Plumtree {
     /// Installs a membership list without copying it, so that several overlay instances can share
     /// one list. Every member is assumed to be reachable until the caller reports otherwise,
     /// because callers of this method open links only when they are needed.
-    pub(crate) fn share(&mut self, now: Time, list: Arc<Directory>, out: &mut Vec<OverlayOutput>) {
+    pub fn share(&mut self, now: Time, list: Arc<Directory>, out: &mut Vec<OverlayOutput>) {
         self.step(now, out, |this| {
             this.post.presume_links();
             this.members(list);
@@ -217,9 +217,10 @@ impl Overlay for Plumtree {
     }
 
     fn set(&mut self, name: &str, value: u64) {
-        match name == PERIOD.name {
-            true => self.post.period = Span::from_ms(value),
-            false => self.mesh.set(name, value),
+        if name == PERIOD.name {
+            self.post.period = Span::from_ms(value)
+        } else {
+            self.mesh.set(name, value)
         }
     }
 

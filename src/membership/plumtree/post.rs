@@ -14,19 +14,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, PublicKey, Signature};
+use consortium_machine::{Span, Time};
 use rand::rngs::ChaCha12Rng;
 use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::Serialize;
 
-use crate::blocks::codec;
-use crate::committee::MemberId;
-use crate::crypto::{Digest, PublicKey, Signature};
-use crate::machine::{Span, Time};
-use crate::membership::budget::{Budget, Share};
-use crate::membership::directory::{Directory, Place};
-use crate::membership::envelope::{Envelope, Kind, Seal};
-use crate::membership::{
+use crate::budget::{Budget, Share};
+use crate::directory::{Directory, Place};
+use crate::envelope::{Envelope, Kind, Seal};
+use crate::{
     FAULT_EVERY, OverlayFault, OverlayFaultKind, OverlayOutput, OverlaySetup, OverlayStats,
 };
 
@@ -57,7 +57,7 @@ const DRAWS_MAX: usize = 16;
 
 /// The kind of a frame, which determines its handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub enum Part {
     /// A broadcast, signed by its author.
     Payload,
     /// The announcement of a new broadcast tree, signed by the member at its root.
@@ -82,24 +82,24 @@ impl Part {
     ];
 
     /// Returns the kind of `frame` without validating the rest.
-    pub(crate) fn of(frame: &[u8]) -> Option<Self> {
+    pub fn of(frame: &[u8]) -> Option<Self> {
         Self::ALL.get(usize::from(*frame.get(3)?)).copied()
     }
 }
 
 /// Gives access to the known peers and sends messages to them. Both the broadcast trees and the
 /// protocol that chooses neighbours use it.
-pub(crate) struct Post {
+pub struct Post {
     /// The id of this member or observer.
-    pub(crate) me: MemberId,
+    pub me: MemberId,
     /// The chain id.
     pub(crate) chain: Digest,
     /// The time of the input that is being handled.
-    pub(crate) now: Time,
+    pub now: Time,
     /// The interval between rounds.
-    pub(crate) period: Span,
+    pub period: Span,
     /// The source of all randomness.
-    pub(crate) rng: ChaCha12Rng,
+    pub rng: ChaCha12Rng,
     /// The overlay's counters.
     pub(crate) stats: OverlayStats,
     pub(super) name: &'static str,
@@ -317,9 +317,10 @@ impl Post {
         if let Some(up) = &mut self.up {
             _ = if is_up { up.insert(id) } else { up.remove(&id) };
         }
-        let (is_news, output) = match is_up {
-            true => (self.down.remove(&id), OverlayOutput::Trust(id)),
-            false => (self.down.insert(id), OverlayOutput::Suspect(id)),
+        let (is_news, output) = if is_up {
+            (self.down.remove(&id), OverlayOutput::Trust(id))
+        } else {
+            (self.down.insert(id), OverlayOutput::Suspect(id))
         };
         if is_news && self.is_listed(&id) {
             self.out.push(output);

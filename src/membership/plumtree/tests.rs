@@ -1,23 +1,25 @@
 //! One member of each tree overlay against bytes that no correct member sends.
 
+use consortium_blocks::codec;
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::{Digest, PublicKey, SecretKey};
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::forest::{Message, NAMES_MAX};
 use super::*;
-use crate::blocks::codec;
-use crate::crypto::{Digest, PublicKey, SecretKey, Verifier};
-use crate::membership::envelope::Kind;
-use crate::membership::sampling::Gossip;
-use crate::membership::{OverlayChoice, OverlayFault, brahms, hyparview};
+use crate::envelope::Kind;
+use crate::sampling::Gossip;
+use crate::{OverlayChoice, OverlayFault, brahms, hyparview};
 
 fn secret(i: usize) -> SecretKey {
     let mut seed = [0; 32];
     seed[..8].copy_from_slice(&(i as u64).to_le_bytes());
-    SecretKey::simulated(seed, Digest::ZERO)
+    simulated_key(seed, Digest::ZERO)
 }
 
-pub(in crate::membership) fn id(i: usize) -> MemberId {
+pub(crate) fn id(i: usize) -> MemberId {
     MemberId::of(&secret(i).public())
 }
 
@@ -29,7 +31,7 @@ fn setup(i: usize) -> OverlaySetup {
     OverlaySetup {
         chain: Digest::ZERO,
         identity: secret(i),
-        verifier: Verifier::simulated(Digest::ZERO),
+        verifier: simulated_verifier(Digest::ZERO),
         seed: [1; 32],
         first_counter: 1,
     }
@@ -41,7 +43,7 @@ fn signer(name: &'static str, i: usize) -> Post {
 }
 
 /// The post of member 0 of so many, who are all reached.
-pub(in crate::membership) fn post(members: usize) -> Post {
+pub(crate) fn post(members: usize) -> Post {
     let mut post = signer("brahms", 0);
     post.presume_links();
     post.set_members(Arc::new(Directory::new(list(0..members))));

@@ -5,9 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::committee::MemberId;
-use crate::machine::Time;
-use crate::membership::envelope::Name;
+use consortium_committee::MemberId;
+use consortium_machine::Time;
+
+use crate::envelope::Name;
 
 /// The maximum number of missing broadcasts that are tracked.
 pub(super) const WANTS_MAX: usize = 4096;

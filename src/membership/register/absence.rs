@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, PublicKey, Signature};
+
 use super::operation::{Motion, Reader, Writer};
 use super::{Done, Place, Refusal, Register};
-use crate::committee::MemberId;
-use crate::crypto::{Digest, PublicKey, Signature};
-use crate::membership::Accusation;
+use crate::Accusation;
 
 /// The minimum number of accusers in an [`Absence`].
 pub const ACCUSERS_MIN: usize = 2;

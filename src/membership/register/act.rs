@@ -6,13 +6,13 @@
 //! Decoding enforces all size limits. The encoding is specified in `docs/reference/formats.md`.
 
 use bytes::Bytes;
+use consortium_blocks::NAME_BYTES_MAX;
+use consortium_crypto::{Digest, Domain, PublicKey, SecretKey, SignBytes, Signature};
 use serde::{Deserialize, Serialize};
 
 use super::absence::Absence;
 use super::names::is_signer_name;
 use super::operation::{MalformedError, Motion, OWN, Reader, Writer, is_own};
-use crate::blocks::NAME_BYTES_MAX;
-use crate::crypto::{Digest, Domain, PublicKey, SecretKey, SignBytes, Signature};
 
 /// The maximum size of an application operation that is put to a vote.
 pub const MOVED_BYTES_MAX: usize = 16 << 10;
@@ -20,7 +20,7 @@ pub const MOVED_BYTES_MAX: usize = 16 << 10;
 /// An operation that a member signs with its identity key on a version 2 ledger.
 ///
 /// ```
-/// use consortium::membership::register::Act;
+/// use consortium_membership::register::Act;
 ///
 /// let moved = Act::MoveApplication(b"\x01an operation"[..].into());
 /// assert_eq!(Act::from_bytes(&moved.to_bytes()), Ok(moved));

@@ -4,12 +4,13 @@
 //! A member can change only its own entry directly. Any other change needs a vote (see `vote`) or
 //! evidence of a fault. Each operation runs all of its checks before it changes anything.
 
+use consortium_blocks::evidence::{Evidence, FaultKind, Law};
+use consortium_committee::{Height, KeyProof, MEMBERS_MAX, MemberId, POSITIONS_MAX, View};
+use consortium_crypto::{Digest, PublicKey};
+
 use super::member::{Certified, Member, Status};
 use super::operation::{Motion, Operation, Request};
 use super::{Asked, Ballot, Deed, Done, LIST_BYTES_MAX, Place, REQUESTS_MAX, Refusal, Register};
-use crate::blocks::evidence::{Evidence, FaultKind, Law};
-use crate::committee::{Height, KeyProof, MEMBERS_MAX, MemberId, POSITIONS_MAX, View};
-use crate::crypto::{Digest, PublicKey};
 
 impl Register {
     pub(super) fn act(
@@ -344,9 +345,10 @@ impl Register {
             identity: *identity,
             key: Some(Certified::admitted(proof)),
             admitted: place.height,
-            status: match member.is_drawable() {
-                true => Status::CaughtUp,
-                false => Status::Joining,
+            status: if member.is_drawable() {
+                Status::CaughtUp
+            } else {
+                Status::Joining
             },
             is_seated: false,
             ..member.clone()

@@ -6,12 +6,12 @@
 use std::collections::VecDeque;
 use std::fmt;
 
+use consortium_blocks::evidence::FaultKind;
+use consortium_committee::{Height, MemberId, ViewId};
+use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::member::Status;
-use crate::blocks::evidence::FaultKind;
-use crate::committee::{Height, MemberId, ViewId};
-use crate::crypto::{Digest, PublicKey};
 
 /// The number of audit entries that are retained.
 pub const AUDIT_MAX: usize = 1024;

@@ -6,10 +6,10 @@
 
 use std::collections::BTreeSet;
 
+use consortium_committee::Height;
 use serde::{Deserialize, Serialize};
 
 use super::operation::Motion;
-use crate::committee::Height;
 
 /// The maximum number of open ballots that members have proposed. Further proposals are rejected
 /// until one closes.

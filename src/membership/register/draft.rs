@@ -16,6 +16,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::{Outcome, Signer};
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::{Digest, PublicKey, Verifier};
 
 use super::act::{Act, ClientRefusal, Consent};
 use super::names::{CLIENTS_PER_MEMBER_MAX, Holder, Moment, NAMED_CLIENTS_MAX};
@@ -24,13 +27,11 @@ use super::{
     BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Deed, Done, Entry, Operation, Refusal, Register, Say,
     is_own,
 };
-use crate::blocks::{Outcome, Signer};
-use crate::committee::{Height, MemberId};
-use crate::crypto::{Digest, PublicKey, Verifier};
 
 /// How a transaction is to be executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Course {
+#[doc(hidden)]
+pub enum Course {
     /// The application executes this operation for this signer and determines the outcome.
     Application(Bytes, Signer),
     /// The transaction was already executed in the pass before the application, with this outcome.
@@ -41,7 +42,8 @@ pub(crate) enum Course {
 
 /// The first pass over a block, which runs before the application. It collects changes to the names
 /// of members and clients, and to the ballots on application operations.
-pub(crate) struct Draft<'a> {
+#[doc(hidden)]
+pub struct Draft<'a> {
     register: &'a Register,
     verifier: &'a Verifier,
     /// The position of the next transaction.
@@ -55,7 +57,8 @@ pub(crate) struct Draft<'a> {
 /// The changes to names and ballots that the first pass over a block has produced. They have not
 /// yet been applied to the membership state.
 #[derive(Clone, Debug)]
-pub(crate) struct Drafted {
+#[doc(hidden)]
+pub struct Drafted {
     roster: Option<Arc<Roster>>,
     notes: Vec<Entry>,
 }
@@ -78,7 +81,7 @@ impl From<ClientRefusal> for Refused {
 impl<'a> Draft<'a> {
     /// Starts the first pass over the block at `height`. `register` must be the membership state
     /// after the previous block.
-    pub(crate) fn new(register: &'a Register, height: Height, verifier: &'a Verifier) -> Self {
+    pub fn new(register: &'a Register, height: Height, verifier: &'a Verifier) -> Self {
         Self {
             register,
             verifier,
@@ -92,7 +95,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Processes the block's next transaction and returns how it is to be executed.
-    pub(crate) fn take(&mut self, key: &PublicKey, operation: &Bytes) -> Course {
+    pub fn take(&mut self, key: &PublicKey, operation: &Bytes) -> Course {
         self.next.index += 1;
         if !is_own(operation) {
             return Course::Application(operation.clone(), self.signer(key));
@@ -117,7 +120,7 @@ impl<'a> Draft<'a> {
 
     /// Returns the changes, if any, to pass to [`Register::install`] once the block has its
     /// results.
-    pub(crate) fn finish(self) -> Option<Drafted> {
+    pub fn finish(self) -> Option<Drafted> {
         let pair = self.drafted.roster.as_ref();
         let (new, old) = pair.zip(self.register.roster.as_ref())?;
         (!Arc::ptr_eq(new, old)).then_some(self.drafted)
@@ -247,15 +250,17 @@ impl<'a> Draft<'a> {
     fn vote(&mut self, key: &PublicKey, id: &Digest, is_approval: bool) -> Result<Course, Refused> {
         let number = self.voter(key)?.number;
         let mut ballot = self.open(id).ok_or(Refusal::NoBallot)?.clone();
-        let (side, other, say) = match is_approval {
-            true => (&mut ballot.approvals, &ballot.rejections, Say::Approved),
-            false => (&mut ballot.rejections, &ballot.approvals, Say::Rejected),
+        let (side, other, say) = if is_approval {
+            (&mut ballot.approvals, &ballot.rejections, Say::Approved)
+        } else {
+            (&mut ballot.rejections, &ballot.approvals, Say::Rejected)
         };
         let is_new = side.insert(number);
         let (votes, majority) = (self.register.of_numbers(side), self.register.majority());
-        let is_over = match is_approval {
-            true => votes.len() >= majority.needed,
-            false => majority.is_blocked_by(votes.len()),
+        let is_over = if is_approval {
+            votes.len() >= majority.needed
+        } else {
+            majority.is_blocked_by(votes.len())
         };
         if other.contains(&number) || !is_new && !is_over {
             return Err(Refusal::AlreadyVoted.into());
@@ -275,9 +280,10 @@ impl<'a> Draft<'a> {
         }
         self.roster_mut().ballots.remove(id);
         self.note(key, *id, if is_approval { Say::Passed } else { Say::Fell });
-        Ok(match is_approval {
-            true => Course::Application(ballot.operation, Signer::Vote),
-            false => settled(Done::Fell),
+        Ok(if is_approval {
+            Course::Application(ballot.operation, Signer::Vote)
+        } else {
+            settled(Done::Fell)
         })
     }
 
@@ -299,7 +305,8 @@ fn settled(done: Done) -> Course {
 impl Register {
     /// Applies the changes to names and ballots that the first pass over a block (a [`Draft`]) has
     /// collected. Call this before executing the block's other ledger operations.
-    pub(crate) fn install(&mut self, drafted: Drafted) {
+    #[doc(hidden)]
+    pub fn install(&mut self, drafted: Drafted) {
         self.roster = drafted.roster;
         for entry in drafted.notes {
             self.audit.push(entry);

@@ -6,11 +6,10 @@
 
 use std::collections::VecDeque;
 
+use consortium_blocks::Link;
+use consortium_committee::Height;
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
-
-use crate::blocks::Link;
-use crate::committee::Height;
-use crate::crypto::Digest;
 
 /// The interval, in blocks, at which a header digest is recorded for joining members to cite as
 /// proof that they have caught up.

@@ -3,12 +3,12 @@
 //! A member has a vote from the time it joins until it leaves or is excluded. To be eligible for a
 //! committee, it must also have caught up and have a consensus key and a nonzero weight.
 
+use consortium_blocks::body;
+use consortium_committee::{Height, KeyProof, ViewId};
+use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::operation::Request;
-use crate::blocks::body;
-use crate::committee::{Height, KeyProof, ViewId};
-use crate::crypto::{Digest, PublicKey};
 
 /// The stage of a member's life cycle, as recorded on the chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -105,7 +105,7 @@ pub struct Member {
     /// Whether the member is on the current committee, even if it is leaving or excluded.
     pub is_seated: bool,
     /// The existing member that this one replaces. That member leaves once this one has caught up.
-    pub replaces: Option<crate::committee::MemberId>,
+    pub replaces: Option<consortium_committee::MemberId>,
 }
 
 impl Member {

@@ -17,7 +17,8 @@ mod act;
 mod apply_operation;
 mod audit;
 mod ballot;
-pub(crate) mod describe;
+#[doc(hidden)]
+pub mod describe;
 mod draft;
 mod marks;
 mod member;
@@ -39,6 +40,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::{Bounds, Clients, Genesis, Outcome, ViewRules};
+use consortium_committee::{Height, KeyProof, MemberId, SeatKey, ViewId};
+use consortium_crypto::{Digest, PublicKey, Verifier};
 
 pub use self::absence::{ACCUSERS_MAX, ACCUSERS_MIN, Absence};
 pub use self::act::{Act, ClientRefusal, Consent, MOVED_BYTES_MAX};
@@ -46,7 +50,8 @@ pub use self::audit::{AUDIT_MAX, Audit, Deed, Entry, Say};
 pub use self::ballot::{
     BALLOT_BLOCKS_MAX, BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Ballot, Majority, REQUESTS_MAX,
 };
-pub(crate) use self::draft::{Course, Draft, Drafted};
+#[doc(hidden)]
+pub use self::draft::{Course, Draft, Drafted};
 pub use self::marks::{MARK_EVERY, MARKS_MAX, Marks};
 pub use self::member::{Certified, Member, Status};
 pub use self::names::{
@@ -59,14 +64,12 @@ pub use self::operation::{
 pub use self::refusal::Refusal;
 pub use self::roster::ApplicationBallot;
 use self::roster::Roster;
-pub(crate) use self::rows::CONTINUED_KEYS;
+#[doc(hidden)]
+pub use self::rows::CONTINUED_KEYS;
 pub use self::rows::{ROW_KEYS, RowsError};
 pub use self::slate::{CommitteeError, Footing, Slate, Stake};
 pub use self::text::{TAG_BYTES_MAX, TAGS_MAX, is_tags};
 pub use self::threshold_key::{DEALINGS_BYTES_MAX, Generation, Stage, ThresholdKey};
-use crate::blocks::{Bounds, Clients, Genesis, Outcome, ViewRules};
-use crate::committee::{Height, KeyProof, MemberId, SeatKey, ViewId};
-use crate::crypto::{Digest, PublicKey, Verifier};
 
 /// The maximum size of the member list in a reconfiguration block, counting tags too. The list must
 /// fit in a proposal together with a committee of 256 members and a certificate. An operation that
@@ -280,7 +283,8 @@ impl Register {
 
     /// Like [`Register::execute`], but rejects an operation that would result in more than
     /// `members_max` members.
-    pub(crate) fn execute_within(
+    #[doc(hidden)]
+    pub fn execute_within(
         &mut self,
         members_max: usize,
         place: &Place<'_>,
@@ -427,7 +431,8 @@ impl Register {
 
     /// Returns whether `key` is in use as an identity or consensus key by a member, the current
     /// committee or a pending request to join.
-    pub(crate) fn uses(&self, key: &PublicKey) -> bool {
+    #[doc(hidden)]
+    pub fn uses(&self, key: &PublicKey) -> bool {
         let is_members =
             |member: &Member| member.identity == *key || member.consensus() == Some(*key);
         let is_asked = |asked: &Asked| asked.identity == *key || asked.request.key.key == *key;

@@ -12,13 +12,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use consortium_blocks::{Founder, Signer, is_name};
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
 use super::rows::Fields;
 use super::{Member, Register, Status};
-use crate::blocks::{Founder, Signer, is_name};
-use crate::committee::{Height, MemberId};
-use crate::crypto::PublicKey;
 
 /// The maximum number of named clients per member.
 pub const CLIENTS_PER_MEMBER_MAX: usize = 128;
@@ -248,9 +248,10 @@ impl Names {
 /// Assigns the name `wanted` if it is valid and unused, and otherwise `member#NUMBER`.
 fn give(taken: &mut BTreeSet<String>, wanted: &str, number: u32) -> String {
     let fits = is_signer_name(wanted) && taken.len() < NAMES_MAX;
-    match fits && taken.insert(wanted.to_ascii_lowercase()) {
-        true => wanted.to_owned(),
-        false => numbered(number),
+    if fits && taken.insert(wanted.to_ascii_lowercase()) {
+        wanted.to_owned()
+    } else {
+        numbered(number)
     }
 }
 
@@ -276,7 +277,8 @@ impl Eq for Founders {}
 impl Register {
     /// Restores the founders' names from the genesis document after the register is loaded from
     /// storage.
-    pub(crate) fn recall(&mut self, founders: &[Founder]) {
+    #[doc(hidden)]
+    pub fn recall(&mut self, founders: &[Founder]) {
         let mut taken = BTreeSet::new();
         let names = (0..).zip(founders);
         let names = names.map(|(number, founder)| give(&mut taken, &founder.name, number));
@@ -350,7 +352,8 @@ impl Register {
     }
 
     /// Returns the names of the voting members.
-    pub(crate) fn voters_names(&self) -> BTreeSet<Arc<str>> {
+    #[doc(hidden)]
+    pub fn voters_names(&self) -> BTreeSet<Arc<str>> {
         let name = |member: &Member| match &self.roster {
             Some(roster) => {
                 let holder = roster.names.present.get(&member.identity)?;

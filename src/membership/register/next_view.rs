@@ -7,11 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_blocks::body::{Listed, NextSeat, Reconfiguration};
+use consortium_committee::{Candidate, Height, MemberId, SeatKey};
+use consortium_crypto::Digest;
+
 use super::member::{Certified, Member, Status};
 use super::{CommitteeError, Deed, Footing, Register, Slate, Stake, ThresholdKey};
-use crate::blocks::body::{Listed, NextSeat, Reconfiguration};
-use crate::committee::{Candidate, Height, MemberId, SeatKey};
-use crate::crypto::Digest;
 
 impl Register {
     /// Returns the members that are currently eligible for a committee, and the rules of the draw.

@@ -8,13 +8,13 @@ use std::fmt;
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
+use consortium_blocks::{ADDRESS_BYTES_MAX, Call, NAME_BYTES_MAX, ViewRules, is_address, is_name};
+use consortium_committee::{EVERYONE_BELOW, Height, KeyProof, MemberId, Risk, ViewId};
+use consortium_crypto::threshold::{KEY_BYTES, POINT_BYTES};
+use consortium_crypto::{Digest, PublicKey, Signature};
 
 use super::text::{TAGS_MAX, is_tags};
 use super::threshold_key::DEALINGS_BYTES_MAX;
-use crate::blocks::{ADDRESS_BYTES_MAX, Call, NAME_BYTES_MAX, ViewRules, is_address, is_name};
-use crate::committee::{EVERYONE_BELOW, Height, KeyProof, MemberId, Risk, ViewId};
-use crate::crypto::threshold::{KEY_BYTES, POINT_BYTES};
-use crate::crypto::{Digest, PublicKey, Signature};
 
 /// The first byte of every ledger operation. Applications never see operations that start with it.
 pub const OWN: u8 = 0;
@@ -130,7 +130,7 @@ impl Motion {
     /// it.
     pub fn ballot(&self) -> Digest {
         let bytes = Operation::Move(self.clone()).to_bytes();
-        Digest::of(crate::crypto::Domain::Operation, &bytes)
+        Digest::of(consortium_crypto::Domain::Operation, &bytes)
     }
 
     /// Returns the motion's `snake_case` name, as used in output.

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::names::Names;
 use super::rows::Fields;
 use super::{BALLOT_BLOCKS_MAX, Register};
-use crate::committee::{Height, MemberId};
-use crate::crypto::Digest;
 
 /// The names and application ballots of a version 2 ledger.
 #[derive(Clone, Debug, PartialEq, Eq)]

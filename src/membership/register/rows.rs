@@ -7,15 +7,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use consortium_blocks::ViewRules;
+use consortium_blocks::codec::{self, DecodeError, ENCODED_BYTES_MAX};
+use consortium_committee::{KeyProof, MemberId, SeatKey, ViewId};
+use consortium_crypto::{Digest, Hasher, PublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::names::Founders;
 use super::roster::Roster;
 use super::{Asked, Audit, Ballot, Footing, Generation, Member, Register, Slate, ThresholdKey};
-use crate::blocks::ViewRules;
-use crate::blocks::codec::{self, DecodeError, ENCODED_BYTES_MAX};
-use crate::committee::{KeyProof, MemberId, SeatKey, ViewId};
-use crate::crypto::{Digest, Hasher, PublicKey};
 
 /// The keys of the register's rows, in ascending order.
 pub const ROW_KEYS: [&[u8]; 5] = [
@@ -30,7 +30,8 @@ pub const ROW_KEYS: [&[u8]; 5] = [
 /// stores the clients can exceed the size limit of a database value, so it is split into pieces.
 /// Every key is written even if its piece is empty, so that no stale piece remains when the row
 /// shrinks.
-pub(crate) const CONTINUED_KEYS: [&[u8]; 7] = [
+#[doc(hidden)]
+pub const CONTINUED_KEYS: [&[u8]; 7] = [
     b"register-clients-1",
     b"register-clients-2",
     b"register-clients-3",
@@ -105,7 +106,8 @@ impl Register {
 
     /// Returns the rows for the table store in order of key, with the clients row split into
     /// pieces.
-    pub(crate) fn to_table_rows(&self) -> Vec<(&'static [u8], Vec<u8>)> {
+    #[doc(hidden)]
+    pub fn to_table_rows(&self) -> Vec<(&'static [u8], Vec<u8>)> {
         let mut rows: Vec<_> = ROW_KEYS.into_iter().zip(self.to_rows()).collect();
         if self.roster.is_some() {
             let whole = std::mem::take(&mut rows[1].1);

@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::ViewRules;
+use consortium_blocks::body::Listed;
+use consortium_committee::{Candidate, Candidates, DrawError, Height, MemberId, RiskError};
+use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
 use serde::{Deserialize, Serialize};
-
-use crate::blocks::ViewRules;
-use crate::blocks::body::Listed;
-use crate::committee::{Candidate, Candidates, DrawError, Height, MemberId, RiskError};
-use crate::crypto::{Digest, Domain, Hasher, PublicKey};
 
 /// The format version of a list's digest.
 const LIST_VERSION: u8 = 1;

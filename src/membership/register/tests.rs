@@ -13,10 +13,11 @@ mod misuse;
 mod names;
 mod sequences;
 
+use consortium_blocks::evidence::{Evidence, FaultKind};
+use consortium_committee::{Ballot as VoteBallot, Kind, Regency, Seat, Vote};
+
 use self::land::{Land, open, secret};
 use super::*;
-use crate::blocks::evidence::{Evidence, FaultKind};
-use crate::committee::{Ballot as VoteBallot, Kind, Regency, Seat, Vote};
 
 #[test]
 fn a_change_takes_the_votes_of_all_but_a_third() {

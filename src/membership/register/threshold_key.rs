@@ -19,15 +19,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_blocks::body::NextSeat;
+use consortium_blocks::{Call, Link};
+use consortium_committee::{Height, MemberId, Sizes, ViewId, Voter};
+use consortium_crypto::threshold::{Party, Receiver, Terms};
+use consortium_crypto::{Digest, Domain, Hasher, PublicKey, SecretKey, SignBytes};
 use serde::{Deserialize, Serialize};
 
 use super::operation::{Complaint, Step};
 use super::{Done, Footing, Operation, Place, Refusal, Register};
-use crate::blocks::body::NextSeat;
-use crate::blocks::{Call, Link};
-use crate::committee::{Height, MemberId, Sizes, ViewId, Voter};
-use crate::crypto::threshold::{Party, Receiver, Terms};
-use crate::crypto::{Digest, Domain, Hasher, PublicKey, SecretKey, SignBytes};
 
 /// The maximum total size of the members' contributions (dealings) to one threshold key. Even the
 /// largest committee stays below this limit.
@@ -239,12 +239,11 @@ impl Generation {
             }
             Step::Judge(complaints) => return Ok(self.judge(&receivers, seat, &complaints)),
         };
-        match is_good {
-            true => Ok(Done::Effective),
-            false => {
-                self.spoilt.insert(seat);
-                Ok(Done::Fell)
-            }
+        if is_good {
+            Ok(Done::Effective)
+        } else {
+            self.spoilt.insert(seat);
+            Ok(Done::Fell)
         }
     }
 
@@ -267,9 +266,10 @@ impl Generation {
             self.guilty.insert(*dealer);
         }
         self.judged.insert(seat, all_hold);
-        match all_hold {
-            true => Done::Effective,
-            false => Done::Fell,
+        if all_hold {
+            Done::Effective
+        } else {
+            Done::Fell
         }
     }
 

@@ -4,15 +4,16 @@
 //! again when it passes, because the register may have changed in between. Only the votes of
 //! members that still have a vote are counted.
 
+use consortium_blocks::{LISTED_CLIENTS_MAX, ViewRules};
+use consortium_committee::{Height, MemberId, POSITIONS_MAX, WEIGHT_MAX};
+use consortium_crypto::{Digest, PublicKey};
+
 use super::member::{Member, Status};
 use super::operation::Motion;
 use super::{
     Asked, BALLOTS_MAX, BALLOTS_PER_MEMBER_MAX, Ballot, Deed, Done, Footing, Place, Refusal,
     Register, Say,
 };
-use crate::blocks::{LISTED_CLIENTS_MAX, ViewRules};
-use crate::committee::{Height, MemberId, POSITIONS_MAX, WEIGHT_MAX};
-use crate::crypto::{Digest, PublicKey};
 
 impl Register {
     /// Opens a ballot on `motion` and records the signer's approval. If the ballot is already open,
@@ -58,16 +59,18 @@ impl Register {
         let ballot = self.ballots.get(id).filter(|b| !b.is_over(height));
         let ballot = ballot.ok_or(Refusal::NoBallot)?;
         let number = self.members[&by].number;
-        let side = match is_approval {
-            true => &ballot.approvals,
-            false => &ballot.rejections,
+        let side = if is_approval {
+            &ballot.approvals
+        } else {
+            &ballot.rejections
         };
         let is_repeat = side.contains(&number);
         let votes = self.of_numbers(side).len() + usize::from(!is_repeat);
         let majority = self.majority();
-        let is_over = match is_approval {
-            true => votes >= majority.needed,
-            false => majority.is_blocked_by(votes),
+        let is_over = if is_approval {
+            votes >= majority.needed
+        } else {
+            majority.is_blocked_by(votes)
         };
         // A member may repeat its vote if that closes the ballot. This can be necessary after
         // members have left, because fewer votes are then needed, and the votes already cast may be
@@ -83,9 +86,10 @@ impl Register {
             .ballots
             .get_mut(id)
             .expect("the ballot must still exist, because it was found above");
-        let (side, say) = match is_approval {
-            true => (&mut ballot.approvals, Say::Approved),
-            false => (&mut ballot.rejections, Say::Rejected),
+        let (side, say) = if is_approval {
+            (&mut ballot.approvals, Say::Approved)
+        } else {
+            (&mut ballot.rejections, Say::Rejected)
         };
         if side.insert(number) {
             self.note(height, Some(by), motion.member(), Deed::Ballot(*id, say));
@@ -96,9 +100,10 @@ impl Register {
         self.ballots.remove(id);
         let say = if is_approval { Say::Passed } else { Say::Fell };
         self.note(height, Some(by), motion.member(), Deed::Ballot(*id, say));
-        match is_approval {
-            true => self.carry_out(height, by, motion),
-            false => self.turn_away(&motion),
+        if is_approval {
+            self.carry_out(height, by, motion)
+        } else {
+            self.turn_away(&motion)
         }
     }
 
@@ -137,9 +142,10 @@ impl Register {
                 if clients.contains(key) == *is_listed {
                     return Err(Refusal::NoChange);
                 }
-                match *is_listed && clients.len() >= LISTED_CLIENTS_MAX {
-                    true => Err(Refusal::Full),
-                    false => Ok(()),
+                if *is_listed && clients.len() >= LISTED_CLIENTS_MAX {
+                    Err(Refusal::Full)
+                } else {
+                    Ok(())
                 }
             }
             Motion::Rules(rules) => self.check_rules(rules),
@@ -217,9 +223,10 @@ impl Register {
             }
             Motion::Client(key, is_listed) => {
                 if let Some(clients) = &mut self.clients {
-                    match is_listed {
-                        true => clients.insert(key),
-                        false => clients.remove(&key),
+                    if is_listed {
+                        clients.insert(key)
+                    } else {
+                        clients.remove(&key)
                     };
                 }
                 self.note(height, Some(by), None, Deed::Client(key, is_listed));

@@ -11,14 +11,14 @@ mod probes;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, sha256};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::probes::Probes;
 use super::plumtree::{Mesh, Part, Post};
 use super::{OverlayParameter, OverlayReport};
-use crate::blocks::codec;
-use crate::committee::MemberId;
-use crate::crypto::{Digest, sha256};
 
 /// The maximum number of peers in a view.
 pub(crate) const VIEW_MAX: usize = 256;
@@ -35,7 +35,7 @@ const RENEW_EVERY: u64 = 30;
 
 /// A message of a sampling overlay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Gossip {
+pub enum Gossip {
     /// A Brahms push, which advertises the sender's id.
     Push {
         /// The sender's clock time divided by the period.
@@ -65,12 +65,12 @@ pub(crate) enum Gossip {
 
 impl Gossip {
     /// Decodes a message. Returns `None` if it is malformed.
-    pub(crate) fn of(body: &[u8]) -> Option<Self> {
+    pub fn of(body: &[u8]) -> Option<Self> {
         codec::decode(body, MESSAGE_BYTES_MAX).ok()
     }
 
     /// Signs the message and sends it to `to`.
-    pub(crate) fn send(&self, to: MemberId, post: &mut Post) {
+    pub fn send(&self, to: MemberId, post: &mut Post) {
         // Send neighbour changes over the link and not as datagrams, so that they stay in order
         // with the broadcasts to that neighbour.
         let is_ordered = matches!(self, Self::Attach | Self::Detach);
@@ -86,11 +86,11 @@ impl Gossip {
 /// A list of member ids, concatenated into one byte string. This is faster to encode than a `Vec`
 /// of ids, whose bytes the codec would process one at a time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ids(Bytes);
+pub struct Ids(Bytes);
 
 impl Ids {
     /// Concatenates `ids`.
-    pub(crate) fn of(ids: &[MemberId]) -> Self {
+    pub fn of(ids: &[MemberId]) -> Self {
         let ids: Vec<_> = ids.iter().map(|id| id.0.0).collect();
         Self(Bytes::from(ids.into_flattened()))
     }
@@ -104,7 +104,7 @@ impl Ids {
 
 /// The secret with which a member ranks ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ranker(pub(crate) [u8; 16]);
+pub struct Ranker(pub [u8; 16]);
 
 impl Ranker {
     /// Returns the first 64 bits of SHA-256 over the secret and `id`. Other members cannot predict
@@ -231,9 +231,10 @@ impl Sampled {
             self.sampler.forget(&|other| *other == id);
             self.part(id, post);
         }
-        let others = match self.round.is_multiple_of(2) {
-            true => held,
-            false => self.neighbours.keys().copied().collect(),
+        let others = if self.round.is_multiple_of(2) {
+            held
+        } else {
+            self.neighbours.keys().copied().collect()
         };
         let turn = |ids: &[MemberId], turn: u64| ids.get(turn as usize % ids.len().max(1)).copied();
         let turns = [turn(&sample, self.round), turn(&others, self.round / 2)];

@@ -6,11 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::MemberId;
+use consortium_machine::{Span, Time};
+
 use super::Gossip;
-use crate::committee::MemberId;
-use crate::machine::{Span, Time};
-use crate::membership::OverlayReport;
-use crate::membership::plumtree::Post;
+use crate::OverlayReport;
+use crate::plumtree::Post;
 
 /// The maximum number of concurrent probes. Further peers wait for their next turn.
 const PROBES_MAX: usize = 16;

@@ -13,16 +13,18 @@ mod round;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_blocks::{MEMBERS_MAX, codec};
+use consortium_committee::MemberId;
+use consortium_consensus::{
+    ChoiceError, EngineFault, EngineInput, JournalRecord, PAYLOAD_BYTES_MAX,
+};
+use consortium_crypto::SecretKey;
+use consortium_machine::{Span, Time, To};
 use serde::{Deserialize, Serialize};
 
 pub use self::proposal::{Edit, EditRule};
 use self::round::Round;
 use super::{CHANGES_KEPT_MAX, Consistency, List, ListError, Roster};
-use crate::blocks::{MEMBERS_MAX, codec};
-use crate::committee::MemberId;
-use crate::consensus::{ChoiceError, EngineFault, EngineInput, JournalRecord, PAYLOAD_BYTES_MAX};
-use crate::crypto::SecretKey;
-use crate::machine::{Span, Time, To};
 
 /// How often a member announces the height of its list. A member with a newer list replies with the
 /// next change that the announcing member is missing.

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::{MEMBERS_MAX, codec};
+use consortium_committee::MemberId;
+use consortium_consensus::{Item, PAYLOAD_BYTES_MAX};
+use consortium_crypto::{Digest, Domain, SecretKey, SignBytes, Signature, Verifier};
 use serde::{Deserialize, Serialize};
 
 use super::SharedListError;
-use crate::blocks::{MEMBERS_MAX, codec};
-use crate::committee::MemberId;
-use crate::consensus::{Item, PAYLOAD_BYTES_MAX};
-use crate::crypto::{Digest, Domain, SecretKey, SignBytes, Signature, Verifier};
-use crate::membership::{List, Listed};
+use crate::{List, Listed};
 
 /// One change to a shared list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

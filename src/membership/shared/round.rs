@@ -7,16 +7,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_committee::{MemberId, Sizes};
+use consortium_consensus::{
+    Engine, EngineChoice, EngineInput, EngineOutput, EngineSetup, Mark, Participant,
+};
+use consortium_crypto::{Digest, Verifier, sha256};
+use consortium_machine::{Time, To};
 
 use super::proposal::Basis;
 use super::{Entry, ListOutput, SharedListError, SharedListSetup};
-use crate::committee::{MemberId, Sizes};
-use crate::consensus::{
-    Engine, EngineChoice, EngineInput, EngineOutput, EngineSetup, Mark, Participant,
-};
-use crate::crypto::{Digest, Verifier, sha256};
-use crate::machine::{Time, To};
-use crate::membership::List;
+use crate::List;
 
 pub(super) struct Round {
     pub(super) basis: Arc<Basis>,

@@ -25,6 +25,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
+use consortium_machine::{Span, Time};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -42,8 +44,6 @@ use super::{
     OverlayInput, OverlayOutput, OverlayParameter, OverlayPlugin, OverlayReport, OverlaySetup,
     OverlayStats, PeerReport,
 };
-use crate::committee::MemberId;
-use crate::machine::{Span, Time};
 
 /// This overlay's entry in the registry.
 pub(super) static PLUGIN: OverlayPlugin = OverlayPlugin {
@@ -77,7 +77,7 @@ type Out = Vec<OverlayOutput>;
 
 /// The state of the SWIM protocol at one member or observer.
 #[derive(Debug)]
-pub(crate) struct Swim {
+pub struct Swim {
     seal: Seal,
     settings: Settings,
     group: Group,
@@ -147,7 +147,7 @@ struct Sender {
 }
 
 impl Swim {
-    pub(crate) fn new(setup: &OverlaySetup) -> Self {
+    pub fn new(setup: &OverlaySetup) -> Self {
         Self {
             seal: Seal::new(PLUGIN.name, setup),
             settings: Settings::new(),
@@ -165,7 +165,7 @@ impl Swim {
 
     /// Installs the certified membership list, as [`OverlayInput::Members`] does, but shares the
     /// list instead of copying it.
-    pub(crate) fn list(&mut self, now: Time, members: Arc<Directory>, out: &mut Out) {
+    pub fn list(&mut self, now: Time, members: Arc<Directory>, out: &mut Out) {
         let is_new = self.group.members != members;
         self.group.is_member = members.place(&self.seal.me()).is_some();
         self.group.transmissions = self.settings.transmissions(members.len());
@@ -361,9 +361,10 @@ impl Swim {
                 self.rng.random_range(i..size),
                 moved.remove(&i).unwrap_or(i),
             );
-            let place = match pick == i {
-                true => here,
-                false => moved.insert(pick, here).unwrap_or(pick),
+            let place = if pick == i {
+                here
+            } else {
+                moved.insert(pick, here).unwrap_or(pick)
             };
             let id = self.group.members.id(place as Place);
             if id != self.seal.me() && self.table.liveness(&id) == Liveness::Alive {

@@ -16,19 +16,17 @@
 //! - A member signs at most one refutation per period.
 //! - The verdict that a member is dead is never gossiped.
 
+use consortium_committee::MemberId;
+use consortium_crypto::Signature;
+use consortium_machine::{Span, Time};
 use rand::RngExt as _;
 
 use super::packet::{BUCKETS, Body, Head, RECORDS_MAX, Record, Word};
 use super::queue::Queue;
 use super::table::{Entry, Trial};
 use super::{Out, Sender, Swim, VERDICT, arm};
-use crate::committee::MemberId;
-use crate::crypto::Signature;
-use crate::machine::{Span, Time};
-use crate::membership::budget::Share;
-use crate::membership::{
-    Accusation, DATAGRAM_BYTES_MAX, Liveness, OverlayFaultKind, OverlayOutput,
-};
+use crate::budget::Share;
+use crate::{Accusation, DATAGRAM_BYTES_MAX, Liveness, OverlayFaultKind, OverlayOutput};
 
 /// The maximum number of queued records that are piggybacked on one packet.
 const RIDING_MAX: usize = 8;

@@ -13,10 +13,10 @@
 use std::collections::BTreeMap;
 
 use bytes::{BufMut as _, Bytes};
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, Signature};
 
-use crate::committee::MemberId;
-use crate::crypto::{Digest, Signature};
-use crate::membership::{TAGS_BYTES_MAX, TAGS_MAX, Tags};
+use crate::{TAGS_BYTES_MAX, TAGS_MAX, Tags};
 
 /// The maximum number of accusers in an encoded record.
 pub(super) const ACCUSERS_MAX: usize = 4;

@@ -13,15 +13,15 @@
 
 use std::collections::VecDeque;
 
+use consortium_committee::MemberId;
+use consortium_machine::{Span, Time};
 use rand::RngExt as _;
 
 use super::packet::Body;
 use super::round_trips::RoundTrips;
 use super::turns::Turns;
 use super::{ANSWER, ERRAND, Group, Letter, Out, PERIOD, Sender, Swim, arm};
-use crate::committee::MemberId;
-use crate::machine::{Span, Time};
-use crate::membership::{Liveness, OverlayOutput};
+use crate::{Liveness, OverlayOutput};
 
 /// The maximum number of concurrent indirect probes for one requester. Further requests are
 /// ignored.

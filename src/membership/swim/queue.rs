@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::committee::MemberId;
+use consortium_committee::MemberId;
 
 /// An update's priority: the number of times it was sent, then its arrival order, newest first.
 pub(super) type Rank = (u32, Reverse<u64>);

@@ -16,18 +16,18 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
+use consortium_machine::{Span, Time};
 
 use super::packet::{self, Body, OFFERS_MAX, Offer};
 use super::queue::Queue;
 use super::{Group, Out, Sender, Swim};
-use crate::committee::MemberId;
-use crate::machine::{Span, Time};
-use crate::membership::budget::{Budget, Share};
-use crate::membership::directory::Place;
-use crate::membership::envelope::{Envelope, Kind, Name};
-use crate::membership::full_gossip::seen::Seen;
-use crate::membership::full_gossip::store::{Kept, Store};
-use crate::membership::{CONTENT_BYTES_MAX, Liveness, OverlayFaultKind, OverlayOutput};
+use crate::budget::{Budget, Share};
+use crate::directory::Place;
+use crate::envelope::{Envelope, Kind, Name};
+use crate::full_gossip::seen::Seen;
+use crate::full_gossip::store::{Kept, Store};
+use crate::{CONTENT_BYTES_MAX, Liveness, OverlayFaultKind, OverlayOutput};
 
 /// The number of parts into which a member splits its range of recipients when it relays a
 /// broadcast.

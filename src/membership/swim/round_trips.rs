@@ -5,8 +5,8 @@
 
 use std::collections::VecDeque;
 
-use crate::committee::MemberId;
-use crate::machine::Span;
+use consortium_committee::MemberId;
+use consortium_machine::Span;
 
 /// The number of samples in the sliding window.
 const KEPT: usize = 100;

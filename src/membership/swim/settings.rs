@@ -5,9 +5,10 @@
 //! Suspicion". They use natural logarithms, because base 10 gives too few transmissions to reach
 //! every member.
 
+use consortium_machine::Span;
+
 use super::packet::ACCUSERS_MAX;
-use crate::machine::Span;
-use crate::membership::OverlayParameter;
+use crate::OverlayParameter;
 
 /// The parameter values. [`PARAMETERS`] describes each one.
 #[derive(Clone, Copy, Debug, Default)]

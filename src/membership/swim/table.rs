@@ -7,11 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_committee::MemberId;
+use consortium_crypto::Digest;
+use consortium_machine::Time;
+
 use super::packet::{BUCKETS, Record};
-use crate::committee::MemberId;
-use crate::crypto::Digest;
-use crate::machine::Time;
-use crate::membership::Liveness;
+use crate::Liveness;
 
 /// The local progress of a suspicion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

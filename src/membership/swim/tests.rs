@@ -1,5 +1,8 @@
 //! One member of `swim`, given packets that are made by hand. Whole groups: `lab/swim/tests.rs`.
 
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::{Digest, Domain, PublicKey, Signature};
 use rand::rngs::ChaCha12Rng;
 
 use super::packet::{ACCUSERS_MAX, BUCKETS, OFFERS_MAX, Word};
@@ -7,16 +10,15 @@ use super::queue::Queue;
 use super::round_trips::RoundTrips;
 use super::turns::Turns;
 use super::*;
-use crate::crypto::{Digest, Domain, PublicKey, SecretKey, Signature, Verifier};
-use crate::membership::envelope::Kind;
-use crate::membership::{DATAGRAM_BYTES_MAX, Tags};
+use crate::envelope::Kind;
+use crate::{DATAGRAM_BYTES_MAX, Tags};
 
 fn setup(i: usize) -> OverlaySetup {
     let seed = Digest::of(Domain::Audit, &i.to_le_bytes()).0;
     OverlaySetup {
         chain: Digest::ZERO,
-        identity: SecretKey::simulated(seed, Digest::ZERO),
-        verifier: Verifier::simulated(Digest::ZERO),
+        identity: simulated_key(seed, Digest::ZERO),
+        verifier: simulated_verifier(Digest::ZERO),
         seed,
         first_counter: 1 << 40,
     }

@@ -6,7 +6,7 @@
 use rand::RngExt as _;
 use rand::rngs::Xoshiro256PlusPlus;
 
-use crate::membership::directory::Place;
+use crate::directory::Place;
 
 /// The position within a pass. The default value starts a new pass.
 #[derive(Debug, Default)]

@@ -15,7 +15,7 @@ fn members_learn_how_far_their_clocks_are_apart() {
     const HOUR_US: i64 = 3_600_000_000;
     let ((a, at_a), (b, at_b)) = (socket(), socket());
     let late = System {
-        wall_us: Box::new(|| crate::net::listener_notices::wall_us() - HOUR_US.unsigned_abs()),
+        wall_us: Box::new(|| crate::listener_notices::wall_us() - HOUR_US.unsigned_abs()),
         ..System::default()
     };
     let a = Member::start(talkative(1, a, vec![peer(2, at_b)]));

@@ -11,18 +11,18 @@
 use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_blocks::{BatchRef, Body, Header};
+use consortium_committee::{Certificate, Height};
+use consortium_crypto::{Digest, Domain};
+use consortium_replica::{Block, Record};
+use consortium_storage::{LogReader, Position};
 
 use super::ArchiveError;
 use super::extent::{
     self, CLOSING_BYTES, EXTENT_BLOCKS_MAX, EXTENT_BYTES, OPENING_BYTES, Opening, Writer,
 };
 use super::proof::Proof;
-use crate::blocks::codec;
-use crate::blocks::{BatchRef, Body, Header};
-use crate::committee::{Certificate, Height};
-use crate::consortium::{Block, Record};
-use crate::crypto::{Digest, Domain};
-use crate::storage::{LogReader, Position};
 
 /// The size limits of an extent (an archived range of blocks). An extent also ends at the last
 /// block of a view.

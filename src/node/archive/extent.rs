@@ -8,13 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_blocks::{BLOCK_BATCHES_MAX, BatchRef, Body, Bounds, Header};
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::{Digest, Domain};
+use consortium_replica::Block;
 
 use super::proof::PROOF_BYTES_MAX;
-use crate::blocks::codec;
-use crate::blocks::{BLOCK_BATCHES_MAX, BatchRef, Body, Bounds, Header};
-use crate::committee::{Height, ViewId};
-use crate::consortium::Block;
-use crate::crypto::{Digest, Domain};
 
 /// The first bytes of an extent.
 const HEAD: &[u8; 20] = b"consortium extent 1\n";
@@ -191,9 +191,10 @@ impl Extent {
                 what: format!("{left} unexpected bytes follow the last block"),
             });
         }
-        match is_whole {
-            true => Ok(extent),
-            false => Err(fails("its contents do not match its checksum")),
+        if is_whole {
+            Ok(extent)
+        } else {
+            Err(fails("its contents do not match its checksum"))
         }
     }
 
@@ -264,11 +265,10 @@ impl Extent {
             ));
         }
         let Some((parent, digest)) = self.blocks.last() else {
-            return match header.previous == self.opening.previous {
-                true => Ok(()),
-                false => Err(
-                    "its parent digest differs from the one in the archive file's header".into(),
-                ),
+            return if header.previous == self.opening.previous {
+                Ok(())
+            } else {
+                Err("its parent digest differs from the one in the archive file's header".into())
             };
         };
         let linked = header.follows(&parent.header, digest);

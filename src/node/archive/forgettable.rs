@@ -16,11 +16,11 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
+use consortium_storage::{Objects, ObjectsError};
 
 use super::ArchiveError;
-use crate::crypto::Digest;
-use crate::node::forgettable::files::{FILE_BYTES_MAX, FOLDER, Files, Name, Place, Salted};
-use crate::storage::{Objects, ObjectsError};
+use crate::forgettable::files::{FILE_BYTES_MAX, FOLDER, Files, Name, Place, Salted};
 
 /// The pause after scanning all values, as a multiple of the time that the scan took.
 const REST_FACTOR: u32 = 10;

@@ -16,17 +16,17 @@ mod names;
 mod proof;
 mod writer;
 
-use crate::committee::{Height, ViewId};
-use crate::crypto::Digest;
-use crate::node::config::ConfigError;
-use crate::node::error::GenesisFile;
-use crate::storage::{LogError, ObjectsError, StoreError};
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::Digest;
+use consortium_storage::{LogError, ObjectsError, StoreError};
 
 pub(super) use self::cut::Cut;
 pub(super) use self::extent::{Extent, ExtentError, extent_bytes_max};
 pub(super) use self::names::{Kind, Listing, folder, name, tail};
 pub(super) use self::proof::{PROOF_BYTES_MAX, Proof, decode_tail, tail_opening};
 pub use self::writer::{Archiver, Round, Tail};
+use crate::config::ConfigError;
+use crate::error::GenesisFile;
 
 /// The reason why archiving failed. The objects that were already written remain valid.
 #[derive(Debug, thiserror::Error)]

@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_storage::Listed;
+
 use super::forgettable;
-use crate::committee::Height;
-use crate::crypto::Digest;
-use crate::node::forgettable::files::{Name, Place};
-use crate::storage::Listed;
+use crate::forgettable::files::{Name, Place};
 
 /// The kind of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

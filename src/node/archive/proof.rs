@@ -7,14 +7,14 @@
 //! with its proof.
 
 use bytes::Bytes;
+use consortium_blocks::Header;
+use consortium_blocks::codec;
+use consortium_committee::{Certificate, Kind};
+use consortium_crypto::Digest;
 
 use super::extent::{
     EXTENT_BLOCKS_MAX, Extent, ExtentError, OPENING_BYTES, Opening, Reader, seal, sealed,
 };
-use crate::blocks::Header;
-use crate::blocks::codec;
-use crate::committee::{Certificate, Kind};
-use crate::crypto::Digest;
 
 /// The first bytes of a proof.
 const HEAD: &[u8; 19] = b"consortium proof 1\n";
@@ -76,12 +76,13 @@ impl Proof {
             let header = reader.part().ok_or_else(cut)?;
             headers.push(codec::decode(&header, HEADER_BYTES_MAX).map_err(wrong)?);
         }
-        match is_whole {
-            true => Ok(Self {
+        if is_whole {
+            Ok(Self {
                 certificate,
                 headers,
-            }),
-            false => Err("its contents do not match its checksum".into()),
+            })
+        } else {
+            Err("its contents do not match its checksum".into())
         }
     }
 
@@ -105,13 +106,14 @@ impl Proof {
             let view = last.view;
             return Err(format!("it is not a block certificate of view {view}"));
         }
-        match (ballot.height, ballot.digest) == (tip.height, named) {
-            true => Ok(()),
-            false => Err(format!(
+        if (ballot.height, ballot.digest) == (tip.height, named) {
+            Ok(())
+        } else {
+            Err(format!(
                 "it certifies header {} at height {}, but the archived blocks lead to {named} at \
                  height {}",
                 ballot.digest, ballot.height, tip.height
-            )),
+            ))
         }
     }
 }

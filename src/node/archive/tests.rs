@@ -6,18 +6,19 @@
 use std::path::Path;
 use std::thread;
 
+use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_blocks::{BatchRef, Body, FORMAT_VERSION, Header, Link, ReceiptRoot};
+use consortium_committee::{Certificate, Kind as Vote, Regency, SeatSet, ViewId};
+use consortium_crypto::{Domain, Signature};
+use consortium_replica::Record;
+use consortium_storage::Objects;
+
 use super::extent::{Opening, Writer, named, seal};
 use super::proof::encode_tail;
 use super::*;
-use crate::blocks::codec;
-use crate::blocks::{BatchRef, Body, FORMAT_VERSION, Header, Link, ReceiptRoot};
-use crate::committee::{Certificate, Kind as Vote, Regency, SeatSet, ViewId};
-use crate::consortium::Record;
-use crate::crypto::{Domain, Signature};
-use crate::node::Config;
-use crate::node::verify::tests::world::World;
-use crate::storage::Objects;
-use bytes::Bytes;
+use crate::Config;
+use crate::testing::World;
 
 /// Extents of seven blocks, so that a short story has several.
 const SHORT: Cut = Cut {
@@ -139,9 +140,9 @@ fn proof() -> Proof {
         ..last
     };
     let mut signers = SeatSet::default();
-    signers.insert(crate::committee::Seat(1));
+    signers.insert(consortium_committee::Seat(1));
     let certificate = Certificate {
-        ballot: crate::committee::Ballot {
+        ballot: consortium_committee::Ballot {
             kind: Vote::Persist,
             view: ViewId(2),
             regency: Regency(0),
@@ -295,7 +296,7 @@ fn names_sort_as_heights_do_and_only_ours_are_ours() {
     let of_object = |kind, first, last| name(&chain, kind, Height(first), Height(last));
     let extent = of_object(Kind::Extent, 1, 9);
     assert!(extent < of_object(Kind::Extent, 10, 11));
-    let listed = |name: &str| crate::storage::Listed {
+    let listed = |name: &str| consortium_storage::Listed {
         name: name.into(),
         bytes: 3,
     };
@@ -313,7 +314,7 @@ fn names_sort_as_heights_do_and_only_ours_are_ours() {
     names.push(listed(&tail(&chain)));
     // Consoles show folders so, and that of the chain by its own name.
     for marker in ["", "/more", "/more_$folder$"] {
-        names.push(crate::storage::Listed {
+        names.push(consortium_storage::Listed {
             name: format!("{chain}{marker}"),
             bytes: 0,
         });
@@ -373,7 +374,7 @@ fn many_archivers_at_once_leave_every_extent_once() {
     let other = world.observe(&story);
     let folder = tempfile::tempdir().expect("a temporary folder");
     let address = folder.path().to_str().expect("text").to_owned();
-    let local = || Objects::open(&address, crate::storage::Access::Write).expect("a folder");
+    let local = || Objects::open(&address, consortium_storage::Access::Write).expect("a folder");
     for mut doors in [Objects::in_memory(7), (0..7).map(|_| local()).collect()] {
         let look = doors.pop().expect("seven");
         let rounds: Vec<Round> = thread::scope(|scope| {
@@ -473,7 +474,7 @@ fn up_to(story: &[Record], height: u64) -> usize {
 fn a_slow_archiver_does_not_lower_the_tail_of_one_that_is_done() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let address = folder.path().to_str().expect("text").to_owned();
-    let local = || Objects::open(&address, crate::storage::Access::Write).expect("a folder");
+    let local = || Objects::open(&address, consortium_storage::Access::Write).expect("a folder");
     for mut doors in [Objects::in_memory(3), (0..3).map(|_| local()).collect()] {
         let world = World::new();
         let story = world.story(40);

@@ -14,6 +14,11 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use consortium_blocks::Genesis;
+use consortium_committee::Height;
+use consortium_crypto::{Digest, Domain};
+use consortium_replica::{Record as Logged, log_records};
+use consortium_storage::{Follower, LogReader, Objects, ObjectsError, Record, Store, StoreId};
 use serde::Serialize;
 
 use super::ArchiveError;
@@ -22,14 +27,9 @@ use super::extent::{Extent, Opening, extent_bytes_max};
 use super::forgettable::Mirror;
 use super::names::{self, Kind, Listing};
 use super::proof::{self, PROOF_BYTES_MAX, Proof, TAIL_OPENING_BYTES};
-use crate::blocks::Genesis;
-use crate::committee::Height;
-use crate::consortium::{Record as Logged, log_records};
-use crate::crypto::{Digest, Domain};
-use crate::node::config::Config;
-use crate::node::forgettable::files::{FOLDER, Files};
-use crate::node::member_files::read_genesis;
-use crate::storage::{Follower, LogReader, Objects, ObjectsError, Record, Store, StoreId};
+use crate::config::Config;
+use crate::forgettable::files::{FOLDER, Files};
+use crate::member_files::read_genesis;
 
 /// The number of log bytes between two progress reports.
 const PROGRESS_BYTES: u64 = 4 << 20;
@@ -110,7 +110,7 @@ impl Archiver {
 
     /// Like [`Archiver::open`], but with different limits on how many blocks and bytes go into one
     /// object.
-    pub(in crate::node) fn with(
+    pub(crate) fn with(
         (dir, config): (&Path, &Config),
         genesis: &Genesis,
         objects: Objects,
@@ -237,9 +237,10 @@ impl Archiver {
                     .map_err(|error| error.unwrap_or_else(|what| differs(&extent, what)))?
             }
         };
-        match is_new {
-            true => round.written += 1,
-            false => round.present += 1,
+        if is_new {
+            round.written += 1
+        } else {
+            round.present += 1
         }
         if first == self.height.next() {
             self.height = last;

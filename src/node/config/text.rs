@@ -2,19 +2,19 @@
 //!
 //! Errors name the offending key and its value, or the line if the text is not valid TOML.
 
+use consortium_blocks::lookalike;
+use consortium_bootstrap::Pin;
 use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
 use super::{Config, ConfigError, VARIABLE_PREFIX};
-use crate::blocks::lookalike;
-use crate::bootstrap::Pin;
-use crate::node::http::api_hosts::ApiHosts;
-use crate::node::http::settings::HttpSettings;
-use crate::node::overlay::settings::OverlaySettings;
+use crate::http::api_hosts::ApiHosts;
+use crate::http::settings::HttpSettings;
+use crate::overlay::settings::OverlaySettings;
 
 /// Returns all settings. Each comes from the environment (`variable`), or else from `text`, or else
 /// from the defaults. `place` names the source of the text in errors.
-pub(in crate::node) fn merged(
+pub(crate) fn merged(
     place: &str,
     text: &str,
     variable: impl Fn(&str) -> Option<String>,
@@ -27,9 +27,10 @@ pub(in crate::node) fn merged(
         };
         if !known.same_type(&value) {
             let (known, kind) = (known.type_str(), value.type_str());
-            let hint = match value.is_str() {
-                true => "; write it without quotes",
-                false => "",
+            let hint = if value.is_str() {
+                "; write it without quotes"
+            } else {
+                ""
             };
             let reason = format!("{key} = {value}: {kind}, not {known}{hint}");
             return Err(refused(place, reason));
@@ -42,9 +43,10 @@ pub(in crate::node) fn merged(
         // Treat an empty variable as unset, because Docker Compose passes unset variables that way.
         let given = variable(&name).filter(|given| !given.is_empty() && !is_list);
         if let Some(given) = given {
-            let wanted = match value.is_bool() {
-                true => "not true or false",
-                false => "not a number",
+            let wanted = if value.is_bool() {
+                "not true or false"
+            } else {
+                "not a number"
             };
             let typed = typed(value, &given);
             *value = typed.ok_or_else(|| refused(&name, format!("'{given}' is {wanted}")))?;
@@ -54,10 +56,7 @@ pub(in crate::node) fn merged(
 }
 
 /// Deserialises the settings that belong to `T` from `table`.
-pub(in crate::node) fn settled<T: DeserializeOwned>(
-    place: &str,
-    table: &Table,
-) -> Result<T, ConfigError> {
+pub(crate) fn settled<T: DeserializeOwned>(place: &str, table: &Table) -> Result<T, ConfigError> {
     let read: Result<T, toml::de::Error> = table.clone().try_into();
     read.map_err(|error| refused(place, blamed::<T>(table, &error)))
 }
@@ -109,9 +108,10 @@ fn blamed<T: DeserializeOwned>(table: &Table, error: &toml::de::Error) -> String
         let read: Result<T, toml::de::Error> = others.try_into();
         let error = read.err()?;
         let message = error.message();
-        Some(match usual.is_array() || usual.is_table() {
-            true => format!("{key}: {message}"),
-            false => format!("{key} = {value}: {message}; the default is {usual}"),
+        Some(if usual.is_array() || usual.is_table() {
+            format!("{key}: {message}")
+        } else {
+            format!("{key} = {value}: {message}; the default is {usual}")
         })
     });
     alone.unwrap_or_else(|| error.message().to_owned())

@@ -8,9 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-
-use crate::crypto::Digest;
-use crate::net::PeerId;
+use consortium_crypto::Digest;
+use consortium_net::PeerId;
 
 /// The maximum number of values that are being fetched at once. A value that does not fit is
 /// dropped from the schedule, and a later scan of all keys finds it again.

@@ -19,10 +19,9 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-
-use crate::application::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::application::records::{digest_in, stand_in};
-use crate::crypto::{Digest, Domain, Hasher};
+use consortium_application::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use consortium_application::records::{digest_in, stand_in};
+use consortium_crypto::{Digest, Domain, Hasher};
 
 /// The name of the subdirectory that holds erasable (forgettable) values. A data directory and an
 /// archive use the same name.

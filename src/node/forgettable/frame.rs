@@ -5,10 +5,10 @@
 //! limits of keys and values.
 
 use bytes::Bytes;
+use consortium_application::kv::KEY_BYTES_MAX;
+use consortium_crypto::Digest;
 
 use super::files::Salted;
-use crate::application::kv::KEY_BYTES_MAX;
-use crate::crypto::Digest;
 
 /// The first bytes of a frame about forgettable values. Other messages have their type number in
 /// this position, and no type has this number.

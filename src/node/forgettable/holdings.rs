@@ -15,13 +15,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
 use bytes::Bytes;
+use consortium_application::Reader;
+use consortium_application::records::wanted::StandIns;
+use consortium_crypto::Digest;
 
 use super::fetcher::SOUGHT_MAX;
 use super::files::{Files, Name, Place, Salted};
 use super::inbox::Inbox;
-use crate::application::Reader;
-use crate::application::records::wanted::StandIns;
-use crate::crypto::Digest;
 
 /// The number of lock stripes, which is how many keys can wait for the disk concurrently.
 const LOCKS: usize = 32;

@@ -9,13 +9,13 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_application::Change;
+use consortium_application::records::wanted::Prefixes;
+use consortium_net::PeerId;
 
 use super::frame::{Frame, MARK};
 use super::holdings::Holdings;
-use crate::application::Change;
-use crate::application::records::wanted::Prefixes;
-use crate::net::PeerId;
-use crate::node::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
+use crate::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
 /// A bounded queue in which each key appears at most once.
 #[derive(Debug, Default)]

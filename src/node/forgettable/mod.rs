@@ -11,7 +11,8 @@ pub(super) mod files;
 mod frame;
 mod holdings;
 mod inbox;
-pub(crate) mod successor;
+#[doc(hidden)]
+pub mod successor;
 mod worker;
 
 pub(super) use self::files::{FOLDER, Salted};

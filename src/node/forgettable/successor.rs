@@ -9,19 +9,21 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use consortium_application::Application;
+use consortium_application::records::wanted::{Prefixes, StandIns};
+use consortium_application::records::{self, Records};
+use consortium_crypto::Digest;
+use consortium_storage::Objects;
+
 use super::files::{FOLDER, Files, Name, Place, Salted};
 use super::holdings::Holdings;
-use crate::application::Application;
-use crate::application::records::wanted::{Prefixes, StandIns};
-use crate::application::records::{self, Records};
-use crate::crypto::Digest;
-use crate::node::archive::forgettable::{fetch, listed};
-use crate::node::config::Config;
-use crate::node::verify::Legacy;
-use crate::storage::Objects;
+use crate::archive::forgettable::{fetch, listed};
+use crate::config::Config;
+use crate::verify::Legacy;
 
 /// The source of the predecessor's values.
-pub(crate) enum Origin<'a> {
+#[doc(hidden)]
+pub enum Origin<'a> {
     /// A member's directory.
     Member(&'a Path),
     /// An archive.
@@ -30,22 +32,25 @@ pub(crate) enum Origin<'a> {
 
 /// How many of the values that a successor ledger inherits were copied, and how many are missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Carried {
+#[doc(hidden)]
+pub struct Carried {
     /// The number of values that were copied.
-    pub(crate) written: u64,
+    pub written: u64,
     /// The number of values that the source does not have.
-    pub(crate) lacking: u64,
+    pub lacking: u64,
 }
 
 /// Returns the directory that holds a new ledger's inherited erasable values. The directory is next
 /// to the ledger's genesis file `document`.
-pub(crate) fn folder(document: &Path) -> PathBuf {
+#[doc(hidden)]
+pub fn folder(document: &Path) -> PathBuf {
     document.with_extension(FOLDER)
 }
 
 /// Copies the erasable values that a new ledger inherits with the state `legacy`. They are written
 /// to a directory next to the genesis file `document`.
-pub(crate) fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Result<Carried> {
+#[doc(hidden)]
+pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Result<Carried> {
     if legacy.parameters.application != records::PLUGIN.name {
         return Ok(Carried::default());
     }

@@ -7,6 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consortium_application::records::wanted::Prefixes;
+use consortium_application::records::{Keep, Operation, Records, Rules, Who, stand_in};
+use consortium_application::{Application, Block, QueryError, Reader, Signer, Signers, kv};
+use consortium_crypto::{Digest, PublicKey};
+use consortium_storage::Objects;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -14,13 +19,8 @@ use super::fetcher::{ANSWER_LIMIT, FIRST_PAUSE, Fetcher, Lacking, OPEN_MAX, SOUG
 use super::files::{ERASED_AT_ONCE, Files, Name, Place};
 use super::frame::{Frame, MARK};
 use super::{Found, Holdings, Salted, Watch};
-use crate::application::records::wanted::Prefixes;
-use crate::application::records::{Keep, Operation, Records, Rules, Who, stand_in};
-use crate::application::{Application, Block, QueryError, Reader, Signer, Signers, kv};
-use crate::crypto::{Digest, PublicKey};
-use crate::node::archive::forgettable::{Mirror, listed};
-use crate::node::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
-use crate::storage::Objects;
+use crate::archive::forgettable::{Mirror, listed};
+use crate::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
 /// An application with the forgettable space `p/` and the plain one `q/`, and its holdings.
 struct Member {

@@ -17,6 +17,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consortium_application::records::wanted::{Prefixes, StandIns};
+use consortium_committee::MemberId;
+use consortium_net::{Lane, Net, PeerId};
 
 use super::fetcher::{Fetcher, Lacking, SOUGHT_MAX};
 use super::files::Files;
@@ -24,11 +27,8 @@ use super::frame::Frame;
 use super::holdings::{Found, Holdings};
 use super::inbox::KeyQueue;
 use super::successor;
-use crate::application::records::wanted::{Prefixes, StandIns};
-use crate::committee::MemberId;
-use crate::net::{Lane, Net, PeerId};
-use crate::node::http::readiness::behind_of;
-use crate::node::status::SharedStatus;
+use crate::http::readiness::behind_of;
+use crate::status::SharedStatus;
 
 /// The longest wait for work before the thread checks its timers and whether to stop.
 const TICK: Duration = Duration::from_millis(100);

@@ -6,20 +6,21 @@
 
 use std::collections::BTreeMap;
 
+use consortium_api::{self as api, Answer, Answers, DeferredAnswers, ProvedAnswers, Refusal, Wait};
+use consortium_blocks::proof::Proof;
+use consortium_blocks::receipts::GroupProof;
+use consortium_committee::{Certificate, Height};
+use consortium_crypto::{Digest, PublicKey};
+use consortium_replica::ledger::remembered;
+use consortium_replica::{Executed, Verdict};
+
 use super::host::not_found;
 use super::signed_reply::reply;
 use super::{group_proof, responses, retention};
-use crate::api::{self, Answer, Answers, DeferredAnswers, ProvedAnswers, Refusal, Wait};
-use crate::blocks::proof::Proof;
-use crate::blocks::receipts::GroupProof;
-use crate::committee::{Certificate, Height};
-use crate::consortium::ledger::remembered;
-use crate::consortium::{Executed, Verdict};
-use crate::crypto::{Digest, PublicKey};
-use crate::node::handle::{Handle, Parts};
-use crate::node::intake::pending_replies::{Settled, Settlement};
-use crate::node::store::long_results::{is_long, is_truncated};
-use crate::node::store::proofs::{self, LookError};
+use crate::handle::{Handle, Parts};
+use crate::intake::pending_replies::{Settled, Settlement};
+use crate::store::long_results::{is_long, is_truncated};
+use crate::store::proofs::{self, LookError};
 
 /// Like [`answers`], but adds a proof that links the results to the block certificate. `group` is
 /// the digest of the submitted group of transactions. Long results are loaded only when the

@@ -8,10 +8,10 @@
 use std::net::Ipv6Addr;
 use std::path::Path;
 
+use consortium_api::AllowedHosts;
 use serde::{Deserialize, Serialize};
 
-use crate::api::AllowedHosts;
-use crate::node::config::{ConfigError, merged, settled, text_in};
+use crate::config::{ConfigError, merged, settled, text_in};
 
 const KEY: &str = "api_hosts";
 /// The environment variable that overrides the setting. It contains host names separated by commas.
@@ -19,7 +19,8 @@ const VARIABLE: &str = "CONSORTIUM_API_HOSTS";
 
 /// The `api_hosts` setting. The default is the value that a new member directory gets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ApiHosts {
+#[doc(hidden)]
+pub struct ApiHosts {
     api_hosts: Option<Vec<String>>,
 }
 
@@ -32,7 +33,7 @@ impl Default for ApiHosts {
 
 impl ApiHosts {
     /// Reads the setting of the member in `dir` from its file and the environment.
-    pub(crate) fn load(dir: &Path) -> Result<Self, ConfigError> {
+    pub fn load(dir: &Path) -> Result<Self, ConfigError> {
         let (place, text) = text_in(dir)?;
         Self::parse(&place, &text, |name| std::env::var(name).ok())
     }
@@ -71,7 +72,7 @@ impl ApiHosts {
 
     /// Returns the text of a `member.toml` that contains this setting, followed by the text in
     /// `others`.
-    pub(crate) fn and(&self, others: &str) -> String {
+    pub fn and(&self, others: &str) -> String {
         let Some(names) = &self.api_hosts else {
             return format!(
                 "# Until you set {KEY}, requests for unknown host names are accepted and \
@@ -87,7 +88,7 @@ impl ApiHosts {
     }
 
     /// Returns the setting for a new `member.toml`, which always contains the key.
-    pub(crate) fn for_new_file(self) -> Self {
+    pub fn for_new_file(self) -> Self {
         let api_hosts = Some(self.api_hosts.unwrap_or_default());
         Self { api_hosts }
     }
@@ -108,7 +109,7 @@ fn is_host_name(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::Config;
+    use crate::Config;
 
     fn names(text: &str, list: &str) -> Option<Vec<String>> {
         let variable = |name: &str| (name == VARIABLE).then(|| list.to_owned());

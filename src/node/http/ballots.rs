@@ -2,10 +2,10 @@
 //!
 //! Each entry shows the whole operation, so that members see what they are voting on.
 
-use crate::api::BallotEntry;
-use crate::application::Application;
-use crate::committee::Height;
-use crate::membership::register::Register;
+use consortium_api::BallotEntry;
+use consortium_application::Application;
+use consortium_committee::Height;
+use consortium_membership::register::Register;
 
 /// Returns the application operations that members are still voting on at `height`. Each open
 /// proposal is called a ballot.

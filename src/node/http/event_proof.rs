@@ -7,17 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::{EventProof, Refusal};
+use consortium_blocks::receipts::Receipt;
+use consortium_committee::Height;
+use consortium_crypto::Digest;
 use tokio::time::{Instant, sleep};
 
 use super::group_proof::header;
 use super::retention;
-use crate::api::{EventProof, Refusal};
-use crate::blocks::receipts::Receipt;
-use crate::committee::Height;
-use crate::crypto::Digest;
-use crate::node::handle::{Handle, Parts};
-use crate::node::store::index::Kept;
-use crate::node::store::proofs::{self, LookError};
+use crate::handle::{Handle, Parts};
+use crate::store::index::Kept;
+use crate::store::proofs::{self, LookError};
 
 /// How long to wait for the certificate of an executed event. It is shorter than the HTTP server's
 /// timeout for reads.

@@ -8,16 +8,16 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_api::{Chosen, ChosenEvents, DetailedEvent, Event, EventFilter, Refusal};
+use consortium_membership::register::describe::{operation_json, operation_keys};
 use futures_util::stream;
 use tokio::sync::watch;
 
 use super::responses::outcome;
 use super::retention;
-use crate::api::{Chosen, ChosenEvents, DetailedEvent, Event, EventFilter, Refusal};
-use crate::membership::register::describe::{operation_json, operation_keys};
-use crate::node::handle::{Handle, Parts};
-use crate::node::store::index::Kept;
-use crate::node::store::proofs::{self, LookError};
+use crate::handle::{Handle, Parts};
+use crate::store::index::Kept;
+use crate::store::proofs::{self, LookError};
 
 /// The most transactions of one block that an event stream keeps in memory. If a block has more,
 /// the stream reads the block again for the rest.

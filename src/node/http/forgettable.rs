@@ -6,12 +6,12 @@
 use std::io;
 
 use bytes::Bytes;
+use consortium_api::{Answer, Encoding, ForgettableHost, ForgettableValue, Holding, Refusal};
+use consortium_crypto::Digest;
 
 use super::readiness::refuse_if_removed;
-use crate::api::{Answer, Encoding, ForgettableHost, ForgettableValue, Holding, Refusal};
-use crate::crypto::Digest;
-use crate::node::forgettable::{Found, Holdings, Salted};
-use crate::node::handle::{Handle, Parts};
+use crate::forgettable::{Found, Holdings, Salted};
+use crate::handle::{Handle, Parts};
 
 impl ForgettableHost for Handle {
     fn keep(&self, key: Bytes, salt: [u8; 32], value: Bytes) -> Answer<'_, Holding<Digest>> {

@@ -11,14 +11,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::blocks::Header;
-use crate::blocks::receipts::{GROUP_HEADERS_MAX, GroupProof, Nodes, Receipt};
-use crate::committee::{Certificate, Height};
-use crate::consortium::{Executed, Verdict};
-use crate::crypto::Digest;
-use crate::node::handle::Parts;
-use crate::node::intake::pending_replies::{Settled, Settlement};
-use crate::node::store::proofs::LookError;
+use consortium_blocks::Header;
+use consortium_blocks::receipts::{GROUP_HEADERS_MAX, GroupProof, Nodes, Receipt};
+use consortium_committee::{Certificate, Height};
+use consortium_crypto::Digest;
+use consortium_replica::{Executed, Verdict};
+
+use crate::handle::Parts;
+use crate::intake::pending_replies::{Settled, Settlement};
+use crate::store::proofs::LookError;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::binding";

@@ -8,6 +8,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use consortium_api::{self as api, Answer, Answers, ProvedAnswers, Refusal, Wait};
+use consortium_blocks::{Chance, Genesis, SignedGroup};
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::PublicKey;
+use consortium_replica::Denied;
 use futures_util::TryStreamExt;
 use tokio::task::JoinError;
 
@@ -17,14 +22,9 @@ use super::readiness::{behind, ready, refuse_if_removed, status};
 use super::signed_operations::sign;
 use super::values::{certified_value, present_value, state_proofs};
 use super::{metrics, overlay, peer_warnings, records, responses, retention};
-use crate::api::{self, Answer, Answers, ProvedAnswers, Refusal, Wait};
-use crate::blocks::{Chance, Genesis, SignedGroup};
-use crate::committee::{Height, ViewId};
-use crate::consortium::Denied;
-use crate::crypto::PublicKey;
-use crate::node::handle::{Handle, Parts};
-use crate::node::intake::pending_replies::{Promise, Refused};
-use crate::node::store::proofs::LookError;
+use crate::handle::{Handle, Parts};
+use crate::intake::pending_replies::{Promise, Refused};
+use crate::store::proofs::LookError;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::host";
@@ -141,9 +141,10 @@ impl api::Host for Handle {
     }
 
     fn value(&self, key: Bytes, is_certified: bool) -> Answer<'_, api::Value> {
-        match is_certified {
-            true => Box::pin(certified_value(self, key)),
-            false => self.look(move |parts| present_value(parts, &key)),
+        if is_certified {
+            Box::pin(certified_value(self, key))
+        } else {
+            self.look(move |parts| present_value(parts, &key))
         }
     }
 

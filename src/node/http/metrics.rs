@@ -6,6 +6,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use consortium_api::{Bootstrap, BootstrapStage};
+use consortium_membership::Liveness;
+use consortium_replica::FaultKind;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -13,11 +16,8 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use super::{peer_warnings, retention};
-use crate::api::{Bootstrap, BootstrapStage};
-use crate::consortium::FaultKind;
-use crate::membership::Liveness;
-use crate::node::handle::Handle;
-use crate::node::sync::request_queue::Missed;
+use crate::handle::Handle;
+use crate::sync::request_queue::Missed;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::metrics";
@@ -225,7 +225,7 @@ fn counted(handle: &Handle, registry: &mut Registry) {
         (
             "hashed_bytes",
             "bytes hashed",
-            crate::crypto::hashed_bytes(),
+            consortium_crypto::hashed_bytes(),
         ),
         (
             "transaction_copies",

@@ -6,19 +6,20 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::{
+use consortium_api::{
     AccusationEntry, KeyEntry, OverlayMember, OverlayStatus, Refusal, UserEventEntry,
     UserEventOrder, UserEvents,
 };
-use crate::committee::MemberId;
-use crate::machine::Time;
-use crate::membership::{Accusation, Liveness, PeerReport, UserEvent};
-use crate::net::keyring::KeyId;
-use crate::net::{PeerRoute, Route};
-use crate::node::handle::Parts;
-use crate::node::messages::ToReplica;
-use crate::node::overlay::board::{Look, ORDER_LASTS, Order};
-use crate::node::replica::clock::Clock;
+use consortium_committee::MemberId;
+use consortium_machine::Time;
+use consortium_membership::{Accusation, Liveness, PeerReport, UserEvent};
+use consortium_net::keyring::KeyId;
+use consortium_net::{PeerRoute, Route};
+
+use crate::handle::Parts;
+use crate::messages::ToReplica;
+use crate::overlay::board::{Look, ORDER_LASTS, Order};
+use crate::replica::clock::Clock;
 
 /// Returns the response to `GET /v1/overlay`.
 pub(super) fn status(parts: &Parts) -> OverlayStatus {
@@ -26,25 +27,22 @@ pub(super) fn status(parts: &Parts) -> OverlayStatus {
     let routes = net.as_ref().map(|net| net.routes()).unwrap_or_default();
     let keys = net.and_then(|net| Some(net.datagram_stats()?.keys));
     let own: Option<Vec<KeyId>> = keys.as_ref().map(|keys| keys.iter().map(|k| k.0).collect());
-    let entry = |(id, name): (MemberId, String)| match id == parts.who.me {
-        true => Some(member(&look, (id, name), None, own.as_deref())),
-        false => {
+    let entry = |(id, name): (MemberId, String)| {
+        if id == parts.who.me {
+            Some(member(&look, (id, name), None, own.as_deref()))
+        } else {
             let PeerRoute { route, keys } = routes.get(&id.0)?;
             Some(member(&look, (id, name), Some(*route), keys.as_deref()))
         }
     };
-    let key = |(id, encrypted, decrypted): (KeyId, u64, u64)| KeyEntry {
-        id: id.to_string(),
-        encrypted,
-        decrypted,
+    let key = |(id, encrypted, decrypted): (KeyId, u64, u64)| {
+        KeyEntry::new(id.to_string(), encrypted, decrypted)
     };
-    OverlayStatus {
-        member: parts.who.me,
-        name: look.name.into(),
-        offers: look.offers.names().into_iter().map(String::from).collect(),
-        members: names(parts).into_iter().filter_map(entry).collect(),
-        keys: keys.into_iter().flatten().map(key).collect(),
-    }
+    let mut status = OverlayStatus::new(parts.who.me, look.name.into());
+    status.offers = look.offers.names().into_iter().map(String::from).collect();
+    status.members = names(parts).into_iter().filter_map(entry).collect();
+    status.keys = keys.into_iter().flatten().map(key).collect();
+    status
 }
 
 /// Returns the names of all members and observers. A name that is recorded on the chain overrides
@@ -76,10 +74,8 @@ fn member(
         Some(Route::Foreign) => ("other_overlay", Liveness::Unknown),
         Some(Route::Down) => ("down", Liveness::Unknown),
     };
-    let by_link = PeerReport {
-        liveness,
-        ..PeerReport::default()
-    };
+    let mut by_link = PeerReport::default();
+    by_link.liveness = liveness;
     let known = look.peers.get(&id).cloned();
     let (peer, accusations) = known.unwrap_or((by_link, Vec::new()));
     let accusation = |accusation: Accusation| AccusationEntry {
@@ -87,33 +83,30 @@ fn member(
         incarnation: accusation.incarnation,
         signature: accusation.signature,
     };
-    OverlayMember {
-        id,
-        name,
-        state: peer.liveness.name().into(),
-        route: word.into(),
-        neighbour: look.report.neighbours.contains(&id),
-        incarnation: peer.incarnation,
-        round_trip_us: peer.round_trip.map(|span| span.0),
-        tags: peer.tags.as_map().clone(),
-        keys: keys.map(|keys| keys.iter().map(KeyId::to_string).collect()),
-        accusations: accusations.into_iter().map(accusation).collect(),
-    }
+    let mut member = OverlayMember::new(id, name);
+    member.state = peer.liveness.name().into();
+    member.route = word.into();
+    member.neighbour = look.report.neighbours.contains(&id);
+    member.incarnation = peer.incarnation;
+    member.round_trip_us = peer.round_trip.map(|span| span.0);
+    member.tags = peer.tags.as_map().clone();
+    member.keys = keys.map(|keys| keys.iter().map(KeyId::to_string).collect());
+    member.accusations = accusations.into_iter().map(accusation).collect();
+    member
 }
 
 /// Returns the response to `GET /v1/overlay/events`.
 pub(super) fn events(parts: &Parts, from: u64) -> UserEvents {
     let ((events, next), names) = (parts.overlay.events(from), names(parts));
-    let entry = |(number, member, event): (u64, MemberId, UserEvent)| UserEventEntry {
-        number,
-        member,
-        member_name: names.get(&member).cloned().unwrap_or_default(),
-        time_us: event.time_us(),
-        name: event.name().into(),
-        text: event.text().into(),
+    let entry = |(number, member, event): (u64, MemberId, UserEvent)| {
+        let mut entry = UserEventEntry::new(number, member, event.time_us());
+        entry.member_name = names.get(&member).cloned().unwrap_or_default();
+        entry.name = event.name().into();
+        entry.text = event.text().into();
+        entry
     };
     let events = events.into_iter().map(entry).collect();
-    UserEvents { events, next }
+    UserEvents::new(events, next)
 }
 
 /// Handles `POST /v1/overlay/events`: checks the signed request and passes its event to the

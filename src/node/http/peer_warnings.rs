@@ -9,10 +9,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::api::Clocks;
-use crate::consortium::SKEW_MAX;
-use crate::net::Net;
-use crate::node::status::SharedStatus;
+use consortium_api::Clocks;
+use consortium_net::Net;
+use consortium_replica::SKEW_MAX;
+
+use crate::status::SharedStatus;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::surroundings";
@@ -47,12 +48,13 @@ impl std::fmt::Display for Remark {
             ),
             Remark::Clock(ahead_ms) => {
                 let (seconds, limit) = (ahead_ms.unsigned_abs() / 1_000, SKEW_MAX.as_ms() / 1_000);
-                let (side, whose) = match *ahead_ms > 0 {
-                    true => (
+                let (side, whose) = if *ahead_ms > 0 {
+                    (
                         "ahead of",
                         "the other members reject this member's proposals",
-                    ),
-                    false => ("behind", "this member rejects the other members' proposals"),
+                    )
+                } else {
+                    ("behind", "this member rejects the other members' proposals")
                 };
                 write!(
                     f,

@@ -5,12 +5,13 @@
 
 use std::time::Instant;
 
+use consortium_api as api;
+use consortium_committee::MemberId;
+
 use super::view_health;
-use crate::api;
-use crate::committee::MemberId;
-use crate::node::handle::{Handle, Parts};
-use crate::node::status::{SharedStatus, of_removal};
-use crate::node::sync::lag::Place;
+use crate::handle::{Handle, Parts};
+use crate::status::{SharedStatus, of_removal};
+use crate::sync::lag::Place;
 
 /// Returns the member's current status.
 pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {

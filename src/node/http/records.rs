@@ -12,18 +12,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consortium_api::{self as api, RecordsQuery, Refusal};
+use consortium_application::records::{self, Query, check_answer};
+use consortium_application::{QueryError, Reader};
+use consortium_blocks::proof::Proof;
+use consortium_blocks::time;
+use consortium_committee::Height;
 
 use super::host::not_found;
 use super::values::{certified, provable, unanswered};
-use crate::api::{self, RecordsQuery, Refusal};
-use crate::application::records::{self, Query, check_answer};
-use crate::application::{QueryError, Reader};
-use crate::blocks::proof::Proof;
-use crate::blocks::time;
-use crate::committee::Height;
-use crate::node::handle::{Handle, Parts};
-use crate::node::status::Certified;
-use crate::node::store::proofs;
+use crate::handle::{Handle, Parts};
+use crate::status::Certified;
+use crate::store::proofs;
 
 /// The maximum number of old states that are kept for paginated queries. An old state costs memory,
 /// because it keeps the old version of every entry that has changed since. At the limit, a new

@@ -3,24 +3,25 @@
 
 use std::collections::HashMap;
 
-use super::host::not_found;
-use super::retention;
-use crate::api::{
-    self, BallotEntry, BlockKind, BlockTransaction, Encoding, HistoryEntry, MemberEntry,
+use consortium_api::{
+    self as api, BallotEntry, BlockKind, BlockTransaction, Encoding, HistoryEntry, MemberEntry,
     Membership, Refusal, Value,
 };
-use crate::application::Reader;
-use crate::application::kv::Operation;
-use crate::blocks::{Body, Step};
-use crate::committee::{Height, MemberId, ViewId};
-use crate::consortium::{Block, Outcome};
-use crate::crypto::Digest;
-use crate::membership::register::describe::operation_json;
-use crate::membership::register::{Ballot, Entry, Member, Register};
-use crate::node::handle::Parts;
-use crate::node::store::index::Kept;
-use crate::node::store::proofs::{self, LookError};
-use crate::node::store::view_chain::{self, Opened};
+use consortium_application::Reader;
+use consortium_application::kv::Operation;
+use consortium_blocks::{Body, Step};
+use consortium_committee::{Height, MemberId, ViewId};
+use consortium_crypto::Digest;
+use consortium_membership::register::describe::operation_json;
+use consortium_membership::register::{Ballot, Entry, Member, Register};
+use consortium_replica::{Block, Outcome};
+
+use super::host::not_found;
+use super::retention;
+use crate::handle::Parts;
+use crate::store::index::Kept;
+use crate::store::proofs::{self, LookError};
+use crate::store::view_chain::{self, Opened};
 
 /// A response that lists a block's transactions is cut off once their operations and results reach
 /// this many bytes. A correct leader's blocks are smaller than this, so usually only long results
@@ -233,9 +234,10 @@ pub(crate) fn membership(parts: &Parts, history: bool) -> Membership {
                 height,
             ))
             .collect(),
-        history: match history {
-            true => register.audit().entries().map(history_entry).collect(),
-            false => Vec::new(),
+        history: if history {
+            register.audit().entries().map(history_entry).collect()
+        } else {
+            Vec::new()
         },
     }
 }

@@ -5,17 +5,18 @@
 
 use std::sync::Arc;
 
-use super::host::not_found;
-use crate::api::{
-    self, CheckpointEntry, NextSnapshot, Refusal, Retained, SectionName, SegmentEntry,
+use consortium_api::{
+    self as api, CheckpointEntry, NextSnapshot, Refusal, Retained, SectionName, SegmentEntry,
 };
-use crate::blocks::codec;
-use crate::checkpoint::Section;
-use crate::committee::Height;
-use crate::node::handle::Parts;
-use crate::node::store::index::IndexError;
-use crate::node::store::proofs::LookError;
-use crate::node::store::snapshot_store::{Held, Proof};
+use consortium_blocks::codec;
+use consortium_checkpoint::Section;
+use consortium_committee::Height;
+
+use super::host::not_found;
+use crate::handle::Parts;
+use crate::store::index::IndexError;
+use crate::store::proofs::LookError;
+use crate::store::snapshot_store::{Held, Proof};
 
 /// Returns all local snapshots, how much data is retained, and when the next snapshot is due.
 pub(crate) fn checkpoints(parts: &Parts) -> Result<api::Checkpoints, Refusal> {

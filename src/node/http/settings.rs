@@ -1,16 +1,16 @@
 //! The settings of the HTTP server.
 //!
 //! They come from the same `member.toml` and environment variables as
-//! [`Config`](crate::node::Config), but are loaded separately. Each of the two loaders knows all
+//! [`Config`](crate::Config), but are loaded separately. Each of the two loaders knows all
 //! keys, so neither rejects the other's settings as unknown.
 
 use std::path::Path;
 use std::time::Duration;
 
+use consortium_api::IDLE;
 use serde::{Deserialize, Serialize};
 
-use crate::api::IDLE;
-use crate::node::config::{ConfigError, merged, settled, text_in};
+use crate::config::{ConfigError, merged, settled, text_in};
 
 /// The largest allowed idle timeout, which is one day.
 const IDLE_SECONDS_MAX: u64 = 86_400;
@@ -35,7 +35,7 @@ impl Default for HttpSettings {
 
 impl HttpSettings {
     /// Loads the settings of the member in `dir`, from the same sources as
-    /// [`Config::load`](crate::node::Config::load).
+    /// [`Config::load`](crate::Config::load).
     ///
     /// # Errors
     ///
@@ -78,7 +78,7 @@ impl HttpSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::Config;
+    use crate::Config;
 
     fn parse(text: &str) -> Result<HttpSettings, ConfigError> {
         HttpSettings::of("member.toml", &merged("member.toml", text, |_| None)?)

@@ -9,13 +9,14 @@
 
 use std::path::Path;
 
-use crate::api::{self, Refusal};
-use crate::application::records::wanted::{forgettable_space, plain_keys};
-use crate::blocks::{SignedGroup, Transaction};
-use crate::committee::Height;
-use crate::crypto::{Domain, Hasher, PublicKey, SecretKey};
-use crate::node::handle::Parts;
-use crate::node::keys::{self, KeyError};
+use consortium_api::{self as api, Refusal};
+use consortium_application::records::wanted::{forgettable_space, plain_keys};
+use consortium_blocks::{SignedGroup, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::{Domain, Hasher, PublicKey, SecretKey};
+
+use crate::handle::Parts;
+use crate::keys::{self, KeyError};
 
 /// The most blocks for which an operation signed here stays valid.
 const EXPIRY_BLOCKS: u64 = 5_000;

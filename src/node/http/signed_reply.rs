@@ -4,10 +4,11 @@
 //! reply is signed with the identity key and is not a consensus vote. Its format is described in
 //! `docs/reference/formats.md`.
 
-use crate::api::{self, Reply};
-use crate::consortium::Executed;
-use crate::crypto::PublicKey;
-use crate::node::handle::Parts;
+use consortium_api::{self as api, Reply};
+use consortium_crypto::PublicKey;
+use consortium_replica::Executed;
+
+use crate::handle::Parts;
 
 /// Returns this member's signed reply for transaction `sequence` of `client`.
 pub(crate) fn reply(

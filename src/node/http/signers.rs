@@ -2,10 +2,11 @@
 //!
 //! The names are the same ones that the application sees when it executes a transaction.
 
-use crate::api::{SignerEntry, Signers};
-use crate::blocks::Signer;
-use crate::membership::register::Named;
-use crate::node::handle::Parts;
+use consortium_api::{SignerEntry, Signers};
+use consortium_blocks::Signer;
+use consortium_membership::register::Named;
+
+use crate::handle::Parts;
 
 /// Returns every key that currently has a name.
 pub(super) fn named(parts: &Parts) -> Signers {
@@ -14,13 +15,13 @@ pub(super) fn named(parts: &Parts) -> Signers {
     Signers { height, signers }
 }
 
-fn entry(Named { signer, since }: &Named) -> Option<SignerEntry> {
+fn entry(Named { signer, since, .. }: &Named) -> Option<SignerEntry> {
     Some(SignerEntry {
         name: signer.name()?,
         member: signer.member()?.to_owned(),
         client: match signer {
             Signer::Client { name, .. } => Some(name.to_string()),
-            Signer::Key(_) | Signer::Member { .. } | Signer::Vote => None,
+            Signer::Key(_) | Signer::Member { .. } | Signer::Vote | _ => None,
         },
         key: *signer.key()?,
         since: *since,

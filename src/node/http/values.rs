@@ -8,21 +8,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_api::{self as api, Refusal};
+use consortium_application::QueryError;
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{SignedGroup, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_membership::register::Operation;
 use tokio::time::timeout;
 
 use super::host::not_found;
 use super::responses;
-use crate::api::{self, Refusal};
-use crate::application::QueryError;
-use crate::blocks::proof::Proof;
-use crate::blocks::{SignedGroup, Transaction};
-use crate::committee::Height;
-use crate::crypto::Digest;
-use crate::membership::register::Operation;
-use crate::node::handle::{Handle, Parts};
-use crate::node::intake::pending_replies::Promise;
-use crate::node::status::Certified;
-use crate::node::store::proofs;
+use crate::handle::{Handle, Parts};
+use crate::intake::pending_replies::Promise;
+use crate::status::Certified;
+use crate::store::proofs;
 
 /// How long to wait for our no-op transaction to be certified. It is shorter than the HTTP server's
 /// timeout for reads.

@@ -10,11 +10,12 @@
 
 use std::time::{Duration, Instant};
 
-use crate::api::{Condition, SeatEntry, ViewStatus};
-use crate::committee::{MemberId, Sizes, View, ViewId};
-use crate::consortium::Overview;
-use crate::membership::register::Register;
-use crate::node::handle::Parts;
+use consortium_api::{Condition, SeatEntry, ViewStatus};
+use consortium_committee::{MemberId, Sizes, View, ViewId};
+use consortium_membership::register::Register;
+use consortium_replica::Overview;
+
+use crate::handle::Parts;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::vitals";
@@ -38,9 +39,10 @@ impl ViewHealth {
     /// Processes a periodic report from the replica, and logs any change of the condition.
     pub(crate) fn beat(&mut self, overview: &Overview, view: &View) {
         let (sizes, now) = (view.sizes(), Instant::now());
-        match overview.losses.reachable >= sizes.q {
-            true => self.starved = None,
-            false => drop(self.starved.get_or_insert(now)),
+        if overview.losses.reachable >= sizes.q {
+            self.starved = None;
+        } else {
+            self.starved.get_or_insert(now);
         }
         let (condition, reason) = self.judge(overview, view);
         if condition == self.told {
@@ -154,16 +156,17 @@ pub(crate) fn vacancy(overview: &Overview, register: &Register, me: &MemberId) -
     let seat = seats.find(|seat| seat.member == *me);
     let certified = register.get(me).and_then(|own| own.consensus());
     let waits = certified.is_some() && seat.is_some_and(|seat| seat.key != certified);
-    Some(match waits {
-        true => format!(
+    Some(if waits {
+        format!(
             "seated without a key: this member does not vote in view {view}. It is on the \
              committee, but its new key only takes effect in the next view"
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "seated without a key: this member does not vote in view {view}. It is on the \
              committee, but has no usable consensus key. To register a new key, stop the \
              member and run: consortium rejoin --dir MEMBER_DIR --api URL --start"
-        ),
+        )
     })
 }
 

@@ -11,12 +11,11 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use consortium_blocks::{Group, GroupError};
+use consortium_committee::{Certificate, Height};
+use consortium_crypto::{Digest, PublicKey};
+use consortium_replica::{Answer, Applied, Denied, Verdict};
 use tokio::sync::oneshot;
-
-use crate::blocks::{Group, GroupError};
-use crate::committee::{Certificate, Height};
-use crate::consortium::{Answer, Applied, Denied, Verdict};
-use crate::crypto::{Digest, PublicKey};
 
 /// The maximum number of waiting submissions. Further ones are rejected as busy.
 pub(crate) const PENDING_REPLIES_MAX: usize = 65_536;

@@ -10,8 +10,8 @@
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::consortium::Opened;
-use crate::crypto::{Check, Digest};
+use consortium_crypto::{Check, Digest};
+use consortium_replica::Opened;
 
 /// The maximum number of cached signatures.
 const SIGNATURES_MAX: usize = 8192;

@@ -18,23 +18,22 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::thread;
 
 use bytes::Bytes;
+use consortium_application::{Application, CheckError};
+use consortium_blocks::{BatchRef, CheckedBatch, Genesis, Group, Proposal, SignedGroup};
+use consortium_committee::{MemberId, View, Vote};
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Check, UnpackedKeys};
+use consortium_fsm as fsm;
+use consortium_machine::Input;
+use consortium_membership::register::{self, Act};
+use consortium_net::{Inbound, Lane};
+use consortium_replica::{Command, FrameChecker, HearError, Heard, Opened};
 
 use super::pending_replies::{PendingReplies, Refused};
 use super::signature_cache::SignatureCache;
-use crate::application::{Application, CheckError};
-use crate::blocks::{BatchRef, CheckedBatch, Genesis, Group, Proposal, SignedGroup};
-use crate::committee::{MemberId, View, Vote};
-use crate::consortium::{Command, FrameChecker, HearError, Heard, Opened};
-use crate::crypto::{Check, UnpackedKeys, Verified};
-use crate::fsm;
-use crate::machine::Input;
-use crate::membership::register::{self, Act};
-use crate::net::{Inbound, Lane};
-use crate::node::messages::{
-    CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX, Submission,
-};
-use crate::node::replica::executor::Latest;
-use crate::node::replica::wakeup::WakingSender;
+use crate::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX, Submission};
+use crate::replica::executor::Latest;
+use crate::replica::wakeup::WakingSender;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::ears";
@@ -259,6 +258,7 @@ impl Checks {
                 Ok(Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_)) => {
                     return Ok(());
                 }
+                Ok(_) => return Err("this member does not support this operation".into()),
                 Err(_) => {}
             }
             let read = register::Operation::from_bytes(operation);
@@ -493,7 +493,7 @@ fn admit(
             let (signed, promise) = (submission.group, submission.promise);
             if pending_replies.wait(&group, promise, submission.reply) {
                 let read_bytes = checks.read_bytes(&group);
-                let group = Verified::vouch((signed, group));
+                let group = vouch((signed, group));
                 groups.push(CheckedGroup { group, read_bytes });
             }
         }

@@ -7,18 +7,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 
+use consortium_blocks::Call;
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::{Digest, SecretKey};
+use consortium_membership::register::{Register, Stage};
+use consortium_replica::Command;
+
 use super::seat_keys::SeatKeys;
-use crate::blocks::Call;
-use crate::committee::{Height, MemberId};
-use crate::consortium::Command;
-use crate::crypto::{Digest, SecretKey};
-use crate::membership::register::{Register, Stage};
-use crate::node::handle::Who;
-use crate::node::intake::verifier::{Checks, SubmissionQueue};
-use crate::node::messages::{KeyWork, ToReplica};
-use crate::node::replica::own_transaction::OwnTransaction;
-use crate::node::replica::wakeup::WakingSender;
-use crate::node::status::SharedStatus;
+use crate::handle::Who;
+use crate::intake::verifier::{Checks, SubmissionQueue};
+use crate::messages::{KeyWork, ToReplica};
+use crate::replica::own_transaction::OwnTransaction;
+use crate::replica::wakeup::WakingSender;
+use crate::status::SharedStatus;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::outlets";

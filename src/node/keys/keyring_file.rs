@@ -5,13 +5,15 @@
 
 use std::path::Path;
 
+use consortium_net::keyring::{Keyring, KeyringError};
+
 use super::{KeyError, check_folder, read_secret, replace_secret};
-use crate::net::keyring::{Keyring, KeyringError};
 
 const KEYRING_FILE: &str = "keyring.key";
 
 /// Reads the keyring in `dir`. The keyring is empty if the file does not exist.
-pub(crate) fn read(dir: &Path) -> Result<Keyring, KeyError> {
+#[doc(hidden)]
+pub fn read(dir: &Path) -> Result<Keyring, KeyError> {
     let path = dir.join(KEYRING_FILE);
     let text = match read_secret(&path) {
         Err(KeyError::Missing { .. }) => return Ok(Keyring::default()),
@@ -30,7 +32,8 @@ pub(crate) fn read(dir: &Path) -> Result<Keyring, KeyError> {
 }
 
 /// Replaces the keyring in `dir`.
-pub(crate) fn write(dir: &Path, keyring: &Keyring) -> Result<(), KeyError> {
+#[doc(hidden)]
+pub fn write(dir: &Path, keyring: &Keyring) -> Result<(), KeyError> {
     check_folder(dir)?;
     replace_secret(&dir.join(KEYRING_FILE), keyring.reveal())
 }

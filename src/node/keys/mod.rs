@@ -12,7 +12,8 @@
 //! - An erased key has been overwritten, synced and unlinked, and its directory has been synced.
 
 pub(super) mod key_worker;
-pub(crate) mod keyring_file;
+#[doc(hidden)]
+pub mod keyring_file;
 pub(super) mod seat_keys;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -20,15 +21,15 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use consortium_blocks::{Call, Founder};
+use consortium_committee::{KeyProof, MemberId, ViewId};
+use consortium_crypto::{Digest, SecretKey};
+use consortium_storage::StoreId;
 use rand::TryRng;
 use rand::rngs::SysRng;
 use zeroize::Zeroizing;
 
 use super::shell_quoting::word;
-use crate::blocks::{Call, Founder};
-use crate::committee::{KeyProof, MemberId, ViewId};
-use crate::crypto::{Digest, SecretKey};
-use crate::storage::StoreId;
 
 /// The file of the permanent key that identifies a member.
 pub const IDENTITY_FILE: &str = "identity.key";

@@ -12,14 +12,15 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use consortium_blocks::{Call, NextKey};
+use consortium_committee::{KeyProof, MemberId, View};
+use consortium_crypto::{Digest, PublicKey, SecretKey};
+use consortium_membership::register::Register;
+use consortium_replica::Command;
+use consortium_storage::StoreId;
+
 use super::{Consensus, KeyError};
-use crate::blocks::{Call, NextKey};
-use crate::committee::{KeyProof, MemberId, View};
-use crate::consortium::Command;
-use crate::crypto::{Digest, PublicKey, SecretKey};
-use crate::membership::register::Register;
-use crate::node::keys;
-use crate::storage::StoreId;
+use crate::keys;
 
 /// The consensus keys of one member.
 #[derive(Debug)]

@@ -7,10 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::committee::MemberId;
-use crate::crypto::Signature;
-use crate::machine::{Span, Time};
-use crate::membership::{
+use consortium_committee::MemberId;
+use consortium_crypto::Signature;
+use consortium_machine::{Span, Time};
+use consortium_membership::{
     Accusation, Liveness, Offers, Overlay, OverlayReport, OverlayStats, PeerReport, UserEvent,
 };
 
@@ -173,8 +173,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use consortium_crypto::Digest;
+
     use super::*;
-    use crate::crypto::Digest;
 
     #[test]
     fn an_order_is_carried_out_once_and_only_near_its_time() {

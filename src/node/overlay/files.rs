@@ -9,11 +9,11 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use bytes::Bytes;
+use consortium_blocks::{json, saved_text};
+use consortium_membership::{KEPT_BYTES_MAX, Tags};
+use consortium_storage::replace_file;
 
-use crate::blocks::{json, saved_text};
-use crate::membership::{KEPT_BYTES_MAX, Tags};
-use crate::node::config::ConfigError;
-use crate::storage::replace_file;
+use crate::config::ConfigError;
 
 /// The file of tags, which contains one JSON object.
 const TAGS_FILE: &str = "tags.json";
@@ -24,7 +24,7 @@ const TAGS_FILE_BYTES_MAX: usize = 16 << 10;
 const KEPT_FILE: &str = "overlay.kept";
 
 /// Reads the tags in `dir`. There are none if the file does not exist.
-pub(crate) fn read_tags(dir: &Path) -> Result<Tags, ConfigError> {
+pub fn read_tags(dir: &Path) -> Result<Tags, ConfigError> {
     let path = dir.join(TAGS_FILE);
     let text = read(&path, TAGS_FILE_BYTES_MAX).and_then(|bytes| Ok(saved_text(&bytes)?));
     match text {
@@ -38,7 +38,7 @@ pub(crate) fn read_tags(dir: &Path) -> Result<Tags, ConfigError> {
 }
 
 /// Replaces the tags in `dir`. A failed write is reported as [`ConfigError::Read`].
-pub(crate) fn write_tags(dir: &Path, tags: &Tags) -> Result<(), ConfigError> {
+pub fn write_tags(dir: &Path, tags: &Tags) -> Result<(), ConfigError> {
     let path = dir.join(TAGS_FILE);
     let text = serde_json::to_string_pretty(tags).expect("tags must be serializable as JSON");
     replace_file(&path, (text + "\n").as_bytes())
@@ -54,9 +54,10 @@ pub(super) fn read_kept(dir: &Path) -> Option<Bytes> {
 
 /// Replaces the overlay's persistent state. Fails if it is too large or cannot be written.
 pub(super) fn write_kept(dir: &Path, bytes: &[u8]) -> io::Result<()> {
-    match bytes.len() <= KEPT_BYTES_MAX {
-        true => replace_file(&dir.join(KEPT_FILE), bytes),
-        false => Err(io::ErrorKind::FileTooLarge.into()),
+    if bytes.len() <= KEPT_BYTES_MAX {
+        replace_file(&dir.join(KEPT_FILE), bytes)
+    } else {
+        Err(io::ErrorKind::FileTooLarge.into())
     }
 }
 

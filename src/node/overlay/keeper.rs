@@ -9,17 +9,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consortium_membership::{Notice, Tags};
+use consortium_net::keyring::Keyring;
+use consortium_net::{DatagramStats, Net};
 
 use super::board::{Board, Look};
 use super::files;
 use super::settings::OverlaySettings;
-use crate::membership::{Notice, Tags};
-use crate::net::keyring::Keyring;
-use crate::net::{DatagramStats, Net};
-use crate::node::error::NodeError;
-use crate::node::keys::keyring_file;
-use crate::node::messages::ToReplica;
-use crate::node::replica::wakeup::WakingSender;
+use crate::error::NodeError;
+use crate::keys::keyring_file;
+use crate::messages::ToReplica;
+use crate::replica::wakeup::WakingSender;
 
 /// The interval at which the files are read.
 const READ_EVERY: Duration = Duration::from_secs(1);

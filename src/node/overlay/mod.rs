@@ -3,24 +3,26 @@
 //! An overlay that only broadcasts needs no file, thread or UDP socket.
 
 pub(crate) mod board;
-pub(crate) mod files;
+pub mod files;
 pub(crate) mod keeper;
-pub(crate) mod settings;
+pub mod settings;
 
 use std::path::Path;
+
+use consortium_committee::MemberId;
+use consortium_membership::{Notice, Overlay};
+use consortium_net::OverlayOptions;
 
 use self::keeper::Keeper;
 use self::settings::OverlaySettings;
 use super::config::Config;
 use super::error::NodeError;
 use super::keys::keyring_file;
-use crate::committee::MemberId;
-use crate::membership::{Notice, Overlay};
-use crate::net::OverlayOptions;
 
 /// The overlay's configuration, as read from a member's directory.
 #[derive(Default)]
-pub(crate) struct Prepared {
+#[doc(hidden)]
+pub struct Prepared {
     /// The options for the network.
     pub(crate) network: OverlayOptions,
     /// The initial data for the overlay: its saved state, its tags and the observers.
@@ -30,11 +32,7 @@ pub(crate) struct Prepared {
 }
 
 /// Reads the settings and files that `overlay` needs from `dir`. Fails if one of them is invalid.
-pub(crate) fn prepare(
-    dir: &Path,
-    config: &Config,
-    overlay: &dyn Overlay,
-) -> Result<Prepared, NodeError> {
+pub fn prepare(dir: &Path, config: &Config, overlay: &dyn Overlay) -> Result<Prepared, NodeError> {
     if overlay.offers().is_plain() {
         return Ok(Prepared::default());
     }

@@ -1,5 +1,5 @@
 //! The gossip overlay's settings in `member.toml` that are not part of
-//! [`Config`](crate::node::Config).
+//! [`Config`](crate::Config).
 //!
 //! These settings and `Config` are parsed from the same TOML table, so both parsers accept and
 //! reject the same files.
@@ -8,12 +8,12 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::node::config::{ConfigError, merged, settled, text_in};
+use crate::config::{ConfigError, merged, settled, text_in};
 
 /// The settings for the overlay's transport and statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct OverlaySettings {
+pub struct OverlaySettings {
     /// Whether small messages may be sent over UDP.
     pub(crate) datagrams: bool,
     /// The percentage of outgoing datagrams to drop deliberately, for testing.
@@ -34,8 +34,8 @@ impl Default for OverlaySettings {
 
 impl OverlaySettings {
     /// Loads the settings of the member in `dir`, in the same way as
-    /// [`Config::load`](crate::node::Config::load).
-    pub(crate) fn load(dir: &Path) -> Result<Self, ConfigError> {
+    /// [`Config::load`](crate::Config::load).
+    pub fn load(dir: &Path) -> Result<Self, ConfigError> {
         let (place, text) = text_in(dir)?;
         let table = merged(&place, &text, |name| std::env::var(name).ok())?;
         Self::of(&place, &table)
@@ -54,7 +54,7 @@ impl OverlaySettings {
     }
 
     /// Returns these settings as TOML, followed by the text in `others`.
-    pub(crate) fn and(&self, others: &str) -> String {
+    pub fn and(&self, others: &str) -> String {
         toml::to_string(self).expect("the settings must be serializable as TOML") + others
     }
 }
@@ -62,7 +62,7 @@ impl OverlaySettings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::Config;
+    use crate::Config;
 
     #[test]
     fn both_read_one_file_and_refuse_what_does_not_work() {

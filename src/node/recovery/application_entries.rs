@@ -5,10 +5,10 @@
 use std::io;
 
 use bytes::Bytes;
+use consortium_storage::{TableError, Tables};
 
-use crate::node::store::sorted_run::Merged;
-use crate::node::store::state_runs;
-use crate::storage::{TableError, Tables};
+use crate::store::sorted_run::Merged;
+use crate::store::state_runs;
 
 /// The number of entries between two checks for cancellation.
 const STRETCH: u64 = 4096;

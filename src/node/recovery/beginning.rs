@@ -2,7 +2,7 @@
 //!
 //! It picks the option that needs the least work and leaves no blocks missing.
 
-use crate::committee::Height;
+use consortium_committee::Height;
 
 /// The starting point of recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

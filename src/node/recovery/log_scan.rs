@@ -10,19 +10,20 @@
 
 use std::collections::BTreeSet;
 
+use consortium_blocks::BatchRef;
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_replica::Record;
+use consortium_replica::log_records::{self, Name};
+use consortium_replica::log_replay::LogReplay;
+use consortium_storage::{LogError, Position, Record as LogRecord};
+
 use super::start_progress::Progress;
 use super::{Opening, Start};
-use crate::blocks::BatchRef;
-use crate::committee::Height;
-use crate::consortium::Record;
-use crate::consortium::log_records::{self, Name};
-use crate::consortium::log_replay::LogReplay;
-use crate::crypto::Digest;
-use crate::node::error::{NodeError, ReplayError, Unusable};
-use crate::node::store::index::Index;
-use crate::node::store::snapshot_store::SnapshotStore;
-use crate::node::store::table_writer::Files;
-use crate::storage::{LogError, Position, Record as LogRecord};
+use crate::error::{NodeError, ReplayError, Unusable};
+use crate::store::index::Index;
+use crate::store::snapshot_store::SnapshotStore;
+use crate::store::table_writer::Files;
 
 /// The records that the scan has found.
 pub(crate) struct LogScan {
@@ -192,9 +193,10 @@ pub(crate) fn reaches_back(files: &Files, first: u64) -> Result<(), LogError> {
     // must read first.
     let is_unnamed = files.settled == 0 && files.base.0 > Height(0);
     let file = files.settled.max(1);
-    match first > file && !is_unnamed {
-        true => Err(LogError::Missing { file }),
-        false => Ok(()),
+    if first > file && !is_unnamed {
+        Err(LogError::Missing { file })
+    } else {
+        Ok(())
     }
 }
 
@@ -202,11 +204,12 @@ pub(crate) fn reaches_back(files: &Files, first: u64) -> Result<(), LogError> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use consortium_blocks::Body;
+    use consortium_committee::ViewId;
+    use consortium_replica::{Decided, Execution, Ledger};
+
     use super::*;
-    use crate::blocks::Body;
-    use crate::committee::ViewId;
-    use crate::consortium::{Decided, Execution, Ledger};
-    use crate::node::verify::tests::world::World;
+    use crate::testing::World;
 
     #[test]
     fn a_batch_that_a_block_above_the_snapshot_names_again_counts_still() {

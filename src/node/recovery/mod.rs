@@ -19,6 +19,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_application::Application;
+use consortium_blocks::Genesis;
+use consortium_committee::{Height, View};
+use consortium_crypto::{Digest, SecretKey};
+use consortium_replica::log_records::Name;
+use consortium_replica::{Ledger, Restored};
+use consortium_storage::{
+    Log, Options, Position, Reading, Recovered as LogFound, Store, TableError, Tables,
+    damaged_tables,
+};
 
 use self::beginning::{Beginning, beginning};
 use self::log_scan::{LogScan, reaches_back};
@@ -32,17 +42,7 @@ use super::store::index::{Index, IndexError};
 use super::store::snapshot_store::SnapshotStore;
 use super::store::table_writer::{Files, TableWriter};
 use super::sync::state_sync;
-use crate::application::Application;
-use crate::blocks::Genesis;
-use crate::committee::{Height, View};
-use crate::consortium::log_records::Name;
-use crate::consortium::{Ledger, Restored};
-use crate::crypto::{Digest, SecretKey};
-use crate::node::store::scratch::Scratch;
-use crate::storage::{
-    Log, Options, Position, Reading, Recovered as LogFound, Store, TableError, Tables,
-    damaged_tables,
-};
+use crate::store::scratch::Scratch;
 
 /// The inputs of recovery.
 pub(crate) struct Opening<'a> {
@@ -172,9 +172,10 @@ fn recover_as_opened(
         snapshot_store,
     );
     let index = Arc::new(index);
-    let names = match start.files.base.0 == base {
-        true => scan.above(base, (&index, opening.progress), &mut start.files)?,
-        false => std::mem::take(&mut scan.names),
+    let names = if start.files.base.0 == base {
+        scan.above(base, (&index, opening.progress), &mut start.files)?
+    } else {
+        std::mem::take(&mut scan.names)
     };
     let names = opened_again(&start, names);
     let (table_writer, open) = keep(opening, &index, &start, names)?;
@@ -320,11 +321,12 @@ fn keep(
 
 #[cfg(test)]
 mod tests {
+    use consortium_application::kv;
+
     use super::tables::{fresh, open};
     use super::*;
-    use crate::application::kv;
-    use crate::node::keys;
-    use crate::node::verify::tests::world::World;
+    use crate::keys;
+    use crate::testing::World;
 
     #[test]
     fn a_start_that_is_ended_loses_nothing_and_the_next_one_is_whole() {

@@ -16,13 +16,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::application::{Application, RestoreError};
-use crate::blocks::Genesis;
-use crate::committee::Height;
-use crate::consortium::Ledger;
-use crate::consortium::ledger::Name;
-use crate::crypto::{Digest, Domain, Hasher, PublicKey};
+use consortium_application::{Application, RestoreError};
+use consortium_blocks::Genesis;
+use consortium_committee::Height;
+use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
+use consortium_replica::Ledger;
+use consortium_replica::ledger::Name;
 
 /// The first bytes of a state file.
 const HEAD: &[u8] = b"consortium state 1\n";
@@ -124,9 +123,10 @@ impl PredecessorState {
         filled.map_err(|error| damaged(error.to_string()))?;
         let got = carried.digest(&genesis.parameters.application, &*application);
         let want = predecessor.state_digest;
-        match got == want {
-            true => Ok(Some(carried)),
-            false => Err(PredecessorStateError::Other { path, got, want }),
+        if got == want {
+            Ok(Some(carried))
+        } else {
+            Err(PredecessorStateError::Other { path, got, want })
         }
     }
 

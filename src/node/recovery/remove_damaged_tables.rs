@@ -4,8 +4,9 @@
 
 use std::path::Path;
 
-use crate::node::error::NodeError;
-use crate::storage::{remade_tables, remove_tables};
+use consortium_storage::{remade_tables, remove_tables};
+
+use crate::error::NodeError;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::remake";

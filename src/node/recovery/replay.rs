@@ -9,20 +9,21 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consortium_api::BootstrapStage;
+use consortium_application::Application;
+use consortium_blocks::{BatchRef, CheckedBatch, Group};
+use consortium_committee::{Height, View};
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, SecretKey, Verified};
+use consortium_replica::log_replay::{self, Beside, LogReplay};
+use consortium_replica::{Block, Decided, Ledger, Restored};
+use consortium_storage::Position;
 
 use super::Opening;
-use crate::api::BootstrapStage;
-use crate::application::Application;
-use crate::blocks::{BatchRef, CheckedBatch, Group};
-use crate::committee::{Height, View};
-use crate::consortium::log_replay::{self, Beside, LogReplay};
-use crate::consortium::{Block, Decided, Ledger, Restored};
-use crate::crypto::{Digest, SecretKey, Verified};
-use crate::node::error::{NodeError, ReplayError};
-use crate::node::replica::executor::execute;
-use crate::node::store::index::{Index, kept};
-use crate::node::store::table_writer::TableWriter;
-use crate::storage::Position;
+use crate::error::{NodeError, ReplayError};
+use crate::replica::executor::execute;
+use crate::store::index::{Index, kept};
+use crate::store::table_writer::TableWriter;
 
 /// The interval between progress lines in the log output.
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -183,7 +184,7 @@ impl Replay<'_> {
         for digest in std::mem::take(&mut self.open).into_keys() {
             if let Some(bytes) = self.index.batch_of(&digest)? {
                 // Its signatures were verified before it was logged.
-                batches.push(Verified::vouch(self.decode(bytes)?));
+                batches.push(vouch(self.decode(bytes)?));
             }
         }
         Ok(batches)

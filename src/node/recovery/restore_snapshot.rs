@@ -6,21 +6,22 @@
 
 use std::collections::BTreeMap;
 
+use consortium_application::Application;
+use consortium_blocks::codec;
+use consortium_committee::Height;
+use consortium_replica::Ledger;
+use consortium_replica::ledger::RestoreError;
+use consortium_replica::snapshot::Content;
+use consortium_storage::{Batch, Position, Range, TableError, Tables};
+
 use super::predecessor_state::PredecessorState;
 use super::{Opening, Start};
-use crate::application::Application;
-use crate::blocks::codec;
-use crate::committee::Height;
-use crate::consortium::Ledger;
-use crate::consortium::ledger::RestoreError;
-use crate::consortium::snapshot::Content;
-use crate::node::store::index::{self, Kept};
-use crate::node::store::receipt_tiles;
-use crate::node::store::result_rows::result_rows;
-use crate::node::store::snapshot_store::{Held, SnapshotStore, UnreadableError};
-use crate::node::store::state_runs::StateRuns;
-use crate::node::store::table_writer::{Files, STANDING, Standing, thin_out};
-use crate::storage::{Batch, Position, Range, TableError, Tables};
+use crate::store::index::{self, Kept};
+use crate::store::receipt_tiles;
+use crate::store::result_rows::result_rows;
+use crate::store::snapshot_store::{Held, SnapshotStore, UnreadableError};
+use crate::store::state_runs::StateRuns;
+use crate::store::table_writer::{Files, STANDING, Standing, thin_out};
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::rebase";
@@ -91,9 +92,10 @@ pub(crate) fn restore_snapshot(
 
 /// Fails if the start has been cancelled.
 fn waited_for(opening: &Opening<'_>) -> Result<(), RestoreSnapshotError> {
-    match opening.progress.is_ended() {
-        true => Err(RestoreSnapshotError::Ended),
-        false => Ok(()),
+    if opening.progress.is_ended() {
+        Err(RestoreSnapshotError::Ended)
+    } else {
+        Ok(())
     }
 }
 
@@ -129,7 +131,7 @@ pub(super) fn clear_tables(tables: &dyn Tables) -> Result<(), TableError> {
     let all = super::TABLES.map(|table| (table, Range::all()));
     thin_out(tables, all)?;
     let mut rest = Batch::new();
-    for table in crate::node::recovery::TABLES {
+    for table in crate::recovery::TABLES {
         rest.delete_range(table, Range::all());
     }
     tables.commit(rest)

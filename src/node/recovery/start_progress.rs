@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::api::{self, Bootstrap, BootstrapStage};
-use crate::bootstrap::Stage;
-use crate::checkpoint::{Assembler, Tally};
-use crate::committee::Height;
-use crate::node::error::NodeError;
-use crate::node::http::metrics;
+use consortium_api::{self as api, Bootstrap, BootstrapStage};
+use consortium_bootstrap::Stage;
+use consortium_checkpoint::{Assembler, Tally};
+use consortium_committee::Height;
+
+use crate::error::NodeError;
+use crate::http::metrics;
 
 /// The length of a measuring window. The rate is averaged over the previous window and the elapsed
 /// part of the current one.
@@ -132,9 +133,10 @@ impl Progress {
 
     /// Fails with [`NodeError::Ended`] if the start has been cancelled.
     pub(crate) fn go_on(&self) -> Result<(), NodeError> {
-        match self.is_ended() {
-            true => Err(NodeError::Ended),
-            false => Ok(()),
+        if self.is_ended() {
+            Err(NodeError::Ended)
+        } else {
+            Ok(())
         }
     }
 
@@ -173,11 +175,12 @@ impl Progress {
         let Some((done, of)) = now.told.measure() else {
             return;
         };
-        match before == Some(of) {
-            true => now.pace.advance(at, done),
+        if before == Some(of) {
+            now.pace.advance(at, done)
+        } else {
             // The total has changed, so restart the measurement. Data that an earlier attempt left
             // on disk must not count towards the rate.
-            false => now.pace = Pace::at(at, done),
+            now.pace = Pace::at(at, done)
         }
     }
 

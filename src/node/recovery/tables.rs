@@ -6,22 +6,25 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use consortium_api::BootstrapStage;
+use consortium_blocks::{Parameters, codec};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_membership::register::{CONTINUED_KEYS, ROW_KEYS, Register, RowsError};
+use consortium_replica::Ledger;
+use consortium_replica::ledger::Memory;
+use consortium_storage::{
+    Direction, Position, Range, TableError, TableOptions, Tables, open_tables,
+};
+
 use super::application_entries::{ApplicationEntries, UNREAD};
 use super::remove_damaged_tables::make_way;
 use super::{Opening, Start};
-use crate::api::BootstrapStage;
-use crate::blocks::{Parameters, codec};
-use crate::committee::Height;
-use crate::consortium::Ledger;
-use crate::consortium::ledger::Memory;
-use crate::crypto::Digest;
-use crate::membership::register::{CONTINUED_KEYS, ROW_KEYS, Register, RowsError};
-use crate::node::error::NodeError;
-use crate::node::store::index;
-use crate::node::store::receipt_tiles;
-use crate::node::store::result_rows::{decode_results, expiry};
-use crate::node::store::table_writer::{Files, STANDING, Standing, remembered_from};
-use crate::storage::{Direction, Position, Range, TableError, TableOptions, Tables, open_tables};
+use crate::error::NodeError;
+use crate::store::index;
+use crate::store::receipt_tiles;
+use crate::store::result_rows::{decode_results, expiry};
+use crate::store::table_writer::{Files, STANDING, Standing, remembered_from};
 
 /// The names of all tables.
 pub(crate) const TABLES: [&str; 10] = [

@@ -7,15 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use consortium_blocks::codec;
+use consortium_committee::{Height, MemberId};
+use consortium_replica::gate::Say;
+use consortium_replica::{Message, Wanted};
 use serde::{Deserialize, Serialize};
 
 use super::Removal;
-use crate::blocks::codec;
-use crate::committee::{Height, MemberId};
-use crate::consortium::gate::Say;
-use crate::consortium::{Message, Wanted};
-use crate::node::messages::SYNC_REQUESTS_OF_ONE_MAX;
-use crate::node::replica::wakeup::Wakeup;
+use crate::messages::SYNC_REQUESTS_OF_ONE_MAX;
+use crate::replica::wakeup::Wakeup;
 
 /// The first bytes of a [`Frame`]. Other messages have their type number in this position, and no
 /// type has this number.

@@ -21,12 +21,11 @@ mod tests;
 
 use std::fmt;
 
+use consortium_blocks::evidence::FaultKind;
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::Digest;
+use consortium_membership::register::{Deed, Entry, Register, Say, Status};
 use serde::{Deserialize, Serialize};
-
-use crate::blocks::evidence::FaultKind;
-use crate::committee::{Height, MemberId};
-use crate::crypto::Digest;
-use crate::membership::register::{Deed, Entry, Register, Say, Status};
 
 /// When and why a membership ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

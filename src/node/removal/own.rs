@@ -16,13 +16,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
+use consortium_committee::{Height, MemberId, View};
+use consortium_membership::register::Register;
+use consortium_storage::{read_sealed, write_sealed};
 use serde::{Deserialize, Serialize};
 
 use super::Removal;
-use crate::blocks::codec::{self, ENCODED_BYTES_MAX};
-use crate::committee::{Height, MemberId, View};
-use crate::membership::register::Register;
-use crate::storage::{read_sealed, write_sealed};
 
 /// The file in the member's directory that records our own removal if we learned of it only from
 /// other members' messages.

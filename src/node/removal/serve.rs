@@ -5,12 +5,12 @@
 //! an ordinary block. In that case, a certificate follows within `seal_every` blocks.
 
 use bytes::Bytes;
+use consortium_committee::{Certificate, Height};
+use consortium_crypto::Digest;
+use consortium_replica::serve::{self, Archive};
+use consortium_replica::{Block, Message, Wanted};
 
-use crate::committee::{Certificate, Height};
-use crate::consortium::serve::{self, Archive};
-use crate::consortium::{Block, Message, Wanted};
-use crate::crypto::Digest;
-use crate::node::store::index::Index;
+use crate::store::index::Index;
 
 /// The stored chain, cut off after the last block that a removed member may read.
 pub(crate) struct Truncated<'a> {

@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use consortium_committee::ViewId;
+use consortium_machine::Time;
+use consortium_membership::register::{Motion, Operation};
+use consortium_replica::{Message, Wanted};
+
 use super::frames::{Frame, Mailbox};
 use super::own::OwnRemoval;
 use super::*;
-use crate::committee::ViewId;
-use crate::consortium::{Message, Wanted};
-use crate::machine::Time;
-use crate::membership::register::{Motion, Operation};
-use crate::node::Neighbours;
-use crate::node::messages::SYNC_REQUESTS_OF_ONE_MAX;
-use crate::node::peers::Peers;
-use crate::node::tests::register::{Members, id, key};
+use crate::Neighbours;
+use crate::messages::SYNC_REQUESTS_OF_ONE_MAX;
+use crate::peers::Peers;
+use crate::tests::register::{Members, id, key};
 
 const REMOVAL: Removal = Removal {
     height: Height(9),

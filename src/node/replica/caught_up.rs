@@ -4,13 +4,14 @@
 //! digest of a recent block. The member retries on a timer. It cannot wait for a new block before
 //! retrying, because an idle ledger produces no block until this transaction arrives.
 
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::PublicKey;
+use consortium_machine::{Span, Time};
+use consortium_membership::register::{Marks, Operation, Register, Status};
+
 use super::own_transaction::OwnTransaction;
-use crate::committee::{Height, MemberId};
-use crate::crypto::PublicKey;
-use crate::machine::{Span, Time};
-use crate::membership::register::{Marks, Operation, Register, Status};
-use crate::node::handle::Who;
-use crate::node::intake::verifier::SubmissionQueue;
+use crate::handle::Who;
+use crate::intake::verifier::SubmissionQueue;
 
 /// The log target, which operators' filters rely on.
 const LOG_TARGET: &str = "consortium::node::newcomer";

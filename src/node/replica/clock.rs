@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::machine::Time;
+use consortium_machine::Time;
 
 /// A clock that never goes backwards, and counts from the Unix epoch.
 #[derive(Clone, Copy, Debug)]

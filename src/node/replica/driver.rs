@@ -17,23 +17,23 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
+use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
+use consortium_membership::register::Register;
+use consortium_replica::hosted::Job;
+use consortium_replica::log_records::Name;
+use consortium_replica::{Command, Consortium, Event, Message, Timer};
+use consortium_storage::LogError;
 
 pub(crate) use self::overlay::OverlayPorts;
 use super::clock::Clock;
 use super::save_barrier::{Leaving, SaveBarrier};
 use super::timers::Timers;
 use super::wakeup::Wakeup;
-use crate::committee::MemberId;
-use crate::consortium::hosted::Job;
-use crate::consortium::log_records::Name;
-use crate::consortium::{Command, Consortium, Event, Message, Timer};
-use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
-use crate::membership::register::Register;
-use crate::node::messages::{
+use crate::messages::{
     ApplicationWork, CheckedGroup, InboxItem, Inputs, KeyWork, News, SyncRequest, ToReplica,
 };
-use crate::node::status::SharedStatus;
-use crate::storage::LogError;
+use crate::status::SharedStatus;
 
 /// The maximum number of inputs in one turn.
 const TURN_INPUTS_MAX: usize = 512;

@@ -7,12 +7,13 @@
 use std::sync::mpsc::{Receiver, SyncSender};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use consortium_application::{self as application, Application, Reader};
+use consortium_committee::Height;
+use consortium_replica::{Command, Execute, Execution, Outcome};
+
 use super::wakeup::WakingSender;
-use crate::application::{self, Application, Reader};
-use crate::committee::Height;
-use crate::consortium::{Command, Execute, Execution, Outcome};
-use crate::node::forgettable::Watch;
-use crate::node::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplica};
+use crate::forgettable::Watch;
+use crate::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplica};
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::executor";
@@ -143,10 +144,10 @@ mod tests {
     use std::sync::mpsc::sync_channel;
 
     use bytes::Bytes;
+    use consortium_application::kv::{Kv, Operation};
 
     use super::*;
-    use crate::application::kv::{Kv, Operation};
-    use crate::node::replica::wakeup::{self, Wakeup};
+    use crate::replica::wakeup::{self, Wakeup};
 
     fn put(height: u64) -> ApplicationWork {
         let (key, value) = (b"key", &height.to_be_bytes()[..]);

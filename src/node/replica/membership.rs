@@ -6,19 +6,20 @@
 
 use std::sync::Arc;
 
+use consortium_committee::MemberId;
+use consortium_machine::Time;
+use consortium_membership::register::Register;
+use consortium_net::{Lane, Net};
+use consortium_replica::{Consortium, Wanted};
+
 use super::caught_up::CaughtUpNotice;
-use crate::committee::MemberId;
-use crate::consortium::{Consortium, Wanted};
-use crate::machine::Time;
-use crate::membership::register::Register;
-use crate::net::{Lane, Net};
-use crate::node::messages::SyncRequest;
-use crate::node::peers::Peers;
-use crate::node::removal::frames::{Frame, Mailbox};
-use crate::node::removal::is_member;
-use crate::node::removal::own::OwnRemoval;
-use crate::node::status::SharedStatus;
-use crate::node::sync::request_queue::RequestSender;
+use crate::messages::SyncRequest;
+use crate::peers::Peers;
+use crate::removal::frames::{Frame, Mailbox};
+use crate::removal::is_member;
+use crate::removal::own::OwnRemoval;
+use crate::status::SharedStatus;
+use crate::sync::request_queue::RequestSender;
 
 /// The tasks that depend on the membership register: updating connections, handling removals and
 /// reporting that we have caught up.

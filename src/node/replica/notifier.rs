@@ -10,18 +10,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender};
 
+use consortium_blocks::Link;
+use consortium_committee::Height;
+use consortium_crypto::threshold;
+use consortium_replica::ledger::Effect;
+use consortium_replica::{Applied, Event};
+
 use super::driver::offer;
-use crate::blocks::Link;
-use crate::committee::Height;
-use crate::consortium::ledger::Effect;
-use crate::consortium::{Applied, Event};
-use crate::crypto::threshold;
-use crate::node::error::{self, NodeError, ReplayError};
-use crate::node::intake::pending_replies::PendingReplies;
-use crate::node::messages::{CheckpointWork, KeyWork, News, TableNote};
-use crate::node::status::SharedStatus;
-use crate::node::store::index::{Index, kept};
-use crate::node::sync::state_sync;
+use crate::error::{self, NodeError, ReplayError};
+use crate::intake::pending_replies::PendingReplies;
+use crate::messages::{CheckpointWork, KeyWork, News, TableNote};
+use crate::status::SharedStatus;
+use crate::store::index::{Index, kept};
+use crate::sync::state_sync;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::outlets";

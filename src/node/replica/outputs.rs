@@ -6,22 +6,22 @@ use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
+use consortium_machine::Time;
+use consortium_membership::register::Register;
+use consortium_net::{self as net, Net};
+use consortium_replica::hosted::Job;
+use consortium_replica::{Consortium, Lane, Message};
+use consortium_storage::GroupCommit;
 
 use super::driver::Ports;
 use super::membership::Membership;
 use super::wakeup::WakingSender;
-use crate::committee::MemberId;
-use crate::consortium::hosted::Job;
-use crate::consortium::{Consortium, Lane, Message};
-use crate::machine::Time;
-use crate::membership::register::Register;
-use crate::net::{self, Net};
-use crate::node::intake::verifier::Checks;
-use crate::node::messages::{ApplicationWork, BlockRequest, KeyWork, News, SyncRequest, ToReplica};
-use crate::node::sync::prefetched_blocks;
-use crate::node::sync::request_queue::RequestSender;
-use crate::node::sync::sync_server::SyncQueue;
-use crate::storage::GroupCommit;
+use crate::intake::verifier::Checks;
+use crate::messages::{ApplicationWork, BlockRequest, KeyWork, News, SyncRequest, ToReplica};
+use crate::sync::prefetched_blocks;
+use crate::sync::request_queue::RequestSender;
+use crate::sync::sync_server::SyncQueue;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::outlets";

@@ -4,18 +4,18 @@
 //! measured in blocks that this member has applied, so a member that is far behind does not flood
 //! the ledger with retries.
 
+use consortium_blocks::{SignedGroup, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::{Digest, SecretKey};
+use consortium_membership::register::Operation;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::blocks::{SignedGroup, Transaction};
-use crate::committee::Height;
-use crate::crypto::{Digest, SecretKey};
-use crate::membership::register::Operation;
-use crate::node::handle::Who;
-use crate::node::intake::pending_replies::{Promise, Refused, Settlement};
-use crate::node::intake::verifier::SubmissionQueue;
-use crate::node::keys;
-use crate::node::messages::Submission;
+use crate::handle::Who;
+use crate::intake::pending_replies::{Promise, Refused, Settlement};
+use crate::intake::verifier::SubmissionQueue;
+use crate::keys;
+use crate::messages::Submission;
 
 /// Submits this member's own transactions, with at most one attempt pending at a time.
 pub(crate) struct OwnTransaction {

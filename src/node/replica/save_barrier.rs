@@ -13,13 +13,12 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-
-use crate::committee::MemberId;
-use crate::consortium::log_records::{self, Name};
-use crate::consortium::{Answer, Event, Lane, Message, Record};
-use crate::crypto::Digest;
-use crate::machine::To;
-use crate::storage::Position;
+use consortium_committee::MemberId;
+use consortium_crypto::Digest;
+use consortium_machine::To;
+use consortium_replica::log_records::{self, Name};
+use consortium_replica::{Answer, Event, Lane, Message, Record};
+use consortium_storage::Position;
 
 /// The maximum number of groups of records that the log is writing at once. Further records are
 /// buffered.
@@ -127,9 +126,10 @@ impl SaveBarrier {
     /// have accumulated. This lets them share a sync with later records.
     pub(crate) fn take_group(&mut self, is_late: bool) -> Option<Group> {
         let is_due = self.is_awaited || is_late || self.gathered.len() >= GATHERED_MAX;
-        match is_due && self.has_room() {
-            true => self.take_last(),
-            false => None,
+        if is_due && self.has_room() {
+            self.take_last()
+        } else {
+            None
         }
     }
 

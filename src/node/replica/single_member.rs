@@ -11,21 +11,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_application::Application;
+use consortium_blocks::{Group, SignedGroup, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::SecretKey;
+use consortium_crypto::internal::vouch;
+use consortium_machine::{Input, Machine, Outbox, Output, Span, Time};
+use consortium_replica::{Applied, Command, Consortium, Event, Record, Timer, log_records};
+use consortium_storage::Log;
 
 use super::executor::execute;
-use crate::application::Application;
-use crate::blocks::{Group, SignedGroup, Transaction};
-use crate::committee::Height;
-use crate::consortium::{Applied, Command, Consortium, Event, Record, Timer, log_records};
-use crate::crypto::{SecretKey, Verified};
-use crate::machine::{Input, Machine, Outbox, Output, Span, Time};
-use crate::node::error::NodeError;
-use crate::node::member_files::MemberFiles;
-use crate::node::recovery::start_progress::Progress;
-use crate::node::start::Options;
-use crate::node::store::index::{Index, kept};
-use crate::node::store::table_writer::TableWriter;
-use crate::storage::Log;
+use crate::error::NodeError;
+use crate::member_files::MemberFiles;
+use crate::recovery::start_progress::Progress;
+use crate::start::Options;
+use crate::store::index::{Index, kept};
+use crate::store::table_writer::TableWriter;
 
 /// Each transaction expires this many blocks after it is submitted.
 const EXPIRY_BLOCKS: u64 = 5_000;
@@ -118,7 +119,7 @@ impl SingleMember {
             transactions,
         };
         self.now = self.now + PAUSE;
-        let submission = Verified::vouch((signed, group)); // We have just signed it.
+        let submission = vouch((signed, group)); // We have just signed it.
         self.handle(Input::Command(Command::Submit(submission)))?;
         for _ in 0..TIMERS_MAX {
             if self.height() > before {

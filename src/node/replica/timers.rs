@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::machine::{Span, Time};
+use consortium_machine::{Span, Time};
 
 /// The set of armed timers.
 #[derive(Debug)]

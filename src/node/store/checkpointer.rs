@@ -16,25 +16,26 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender};
 use std::time::{Duration, Instant};
 
+use consortium_application as application;
+use consortium_blocks::body::Checkpoint;
+use consortium_blocks::{Body, CheckpointRules, Header};
+use consortium_committee::{Height, Taken};
+use consortium_replica::Command;
+use consortium_replica::ledger::Base;
+use consortium_replica::snapshot::{CutError, Whole};
+use consortium_storage::PackError;
+
 use super::index::{Index, IndexError};
 use super::proofs::LookError;
 use super::snapshot_store::{Held, Proof, SnapshotStore, SnapshotStoreError};
 use super::view_chain;
-use crate::application;
-use crate::blocks::body::Checkpoint;
-use crate::blocks::{Body, CheckpointRules, Header};
-use crate::committee::{Height, Taken};
-use crate::consortium::Command;
-use crate::consortium::ledger::Base;
-use crate::consortium::snapshot::{CutError, Whole};
-use crate::node::config::Resources;
-use crate::node::error::NodeError;
-use crate::node::messages::{CheckpointWork, TableNote, ToReplica};
-use crate::node::replica::clock::Clock;
-use crate::node::replica::wakeup::WakingSender;
-use crate::node::status::{self, SharedStatus};
-use crate::node::sync::sync_server::SharedLeases;
-use crate::storage::PackError;
+use crate::config::Resources;
+use crate::error::NodeError;
+use crate::messages::{CheckpointWork, TableNote, ToReplica};
+use crate::replica::clock::Clock;
+use crate::replica::wakeup::WakingSender;
+use crate::status::{self, SharedStatus};
+use crate::sync::sync_server::SharedLeases;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::curator";
@@ -437,10 +438,11 @@ impl Checkpointer {
 
 #[cfg(test)]
 mod tests {
+    use consortium_blocks::Genesis;
+    use consortium_crypto::Digest;
+    use consortium_replica::Ledger;
+
     use super::*;
-    use crate::blocks::Genesis;
-    use crate::consortium::Ledger;
-    use crate::crypto::Digest;
 
     #[test]
     fn of_snapshots_that_wait_the_newest_is_taken_and_nothing_else_is_dropped() {

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::api::Retained;
-use crate::node::forgettable;
+use consortium_api::Retained;
+
+use crate::forgettable;
 
 /// The age at which a measurement is repeated.
 const AGE_MAX: Duration = Duration::from_secs(1);

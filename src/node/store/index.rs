@@ -10,6 +10,16 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use bytes::Bytes;
+use consortium_blocks::receipts::Receipt;
+use consortium_blocks::{Body, Step};
+use consortium_committee::{Certificate, Height};
+use consortium_crypto::{Digest, PublicKey};
+use consortium_replica::ledger::{ByPlace, remembered};
+use consortium_replica::serve::{self, Archive};
+use consortium_replica::{Applied, Block, Executed, Outcome, Record, Verdict, log_records};
+use consortium_storage::{
+    Direction, LogError, LogReader, Options as LogOptions, Position, Range, TableError, Tables,
+};
 use serde::{Deserialize, Serialize};
 
 use super::inline_results::InlineResults;
@@ -18,16 +28,6 @@ use super::receipt_log::ReceiptLog;
 use super::result_rows::decode_results;
 use super::snapshot_store::SnapshotStore;
 use super::view_chain::Trail;
-use crate::blocks::receipts::Receipt;
-use crate::blocks::{Body, Step};
-use crate::committee::{Certificate, Height};
-use crate::consortium::ledger::{ByPlace, remembered};
-use crate::consortium::serve::{self, Archive};
-use crate::consortium::{Applied, Block, Executed, Outcome, Record, Verdict, log_records};
-use crate::crypto::{Digest, PublicKey};
-use crate::storage::{
-    Direction, LogError, LogReader, Options as LogOptions, Position, Range, TableError, Tables,
-};
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::index";

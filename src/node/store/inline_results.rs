@@ -8,13 +8,14 @@
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_replica::Outcome;
+use consortium_storage::{Direction, Range, Tables};
+
 use super::index::{IndexError, RESULT_ROWS_AT_ONCE, RESULTS};
 use super::long_results::is_long;
 use super::result_rows::decode_results;
-use crate::committee::Height;
-use crate::consortium::Outcome;
-use crate::crypto::Digest;
-use crate::storage::{Direction, Range, Tables};
 
 /// The cache of row locations is cleared when it has more entries than this, which take a few
 /// megabytes.

@@ -16,12 +16,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_replica::{Applied, Executed, OUTCOME_BYTES_MAX, Outcome, Verdict};
+use consortium_storage::{Batch, Direction, Range, TableError, Tables};
 
 use super::index::LONG_RESULTS;
-use crate::committee::Height;
-use crate::consortium::{Applied, Executed, OUTCOME_BYTES_MAX, Outcome, Verdict};
-use crate::crypto::Digest;
-use crate::storage::{Batch, Direction, Range, TableError, Tables};
 
 const HEIGHT: u8 = b'h';
 const VALUE: u8 = b'v';
@@ -151,8 +151,9 @@ fn height_in(row: &[u8]) -> Option<Height> {
 
 #[cfg(test)]
 mod tests {
+    use consortium_storage::{TableOptions, open_tables};
+
     use super::*;
-    use crate::storage::{TableOptions, open_tables};
 
     #[test]
     fn a_result_is_stored_once_and_pruned_after_the_last_block_that_returned_it() {

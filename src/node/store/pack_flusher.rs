@@ -6,7 +6,7 @@
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::{Scope, ScopedJoinHandle};
 
-use crate::storage::{PackError, Packs};
+use consortium_storage::{PackError, Packs};
 
 /// The number of bytes that are stored between two background syncs.
 const SYNC_BYTES: u64 = 32 << 20;

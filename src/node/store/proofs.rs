@@ -3,16 +3,17 @@
 //! Each proof includes the reconfiguration blocks since genesis (the view chain), so it can be
 //! verified with only the genesis file. `blocks::proof` defines the formats and verifies them.
 
-use super::index::{Index, IndexError, Kept};
-use super::view_chain::{self, Opened};
-use crate::blocks::proof::{PROOF_STEPS_BYTES_MAX, StateProof, TransactionProof};
-use crate::blocks::{
+use consortium_blocks::proof::{PROOF_STEPS_BYTES_MAX, StateProof, TransactionProof};
+use consortium_blocks::{
     Batch, BatchRef, Bounds, Outcome, STEPS_MAX, SignedGroup, Step, Transaction, codec,
 };
-use crate::committee::{Height, ViewId};
-use crate::consortium::{Block, Executed};
-use crate::crypto::{Digest, PublicKey};
-use crate::node::status::Certified;
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::{Digest, PublicKey};
+use consortium_replica::{Block, Executed};
+
+use super::index::{Index, IndexError, Kept};
+use super::view_chain::{self, Opened};
+use crate::status::Certified;
 
 /// The reason why a proof or a block is unavailable.
 #[derive(Debug, thiserror::Error)]
@@ -148,12 +149,13 @@ fn steps(index: &Index, certified: &Certified) -> Result<Vec<Step>, LookError> {
     let opened = Opened::of(&certified.header);
     let most = (STEPS_MAX, PROOF_STEPS_BYTES_MAX);
     let steps = view_chain::steps(index, ViewId(1), opened, most)?;
-    match steps.len() as u64 == opened.view.0 {
-        true => Ok(steps),
-        false => Err(LookError::absent(
+    if steps.len() as u64 == opened.view.0 {
+        Ok(steps)
+    } else {
+        Err(LookError::absent(
             "a single proof file for so many views (use the certificate with GET /v1/views \
              instead)",
-        )),
+        ))
     }
 }
 

@@ -8,16 +8,17 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use consortium_blocks::receipts::{Frontier, GROUP_HEADERS_MAX, Nodes, ReceiptTree};
+use consortium_blocks::{Header, codec};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_replica::Applied;
+use consortium_storage::Tables;
+
 use super::index::{self, Index, IndexError, Kept};
 use super::proofs::LookError;
 use super::receipt_tiles::ReceiptTiles;
 use super::table_writer::{STANDING, Standing};
-use crate::blocks::receipts::{Frontier, GROUP_HEADERS_MAX, Nodes, ReceiptTree};
-use crate::blocks::{Header, codec};
-use crate::committee::Height;
-use crate::consortium::Applied;
-use crate::crypto::Digest;
-use crate::storage::Tables;
 
 /// The number of headers in memory, which is the most that one proof needs.
 const HEADERS_KEPT: usize = GROUP_HEADERS_MAX;

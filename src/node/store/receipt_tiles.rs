@@ -11,9 +11,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::blocks::receipts::{Nodes, node_hash};
-use crate::crypto::Digest;
-use crate::storage::{Batch, Direction, Range, TableError, Tables};
+use consortium_blocks::receipts::{Nodes, node_hash};
+use consortium_crypto::Digest;
+use consortium_storage::{Batch, Direction, Range, TableError, Tables};
 
 /// The table of tiles, which are rows of up to 256 hashes of the receipt log's Merkle tree.
 pub(crate) const TILES: &str = "tiles";

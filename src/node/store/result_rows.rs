@@ -10,14 +10,14 @@
 //! number, the operation's digest, and the fields that the flags do not imply.
 
 use bytes::Bytes;
+use consortium_blocks::receipts::outcome_digest;
+use consortium_blocks::{Outcome, codec};
+use consortium_committee::Height;
+use consortium_crypto::{Digest, PublicKey};
+use consortium_replica::Executed;
+use consortium_storage::Row;
 
 use super::index::{IndexError, Kept, damaged};
-use crate::blocks::receipts::outcome_digest;
-use crate::blocks::{Outcome, codec};
-use crate::committee::Height;
-use crate::consortium::Executed;
-use crate::crypto::{Digest, PublicKey};
-use crate::storage::Row;
 
 /// The maximum size of a row. A block with more results uses several rows. The size is estimated
 /// with the old, less compact encoding, so real rows are smaller.
@@ -118,9 +118,10 @@ fn put(height: Height, before: &Kept, one: &Kept, row: &mut Vec<u8>) {
     row.extend_from_slice(&one.client_sequence.to_le_bytes());
     let (now, last) = (&one.executed, &before.executed);
     row.extend_from_slice(now.operation.as_bytes());
-    match one.client == before.client {
-        true => same |= CLIENT,
-        false => row.extend_from_slice(one.client.as_bytes()),
+    if one.client == before.client {
+        same |= CLIENT
+    } else {
+        row.extend_from_slice(one.client.as_bytes())
     }
     if is_next(now, last, height) {
         same |= NEXT;
@@ -138,9 +139,10 @@ fn put(height: Height, before: &Kept, one: &Kept, row: &mut Vec<u8>) {
             row.extend_from_slice(&index.to_le_bytes());
         }
     }
-    match now.expiry == last.expiry {
-        true => same |= EXPIRY,
-        false => row.extend_from_slice(&now.expiry.0.to_le_bytes()),
+    if now.expiry == last.expiry {
+        same |= EXPIRY
+    } else {
+        row.extend_from_slice(&now.expiry.0.to_le_bytes())
     }
     let Outcome { code, bytes } = &now.outcome;
     if now.outcome == last.outcome && now.outcome_digest == last.outcome_digest {
@@ -150,9 +152,10 @@ fn put(height: Height, before: &Kept, one: &Kept, row: &mut Vec<u8>) {
         row.extend_from_slice(&code.to_le_bytes());
         row.extend_from_slice(&length.to_le_bytes());
         row.extend_from_slice(bytes);
-        match now.outcome_digest == outcome_digest(*code, bytes) {
-            true => same |= WHOLE,
-            false => row.extend_from_slice(now.outcome_digest.as_bytes()),
+        if now.outcome_digest == outcome_digest(*code, bytes) {
+            same |= WHOLE
+        } else {
+            row.extend_from_slice(now.outcome_digest.as_bytes())
         }
     }
     row[at] = same;
@@ -212,35 +215,39 @@ fn take(height: &Height, before: &Kept, rest: &mut &[u8]) -> Option<Kept> {
     let is_same = |what: u8| same & what != 0;
     let client_sequence = number(rest)?;
     let operation = Digest(bytes(rest)?);
-    let client = match is_same(CLIENT) {
-        true => before.client,
-        false => PublicKey(Digest(bytes(rest)?)),
+    let client = if is_same(CLIENT) {
+        before.client
+    } else {
+        PublicKey(Digest(bytes(rest)?))
     };
     let last = &before.executed;
-    let (sequence, height, index) = match is_same(NEXT) {
-        true => (
+    let (sequence, height, index) = if is_same(NEXT) {
+        (
             last.sequence.checked_add(1)?,
             *height,
             last.index.checked_add(1)?,
-        ),
-        false => (
+        )
+    } else {
+        (
             number(rest)?,
             Height(number(rest)?),
             u32::from_le_bytes(bytes(rest)?),
-        ),
+        )
     };
     let place = match (is_same(PLACED), is_same(GROUP)) {
         (false, _) => None,
         (true, true) => Some(next_in_group(before.place?)?),
         (true, false) => Some((Digest(bytes(rest)?), u32::from_le_bytes(bytes(rest)?))),
     };
-    let expiry = match is_same(EXPIRY) {
-        true => last.expiry,
-        false => Height(number(rest)?),
+    let expiry = if is_same(EXPIRY) {
+        last.expiry
+    } else {
+        Height(number(rest)?)
     };
-    let (outcome, outcome_digest) = match is_same(OUTCOME) {
-        true => (last.outcome.clone(), last.outcome_digest),
-        false => take_outcome(is_same(WHOLE), rest)?,
+    let (outcome, outcome_digest) = if is_same(OUTCOME) {
+        (last.outcome.clone(), last.outcome_digest)
+    } else {
+        take_outcome(is_same(WHOLE), rest)?
     };
     Some(Kept {
         client,
@@ -264,9 +271,10 @@ fn take_outcome(is_whole: bool, rest: &mut &[u8]) -> Option<(Outcome, Digest)> {
     let length = u32::from_le_bytes(bytes(rest)?);
     let (now, later) = rest.split_at_checked(length as usize)?;
     *rest = later;
-    let digest = match is_whole {
-        true => outcome_digest(code, now),
-        false => Digest(bytes(rest)?),
+    let digest = if is_whole {
+        outcome_digest(code, now)
+    } else {
+        Digest(bytes(rest)?)
     };
     let bytes = Bytes::copy_from_slice(now);
     Some((Outcome { code, bytes }, digest))

@@ -12,8 +12,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-
-use crate::application::{Store, Stored};
+use consortium_application::{Store, Stored};
 
 /// Space is allocated in whole pages, so that a write never has to read a page first.
 const UNIT: usize = 4096;
@@ -90,11 +89,12 @@ impl Stored for Slot {
     fn read(&self) -> io::Result<Bytes> {
         let mut bytes = vec![0; self.length as usize];
         self.shared.file.read_exact_at(&mut bytes, self.offset)?;
-        match crc32c::crc32c(&bytes) == self.checksum {
-            true => Ok(bytes.into()),
-            false => Err(io::Error::other(
+        if crc32c::crc32c(&bytes) == self.checksum {
+            Ok(bytes.into())
+        } else {
+            Err(io::Error::other(
                 "data read from the scratch file does not match its checksum",
-            )),
+            ))
         }
     }
 }

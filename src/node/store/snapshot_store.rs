@@ -20,20 +20,20 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use consortium_application::{Application, RestoreError};
+use consortium_blocks::body::Checkpoint;
+use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
+use consortium_blocks::{Header, Step};
+use consortium_checkpoint::{LEAF_BYTES, Leaf, Manifest, Section};
+use consortium_committee::{Certificate, Height, Taken, ViewId};
+use consortium_crypto::Digest;
+use consortium_replica::Executed;
+use consortium_replica::ledger::Name;
+use consortium_replica::snapshot::{Content, CutError, Reader, Whole};
+use consortium_storage::{PackError, Packs, SealedError, read_sealed, write_sealed};
 use serde::{Deserialize, Serialize};
 
 use super::disk_usage::DiskUsage;
-use crate::application::{Application, RestoreError};
-use crate::blocks::body::Checkpoint;
-use crate::blocks::codec::{self, ENCODED_BYTES_MAX};
-use crate::blocks::{Header, Step};
-use crate::checkpoint::{LEAF_BYTES, Leaf, Manifest, Section};
-use crate::committee::{Certificate, Height, Taken, ViewId};
-use crate::consortium::Executed;
-use crate::consortium::ledger::Name;
-use crate::consortium::snapshot::{Content, CutError, Reader, Whole};
-use crate::crypto::Digest;
-use crate::storage::{PackError, Packs, SealedError, read_sealed, write_sealed};
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::shelf";
@@ -130,7 +130,7 @@ pub(crate) enum UnreadableError {
     },
     /// The ledger's segments are invalid.
     #[error(transparent)]
-    Ledger(#[from] crate::consortium::snapshot::ReadError),
+    Ledger(#[from] consortium_replica::snapshot::ReadError),
     /// The application rejected its segments.
     #[error(transparent)]
     Application(#[from] RestoreError),
@@ -238,9 +238,10 @@ impl SnapshotStore {
         let path = self.snapshots.join(&name);
         let proof: Proof = codec::decode(&bytes, ENCODED_BYTES_MAX)
             .map_err(|error| wrong(&path, &error.to_string()))?;
-        match proof.body.taken() == *taken {
-            true => Ok(Some(proof)),
-            false => Err(wrong(&path, "the proof belongs to a different snapshot")),
+        if proof.body.taken() == *taken {
+            Ok(Some(proof))
+        } else {
+            Err(wrong(&path, "the proof belongs to a different snapshot"))
         }
     }
 
@@ -416,9 +417,10 @@ impl SnapshotStore {
         let height = held.taken.height;
         let leaves = held.manifest.leaves();
         let read = |index: usize, leaf: &Leaf| {
-            let segment = match go_on(leaf.bytes.into()) {
-                true => self.segment(leaf),
-                false => Err("the restore was cancelled".into()),
+            let segment = if go_on(leaf.bytes.into()) {
+                self.segment(leaf)
+            } else {
+                Err("the restore was cancelled".into())
             };
             segment.map_err(|what| UnreadableError::Segment {
                 height,

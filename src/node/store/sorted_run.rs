@@ -13,10 +13,10 @@ use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 
+use consortium_storage::{Batch, Direction, Range, Row, TableError, Tables};
 use serde::{Deserialize, Serialize};
 
 use super::index::{RUNS, STATE};
-use crate::storage::{Batch, Direction, Range, Row, TableError, Tables};
 
 /// The size of a row. Together with its key and the engine's overhead, it fits into 64 KiB, because
 /// redb rounds each allocation up to a power of two.
@@ -264,12 +264,13 @@ impl Reader {
     fn reach(&mut self, count: usize, tables: &dyn Tables) -> Result<bool, TableError> {
         while self.bytes.len() - self.at < count {
             let Some(more) = self.source.read(tables)? else {
-                return match self.bytes.len() == self.at {
-                    true => Ok(false),
-                    false => Err(damaged(
+                return if self.bytes.len() == self.at {
+                    Ok(false)
+                } else {
+                    Err(damaged(
                         self.source.number(),
                         "its data ends in the middle of an entry",
-                    )),
+                    ))
                 };
             };
             if self.at == self.bytes.len() {

@@ -8,14 +8,14 @@
 //! interrupted merge changes nothing, and its rows are deleted later. A large merge is postponed
 //! until the disk has enough free space.
 
+use consortium_application::Change;
+use consortium_blocks::codec;
+use consortium_storage::{Batch, Direction, Range, TableError, Tables};
 use serde::{Deserialize, Serialize};
 
 use super::index::{META, RUNS, STATE};
 use super::sorted_run::{Merged, Run, RunWriter, Source, old_rows, row_key, run_key};
 use super::table_writer::STANDING;
-use crate::application::Change;
-use crate::blocks::codec;
-use crate::storage::{Batch, Direction, Range, TableError, Tables};
 
 /// The key of the row in [`META`] that lists the live runs.
 pub(crate) const NAMED: &[u8] = b"runs";
@@ -78,12 +78,13 @@ impl Named {
             // The list of sorted runs is missing. It is always written before any run, so the
             // database is damaged if it contains a run.
             let runs = tables.scan(RUNS, &Range::all(), Direction::Forward, 1)?;
-            return match runs.is_empty() {
-                true => Ok(Self {
+            return if runs.is_empty() {
+                Ok(Self {
                     rows: true,
                     ..Self::default()
-                }),
-                false => Err(damaged("it is missing".into())),
+                })
+            } else {
+                Err(damaged("it is missing".into()))
             };
         };
         let named = codec::decode(&row, codec::ENCODED_BYTES_MAX);
@@ -320,9 +321,10 @@ impl StateRuns {
     ) -> Result<(), TableError> {
         let bytes = self.named.bytes(self.rows_bytes);
         let gaps = self.named.most_bytes.saturating_sub(bytes);
-        let room = match self.is_full(tables)? {
-            true => 0,
-            false => tables.room(gaps)?.saturating_sub(self.room_left_bytes),
+        let room = if self.is_full(tables)? {
+            0
+        } else {
+            tables.room(gaps)?.saturating_sub(self.room_left_bytes)
         };
         let due = self.due(room);
         let lacks_room = due != Some(wanted);

@@ -12,6 +12,16 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use consortium_application as application;
+use consortium_blocks::receipts::ReceiptTree;
+use consortium_blocks::{BatchRef, Body, Header, Link};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_membership::register::Register;
+use consortium_replica::Applied;
+use consortium_replica::ledger::{Parts, Snapshots, Views};
+use consortium_replica::log_records::Name;
+use consortium_storage::{Batch, Direction, Position, Range, TableError, Tables};
 use serde::{Deserialize, Serialize};
 
 use super::index::{
@@ -22,16 +32,6 @@ use super::receipt_tiles::{ReceiptTiles, TILES};
 use super::result_rows::result_rows;
 use super::state_runs::StateRuns;
 use super::write_behind::Pruning;
-use crate::application;
-use crate::blocks::receipts::ReceiptTree;
-use crate::blocks::{BatchRef, Body, Header, Link};
-use crate::committee::Height;
-use crate::consortium::Applied;
-use crate::consortium::ledger::{Parts, Snapshots, Views};
-use crate::consortium::log_records::Name;
-use crate::crypto::Digest;
-use crate::membership::register::Register;
-use crate::storage::{Batch, Direction, Position, Range, TableError, Tables};
 
 /// The number of buffered changes that forces a commit.
 const PENDING_MAX: usize = 100_000;
@@ -401,7 +401,7 @@ impl TableWriter {
 
     fn standing(&self, saved: Position) -> Vec<u8> {
         let open = self.open.iter();
-        crate::blocks::codec::encode(&Standing {
+        consortium_blocks::codec::encode(&Standing {
             parts: self.parts.clone(),
             saved: (saved.file, saved.offset),
             open: open

@@ -7,14 +7,15 @@
 
 use std::sync::{Mutex, PoisonError};
 
+use consortium_blocks::body::Reconfiguration;
+use consortium_blocks::{Body, Header, Step};
+use consortium_committee::{Height, MemberId, ViewId};
+use consortium_crypto::Digest;
+use consortium_replica::Block;
+
 use super::index::{Index, IndexError};
 use super::proofs::LookError;
-use crate::blocks::body::Reconfiguration;
-use crate::blocks::{Body, Header, Step};
-use crate::committee::{Height, MemberId, ViewId};
-use crate::consortium::Block;
-use crate::crypto::Digest;
-use crate::node::status::Certified;
+use crate::status::Certified;
 
 /// The cached heights of the blocks that started views 1, 2 and so on.
 #[derive(Debug, Default)]

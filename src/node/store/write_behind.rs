@@ -18,14 +18,15 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_replica::Command;
+use consortium_storage::TableError;
+
 use super::table_writer::TableWriter;
-use crate::committee::Height;
-use crate::consortium::Command;
-use crate::crypto::Digest;
-use crate::node::messages::{TABLE_NOTES_MAX, TableNote, ToReplica};
-use crate::node::replica::wakeup::WakingSender;
-use crate::node::status::SharedStatus;
-use crate::storage::TableError;
+use crate::messages::{TABLE_NOTES_MAX, TableNote, ToReplica};
+use crate::replica::wakeup::WakingSender;
+use crate::status::SharedStatus;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::scribe";

@@ -14,10 +14,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::committee::{Height, MemberId, View, ViewId};
-use crate::consortium::{Command, Consortium, Heard};
-use crate::fsm;
-use crate::machine::Input;
+use consortium_committee::{Height, MemberId, View, ViewId};
+use consortium_fsm as fsm;
+use consortium_machine::Input;
+use consortium_replica::{Command, Consortium, Heard};
 
 /// How long we may lack a block that we have heard of before we stop serving reads.
 const GRACE: Duration = Duration::from_secs(1);

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::{Genesis, Header, Step};
+use consortium_bootstrap::snapshot_source as answers;
+use consortium_checkpoint::{Assembler, Holding, Page};
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::Digest;
 
 use super::sync_server::page_of;
-use crate::blocks::{Genesis, Header, Step};
-use crate::bootstrap::snapshot_source as answers;
-use crate::checkpoint::{Assembler, Holding, Page};
-use crate::committee::{Height, ViewId};
-use crate::crypto::Digest;
-use crate::node::store::snapshot_store::{Held as Snapshot, SnapshotStore};
+use crate::store::snapshot_store::{Held as Snapshot, SnapshotStore};
 
 /// The data that a member can serve while it is bootstrapping.
 pub(crate) struct PartialSnapshot<'a> {
@@ -66,7 +66,7 @@ impl answers::SnapshotSource for PartialSnapshot<'_> {
         None
     }
 
-    fn checkpoint(&self, height: Height) -> Option<(Header, crate::blocks::body::Checkpoint)> {
+    fn checkpoint(&self, height: Height) -> Option<(Header, consortium_blocks::body::Checkpoint)> {
         let proofs = self
             .snapshot_store
             .held()

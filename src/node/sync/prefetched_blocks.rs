@@ -9,14 +9,15 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError};
 use std::time::Duration;
 
-use crate::committee::MemberId;
-use crate::consortium::{Message, PrefetchedBlocks};
-use crate::net::Net;
-use crate::node::intake::verifier::Checks;
-use crate::node::messages::{BlockRequest, InboxItem};
-use crate::node::replica::outputs::send;
-use crate::node::replica::wakeup::WakingSender;
-use crate::node::status::SharedStatus;
+use consortium_committee::MemberId;
+use consortium_net::Net;
+use consortium_replica::{Message, PrefetchedBlocks};
+
+use crate::intake::verifier::Checks;
+use crate::messages::{BlockRequest, InboxItem};
+use crate::replica::outputs::send;
+use crate::replica::wakeup::WakingSender;
+use crate::status::SharedStatus;
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::deferred";

@@ -16,8 +16,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::committee::MemberId;
-use crate::node::messages::{SYNC_REQUESTS_MAX, SYNC_REQUESTS_OF_ONE_MAX, SyncRequest};
+use consortium_committee::MemberId;
+
+use crate::messages::{SYNC_REQUESTS_MAX, SYNC_REQUESTS_OF_ONE_MAX, SyncRequest};
 
 /// The numbers of queued requests, per member and in total.
 #[derive(Clone, Debug, Default)]
@@ -181,12 +182,13 @@ impl RequestQueue {
 
 #[cfg(test)]
 mod tests {
+    use consortium_bootstrap::Ask;
+    use consortium_checkpoint::assembler::ASKS_MAX;
+    use consortium_committee::{Height, ViewId};
+    use consortium_crypto::Digest;
+    use consortium_replica::Wanted;
+
     use super::*;
-    use crate::bootstrap::Ask;
-    use crate::checkpoint::assembler::ASKS_MAX;
-    use crate::committee::{Height, ViewId};
-    use crate::consortium::Wanted;
-    use crate::crypto::Digest;
 
     fn member(n: u8) -> MemberId {
         MemberId(Digest([n; 32]))
@@ -265,9 +267,12 @@ mod tests {
             request_sender.offer(member(1), request(height));
         }
         request_sender.offer(member(2), request(100));
-        let other = request_queue.next(|who| match who == member(1) {
-            true => Err(Duration::from_secs(3_600)),
-            false => Ok(()),
+        let other = request_queue.next(|who| {
+            if who == member(1) {
+                Err(Duration::from_secs(3_600))
+            } else {
+                Ok(())
+            }
         });
         assert_eq!(other.expect("it may").0, member(2));
         request_sender.offer(member(1), request(200));

@@ -24,34 +24,35 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
+use consortium_blocks::{Genesis, Header, Link, Step};
+use consortium_bootstrap::{
+    Ask, Assembled, Bootstrap, Command, Contact, Event, Fresh, HeldError, Message, Options, Pin,
+    Quota, Record, Target, Timer, snapshot_source as answers,
+};
+use consortium_committee::{Certificate, Height, MemberId, ViewId};
+use consortium_crypto::{PublicKey, SecretKey, Verifier};
+use consortium_machine::{Input, Machine, Outbox, Output, Time, To};
+use consortium_membership::Notice;
+use consortium_net::{self as net, Inbound, Net};
+use consortium_replica::newcomer_overlay::{self, NewcomerOverlay};
+use consortium_replica::{Message as Frame, PrefetchedBlocks};
+use consortium_storage::write_sealed;
+
 use self::files::{ANCHOR, TARGET, WANTED, forget_from, forget_target, held, page_name};
 pub(crate) use self::files::{FOLDER, anchor, forget_anchor, want, wanted};
 use super::partial_snapshot::PartialSnapshot;
 use super::sync_server::quota;
-use crate::blocks::codec::{self, ENCODED_BYTES_MAX};
-use crate::blocks::{Genesis, Header, Link, Step};
-use crate::bootstrap::{
-    Ask, Assembled, Bootstrap, Command, Contact, Event, Fresh, HeldError, Message, Options, Pin,
-    Quota, Record, Target, Timer, snapshot_source as answers,
-};
-use crate::committee::{Certificate, Height, MemberId, ViewId};
-use crate::consortium::newcomer_overlay::{self, NewcomerOverlay};
-use crate::consortium::{Message as Frame, PrefetchedBlocks};
-use crate::crypto::{PublicKey, SecretKey, Verifier};
-use crate::machine::{Input, Machine, Outbox, Output, Time, To};
-use crate::membership::Notice;
-use crate::net::{self, Inbound, Net};
-use crate::node::config::{Neighbours, Resources};
-use crate::node::error::{NodeError, RootError};
-use crate::node::overlay::Prepared;
-use crate::node::recovery::start_progress::Progress;
-use crate::node::removal::frames::Frame as RemovalFrame;
-use crate::node::replica::clock::Clock;
-use crate::node::replica::outputs::send;
-use crate::node::replica::timers::Timers;
-use crate::node::store::pack_flusher::PackFlusher;
-use crate::node::store::snapshot_store::{Proof, SnapshotStore};
-use crate::storage::write_sealed;
+use crate::config::{Neighbours, Resources};
+use crate::error::{NodeError, RootError};
+use crate::overlay::Prepared;
+use crate::recovery::start_progress::Progress;
+use crate::removal::frames::Frame as RemovalFrame;
+use crate::replica::clock::Clock;
+use crate::replica::outputs::send;
+use crate::replica::timers::Timers;
+use crate::store::pack_flusher::PackFlusher;
+use crate::store::snapshot_store::{Proof, SnapshotStore};
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::bootstrap";

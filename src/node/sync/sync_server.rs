@@ -9,27 +9,27 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_blocks::body::Checkpoint;
+use consortium_blocks::{Body, Genesis, Header};
+use consortium_bootstrap::{Ask, Leases, Message, Quota, QuotaOptions, snapshot_source};
+use consortium_checkpoint::{Holding, Manifest, Page};
+use consortium_committee::{Height, MemberId, Taken, ViewId};
+use consortium_crypto::Digest;
+use consortium_machine::Time;
+use consortium_net::Net;
+use consortium_replica::{Message as Frame, Standing, Wanted, serve};
 
 use super::request_queue::RequestQueue;
-use crate::blocks::body::Checkpoint;
-use crate::blocks::{Body, Genesis, Header};
-use crate::bootstrap::{Ask, Leases, Message, Quota, QuotaOptions, snapshot_source};
-use crate::checkpoint::{Holding, Manifest, Page};
-use crate::committee::{Height, MemberId, Taken, ViewId};
-use crate::consortium::{Message as Frame, Standing, Wanted, serve};
-use crate::crypto::Digest;
-use crate::machine::Time;
-use crate::net::Net;
-use crate::node::config::Resources;
-use crate::node::messages::SyncRequest;
-use crate::node::removal::frames::Mailbox;
-use crate::node::removal::serve::Truncated;
-use crate::node::replica::clock::Clock;
-use crate::node::replica::outputs::{lane, send};
-use crate::node::status::SharedStatus;
-use crate::node::store::index::Index;
-use crate::node::store::snapshot_store::Held;
-use crate::node::store::view_chain::{self, Opened};
+use crate::config::Resources;
+use crate::messages::SyncRequest;
+use crate::removal::frames::Mailbox;
+use crate::removal::serve::Truncated;
+use crate::replica::clock::Clock;
+use crate::replica::outputs::{lane, send};
+use crate::status::SharedStatus;
+use crate::store::index::Index;
+use crate::store::snapshot_store::Held;
+use crate::store::view_chain::{self, Opened};
 
 /// The leases, which keep a snapshot from being deleted while a joining member downloads it. The
 /// sync servers grant them, and the checkpointer respects them.

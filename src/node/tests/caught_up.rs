@@ -2,14 +2,15 @@
 
 use std::sync::mpsc::{Receiver, sync_channel};
 
+use consortium_machine::Time;
+use consortium_membership::register::Operation;
+
 use super::register::{Members, id, key};
-use crate::machine::Time;
-use crate::membership::register::Operation;
-use crate::node::Refused;
-use crate::node::handle::Who;
-use crate::node::intake::verifier::SubmissionQueue;
-use crate::node::messages::Submission;
-use crate::node::replica::caught_up::CaughtUpNotice;
+use crate::Refused;
+use crate::handle::Who;
+use crate::intake::verifier::SubmissionQueue;
+use crate::messages::Submission;
+use crate::replica::caught_up::CaughtUpNotice;
 
 /// Member 3, which has asked for a seat with consensus key 21.
 struct Rejoining {

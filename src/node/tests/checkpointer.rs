@@ -9,22 +9,23 @@ use std::sync::Arc;
 use std::sync::mpsc::sync_channel;
 use std::thread;
 
-use crate::blocks::Body;
-use crate::blocks::body::Checkpoint;
-use crate::checkpoint::{Leaf, Manifest, Section};
-use crate::committee::{Certificate, Height, MemberId, Seat, Taken};
-use crate::consortium::{Ledger, Record};
-use crate::crypto::{Digest, Signature};
-use crate::node::error::NodeError;
-use crate::node::http::view_health::tests::overview;
-use crate::node::messages::{CheckpointWork, TableNote};
-use crate::node::replica::clock::Clock;
-use crate::node::replica::wakeup;
-use crate::node::status::{Certified, SharedStatus, Tip};
-use crate::node::store::checkpointer::{Checkpointer, Retention, fits_checkpoints};
-use crate::node::store::index::Index;
-use crate::node::sync::sync_server::SharedLeases;
-use crate::node::verify::tests::world::{World, block_at, block_mut};
+use consortium_blocks::Body;
+use consortium_blocks::body::Checkpoint;
+use consortium_checkpoint::{Leaf, Manifest, Section};
+use consortium_committee::{Certificate, Height, MemberId, Seat, Taken};
+use consortium_crypto::{Digest, Signature};
+use consortium_replica::{Ledger, Record};
+
+use crate::error::NodeError;
+use crate::http::view_health::tests::overview;
+use crate::messages::{CheckpointWork, TableNote};
+use crate::replica::clock::Clock;
+use crate::replica::wakeup;
+use crate::status::{Certified, SharedStatus, Tip};
+use crate::store::checkpointer::{Checkpointer, Retention, fits_checkpoints};
+use crate::store::index::Index;
+use crate::sync::sync_server::SharedLeases;
+use crate::testing::{World, block_at, block_mut};
 
 /// Blocks from one checkpoint block to the next; each names the snapshot of two blocks before.
 const PERIOD: u64 = 8;

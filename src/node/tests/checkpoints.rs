@@ -6,29 +6,29 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
 
+use consortium_api::{self as api, Host, Refusal};
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{
+    CheckpointRules, Header, Link, Parameters, SignedGroup, Transaction, ViewRules, codec,
+};
+use consortium_committee::{Height, Taken};
+use consortium_crypto::{Digest, Verifier};
+use consortium_membership::register;
+use consortium_replica::Change;
+use consortium_storage::{Direction, Range, TableOptions, open_tables, write_sealed};
 use futures_util::StreamExt;
 
 use super::cluster::{
     PATIENCE, admitted, client, executed, prepare_as, put_bytes, start, start_in, verified_in,
 };
-use crate::api::{self, Host, Refusal};
-use crate::blocks::proof::Proof;
-use crate::blocks::{
-    CheckpointRules, Header, Link, Parameters, SignedGroup, Transaction, ViewRules, codec,
-};
-use crate::committee::{Height, Taken};
-use crate::consortium::Change;
-use crate::crypto::{Digest, Verifier};
-use crate::membership::register;
-use crate::node::config::CONFIG_FILE;
-use crate::node::init::{member_dir, observer_dir};
-use crate::node::recovery::TABLES;
-use crate::node::store::receipt_tiles;
-use crate::node::store::snapshot_store::SnapshotStore;
-use crate::node::{
+use crate::config::CONFIG_FILE;
+use crate::init::{member_dir, observer_dir};
+use crate::recovery::TABLES;
+use crate::store::receipt_tiles;
+use crate::store::snapshot_store::SnapshotStore;
+use crate::{
     Config, Handle, Node, Promise, SnapshotsVerdict, VerifyDir, read_genesis, verify_snapshots,
 };
-use crate::storage::{Direction, Range, TableOptions, open_tables, write_sealed};
 
 /// A value of this size fills log files soon.
 const VALUE: usize = 100 << 10;

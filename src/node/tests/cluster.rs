@@ -6,20 +6,20 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use consortium_api::{self as api, Host, Page, Wait};
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{Parameters, SignedGroup, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::{Digest, SecretKey, Verifier};
+use consortium_replica::{Denied, Verdict};
 use futures_util::StreamExt;
 
-use crate::api::{self, Host, Page, Wait};
-use crate::blocks::proof::Proof;
-use crate::blocks::{Parameters, SignedGroup, Transaction};
-use crate::committee::Height;
-use crate::consortium::{Denied, Verdict};
-use crate::crypto::{Digest, SecretKey, Verifier};
-use crate::node::init::{self, Cluster};
-use crate::node::{
+use crate::init::{self, Cluster};
+use crate::{
     Config, Handle, Node, NodeError, Options, Promise, Refused, Resources, Settled, Settlement,
     Unusable,
 };
-use crate::node::{Verdict as Verified, VerifyDir, read_genesis, verify_dir};
+use crate::{Verdict as Verified, VerifyDir, read_genesis, verify_dir};
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -93,7 +93,7 @@ pub(super) fn client() -> SecretKey {
 }
 
 fn group(chain: &Digest, sequence: u64, value: &[u8]) -> SignedGroup {
-    let operation = crate::application::kv::Operation::Put { key: b"key", value };
+    let operation = consortium_application::kv::Operation::Put { key: b"key", value };
     let transaction = Transaction {
         sequence,
         expiry: Height(1_000),
@@ -128,7 +128,7 @@ pub(super) async fn admitted(handle: &Handle, group: SignedGroup, promise: Promi
     }
 }
 
-pub(super) fn executed(settlement: &Settlement) -> &crate::consortium::Executed {
+pub(super) fn executed(settlement: &Settlement) -> &consortium_replica::Executed {
     match &settlement.transactions[..] {
         [(_, Settled::Answered(Verdict::Executed(e) | Verdict::Repeated(e), _))] => e,
         other => panic!("not executed: {other:?}"),

@@ -3,6 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use consortium_api::Host;
+use consortium_blocks::Parameters;
+use consortium_committee::Height;
+use consortium_storage::remade_tables;
 use futures_util::StreamExt;
 use redb::{Database, ReadableTable, TableDefinition};
 
@@ -10,13 +14,9 @@ use super::checkpoints::{fill, parameters};
 use super::cluster::{
     PATIENCE, copy_all, free_socket, prepare_as, put, start, start_in, verified_in,
 };
-use crate::api::Host;
-use crate::blocks::Parameters;
-use crate::committee::Height;
-use crate::node::init::member_dir;
-use crate::node::store::index;
-use crate::node::{Node, Options, Promise, recovery, run};
-use crate::storage::remade_tables;
+use crate::init::member_dir;
+use crate::store::index;
+use crate::{Node, Options, Promise, recovery, run};
 
 /// Transactions of each ledger here.
 const COUNT: usize = 12;
@@ -52,7 +52,7 @@ fn file(dir: &Path) -> PathBuf {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn tables_with_a_changed_byte_are_made_anew_and_nothing_is_missing() {
     let engines = ["redb", "sled"].into_iter();
-    for engine in engines.filter(|engine| crate::storage::engines().contains(engine)) {
+    for engine in engines.filter(|engine| consortium_storage::engines().contains(engine)) {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let socket = prepare_as(folder.path(), (1, 0), Parameters::default())
             .0

@@ -5,11 +5,12 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::blocks::Founder;
-use crate::committee::ViewId;
-use crate::crypto::{Digest, SecretKey, Verifier};
-use crate::node::config::{Config, ConfigError};
-use crate::node::keys::{self, KeyError};
+use consortium_blocks::Founder;
+use consortium_committee::ViewId;
+use consortium_crypto::{Digest, SecretKey, Verifier};
+
+use crate::config::{Config, ConfigError};
+use crate::keys::{self, KeyError};
 
 fn folder() -> (tempfile::TempDir, std::path::PathBuf) {
     let folder = tempfile::tempdir().expect("a temporary folder");

@@ -2,15 +2,16 @@
 
 use std::fs;
 
+use consortium_api::Host;
+use consortium_committee::{Height, Taken};
+use consortium_crypto::Digest;
+use consortium_replica::Change;
+
 use super::cluster::{prepare_as, put, start};
-use crate::api::Host;
-use crate::committee::{Height, Taken};
-use crate::consortium::Change;
-use crate::crypto::Digest;
-use crate::node::init::member_dir;
-use crate::node::store::snapshot_store::{Held, SNAPSHOTS, SnapshotStore, parse_checkpoint};
-use crate::node::tests::checkpoints::parameters;
-use crate::node::{Node, Promise};
+use crate::init::member_dir;
+use crate::store::snapshot_store::{Held, SNAPSHOTS, SnapshotStore, parse_checkpoint};
+use crate::tests::checkpoints::parameters;
+use crate::{Node, Promise};
 
 /// Puts until the newest of so many certified snapshots is in the snapshot store.
 async fn certify(node: &Node, count: usize) -> u64 {

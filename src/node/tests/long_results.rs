@@ -4,23 +4,23 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
+use consortium_api::{self as api, Host, Page, ProvedAnswers};
+use consortium_application::kv::Operation;
+use consortium_blocks::proof::Proof;
+use consortium_blocks::{Parameters, SignedGroup, Transaction, codec};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_replica::{Executed, Outcome};
+use consortium_storage::{Batch, Direction, Range, Row, TableOptions, Tables, open_tables};
 use futures_util::{StreamExt, TryStreamExt};
 
 use super::cluster::{client, prepare_as, start, verdict_in, verified_in};
-use crate::api::{self, Host, Page, ProvedAnswers};
-use crate::application::kv::Operation;
-use crate::blocks::proof::Proof;
-use crate::blocks::{Parameters, SignedGroup, Transaction, codec};
-use crate::committee::Height;
-use crate::consortium::{Executed, Outcome};
-use crate::crypto::Digest;
-use crate::node::recovery::TABLES;
-use crate::node::store::index::{Kept, LONG_RESULTS, RESULTS};
-use crate::node::store::inline_results::InlineResults;
-use crate::node::store::long_results;
-use crate::node::store::result_rows::{decode_results, result_rows};
-use crate::node::{Handle, init};
-use crate::storage::{Batch, Direction, Range, Row, TableOptions, Tables, open_tables};
+use crate::recovery::TABLES;
+use crate::store::index::{Kept, LONG_RESULTS, RESULTS};
+use crate::store::inline_results::InlineResults;
+use crate::store::long_results;
+use crate::store::result_rows::{decode_results, result_rows};
+use crate::{Handle, init};
 
 const VALUE_BYTES: usize = 100_000;
 /// Enough reads to exceed one page of a block.

@@ -7,17 +7,18 @@
 use std::fs;
 use std::path::Path;
 
+use consortium_application::kv::Operation;
+use consortium_blocks::{SignedGroup, Transaction};
+use consortium_committee::Height;
+use consortium_storage::{Batch, Direction, Range, Row, TableOptions, Tables, open_tables};
+
 use super::checkpoints::{fill, parameters};
 use super::cluster::{admitted, client, prepare_as, put_bytes, start, verdict_in, verified_in};
-use crate::application::kv::Operation;
-use crate::blocks::{SignedGroup, Transaction};
-use crate::committee::Height;
-use crate::node::init::member_dir;
-use crate::node::recovery::TABLES;
-use crate::node::store::index::BATCHES;
-use crate::node::store::receipt_tiles::{PIN, TILES, key, pin_key};
-use crate::node::{Node, Promise};
-use crate::storage::{Batch, Direction, Range, Row, TableOptions, Tables, open_tables};
+use crate::init::member_dir;
+use crate::recovery::TABLES;
+use crate::store::index::BATCHES;
+use crate::store::receipt_tiles::{PIN, TILES, key, pin_key};
+use crate::{Node, Promise};
 
 /// Changes the tables of a member that has ended through their own door.
 fn change(dir: &Path, change: impl FnOnce(&dyn Tables) -> Batch) {

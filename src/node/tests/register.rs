@@ -1,17 +1,20 @@
 //! A register of four founders that tests change one operation at a time.
 
-use crate::blocks::body::{NextSeat, Reconfiguration};
-use crate::blocks::{Founder, GENESIS_VERSION, Genesis, Link, Parameters};
-use crate::committee::{Height, KeyProof, MemberId, ViewId};
-use crate::crypto::{Digest, SecretKey, Verifier};
-use crate::membership::register::{Marks, Motion, Operation, Place, Register, Request};
-use crate::node::removal::Cause;
+use consortium_blocks::body::{NextSeat, Reconfiguration};
+use consortium_blocks::{Founder, GENESIS_VERSION, Genesis, Link, Parameters};
+use consortium_committee::{Height, KeyProof, MemberId, ViewId};
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::{Digest, SecretKey};
+use consortium_membership::register::{Marks, Motion, Operation, Place, Register, Request};
+
+use crate::removal::Cause;
 
 const WORLD: Digest = Digest([0xee; 32]);
 
 /// Returns a key. The founders' identity keys are 0 to 3, and their consensus keys 10 to 13.
 pub(crate) fn key(number: u8) -> SecretKey {
-    SecretKey::simulated([number; 32], WORLD)
+    simulated_key([number; 32], WORLD)
 }
 
 pub(crate) fn id(number: u8) -> MemberId {
@@ -70,7 +73,7 @@ impl Members {
             marks: &self.marks,
             bounds: &parameters.bounds(),
             ahead_max: parameters.ahead_max,
-            verifier: &Verifier::simulated(WORLD),
+            verifier: &simulated_verifier(WORLD),
         };
         let signer = key(signer).public();
         let outcome = self

@@ -5,21 +5,21 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use consortium_api::{ForgettableHost, Host, Refusal, Wait};
+use consortium_blocks::{BatchRef, Parameters, SignedGroup, Transaction};
+use consortium_committee::{Height, KeyProof, MemberId, ViewId};
+use consortium_crypto::{Digest, SecretKey};
+use consortium_membership::register::{Motion, Operation, Request};
+use consortium_replica::serve::Archive;
+use consortium_replica::{Message, Wanted};
 use tempfile::TempDir;
 
 use super::checkpoints::parameters;
 use super::cluster::{PATIENCE, admitted, client, executed, prepare_as, put, put_bytes};
-use crate::api::{ForgettableHost, Host, Refusal, Wait};
-use crate::blocks::{BatchRef, Parameters, SignedGroup, Transaction};
-use crate::committee::{Height, KeyProof, MemberId, ViewId};
-use crate::consortium::serve::Archive;
-use crate::consortium::{Message, Wanted};
-use crate::crypto::{Digest, SecretKey};
-use crate::membership::register::{Motion, Operation, Request};
-use crate::node::init::member_dir;
-use crate::node::removal::serve::Truncated;
-use crate::node::removal::{Cause, Removal};
-use crate::node::{Config, Node, Options, Promise, keys};
+use crate::init::member_dir;
+use crate::removal::serve::Truncated;
+use crate::removal::{Cause, Removal};
+use crate::{Config, Node, Options, Promise, keys};
 
 /// Founders, of which the last one is removed.
 struct Ledger {
@@ -223,7 +223,7 @@ async fn a_member_removed_while_offline_is_served_after_restarts_and_can_be_admi
     let address = last.p2p_addr().to_string();
     last.shutdown().expect("a clean end");
     let dir = ledger.dir(3);
-    let store = crate::storage::Store::read_id(&dir.join("data")).expect("its store");
+    let store = consortium_storage::Store::read_id(&dir.join("data")).expect("its store");
     let consensus = keys::rotate(&dir, Some(store)).expect("a new key").secret;
     let identity = keys::identity(&dir).expect("its key");
     ledger.pass(Motion::Invite(identity.public())).await;
@@ -314,7 +314,7 @@ async fn a_newcomer_that_is_removed_before_it_has_a_seat_gets_only_earlier_batch
     let index = &last.handle.parts.index;
     let archive = Truncated::new(index, removal.height, 8);
     assert_eq!(archive.answer(&earlier).len(), 1);
-    assert_eq!(crate::consortium::serve::answer(&**index, &later).len(), 1);
+    assert_eq!(consortium_replica::serve::answer(&**index, &later).len(), 1);
     assert_eq!(archive.answer(&later), []);
 
     let config = Config {

@@ -3,11 +3,12 @@
 //! Holds: the answers need no new block. Elsewhere: copies among members that are asked at
 //! once (`sim`).
 
+use consortium_api::Host;
+use consortium_blocks::Parameters;
+use consortium_replica::Verdict;
+
 use super::cluster::{executed, prepare_as, put, start};
-use crate::api::Host;
-use crate::blocks::Parameters;
-use crate::consortium::Verdict;
-use crate::node::{Node, Promise, Settled, Settlement};
+use crate::{Node, Promise, Settled, Settlement};
 
 /// Asks for transaction 1 at every promise, and for another one of its name.
 async fn ask_again(node: &Node, first: &Settlement) {

@@ -3,11 +3,12 @@
 //! Source: `docs/internals/committee.md`. Holds: ports are free ones, never fixed.
 //! Elsewhere: the same under faults (`sim`), replicas alone (`consortium`).
 
+use consortium_blocks::{Body, Parameters, ViewRules};
+use consortium_committee::{Height, MemberId, Risk};
+
 use super::cluster::{PATIENCE, prepare_as, put, start, verified_in};
-use crate::blocks::{Body, Parameters, ViewRules};
-use crate::committee::{Height, MemberId, Risk};
-use crate::node::init::member_dir;
-use crate::node::{Node, Promise};
+use crate::init::member_dir;
+use crate::{Node, Promise};
 
 /// Who was drawn for each view by a beacon, as the member's disk has it.
 fn drawn(node: &Node) -> Vec<Vec<MemberId>> {

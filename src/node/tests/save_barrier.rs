@@ -3,15 +3,15 @@
 //! Source: `src/machine.rs`. Elsewhere: threads (`driver`).
 
 use bytes::Bytes;
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::Digest;
+use consortium_machine::{Span, Time, To};
+use consortium_replica::log_records::{self, Name};
+use consortium_replica::{Event, Message, Record};
+use consortium_storage::Position;
 
-use crate::committee::{Height, MemberId};
-use crate::consortium::log_records::{self, Name};
-use crate::consortium::{Event, Message, Record};
-use crate::crypto::Digest;
-use crate::machine::{Span, Time, To};
-use crate::node::replica::save_barrier::{GROUPS_MAX, HELD_MAX, Leaving, SaveBarrier};
-use crate::node::replica::timers::Timers;
-use crate::storage::Position;
+use crate::replica::save_barrier::{GROUPS_MAX, HELD_MAX, Leaving, SaveBarrier};
+use crate::replica::timers::Timers;
 
 fn record(text: &'static str) -> Record {
     Record::Batch(Bytes::from_static(text.as_bytes()))

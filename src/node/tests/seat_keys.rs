@@ -7,13 +7,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::blocks::Call;
-use crate::committee::{MemberId, SeatKey, View, ViewId};
-use crate::consortium::Command;
-use crate::crypto::{Digest, Domain, PublicKey, SecretKey};
-use crate::node::keys::seat_keys::SeatKeys;
-use crate::node::keys::{self, CONSENSUS_FILE, NEXT_FILE};
-use crate::storage::StoreId;
+use consortium_blocks::Call;
+use consortium_committee::{MemberId, SeatKey, View, ViewId};
+use consortium_crypto::{Digest, Domain, PublicKey, SecretKey};
+use consortium_replica::Command;
+use consortium_storage::StoreId;
+
+use crate::keys::seat_keys::SeatKeys;
+use crate::keys::{self, CONSENSUS_FILE, NEXT_FILE};
 
 struct Folder {
     _temporary: tempfile::TempDir,

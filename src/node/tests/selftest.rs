@@ -7,9 +7,9 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::node::Timing;
-use crate::node::config::Config;
-use crate::node::selftest::{Measured, Samples, Verdict, measure, time_connects_to};
+use crate::Timing;
+use crate::config::Config;
+use crate::selftest::{Measured, Samples, Verdict, measure, time_connects_to};
 
 fn samples(fastest_us: u64, p99_us: u64) -> Samples {
     Samples {

@@ -5,17 +5,18 @@
 use std::fs;
 use std::path::Path;
 
+use consortium_api::{Host, Page};
+use consortium_application::kv::Operation;
+use consortium_blocks::{Parameters, ViewRules, codec};
+use consortium_committee::{Height, ViewId};
+use consortium_storage::{Batch, TableOptions, Tables, open_tables};
+
 use super::cluster::{executed, prepare_as, put, start, verdict_in, verified_in};
-use crate::api::{Host, Page};
-use crate::application::kv::Operation;
-use crate::blocks::{Parameters, ViewRules, codec};
-use crate::committee::{Height, ViewId};
-use crate::node::init::member_dir;
-use crate::node::recovery::TABLES;
-use crate::node::store::index::{self, BLOCKS as PLACES, META};
-use crate::node::store::table_writer::{STANDING, Standing};
-use crate::node::{Options, Promise, order_alone};
-use crate::storage::{Batch, TableOptions, Tables, open_tables};
+use crate::init::member_dir;
+use crate::recovery::TABLES;
+use crate::store::index::{self, BLOCKS as PLACES, META};
+use crate::store::table_writer::{STANDING, Standing};
+use crate::{Options, Promise, order_alone};
 
 /// Blocks that fill more than three log files.
 const BLOCKS: u64 = 300;

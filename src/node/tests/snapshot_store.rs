@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use consortium_blocks::Genesis;
+use consortium_crypto::Digest;
+use consortium_replica::snapshot::{CutError, Whole};
+use consortium_replica::{Executed, Ledger, ledger};
+use consortium_storage::PackError;
 
-use crate::blocks::Genesis;
-use crate::consortium::snapshot::{CutError, Whole};
-use crate::consortium::{Executed, Ledger, ledger};
-use crate::crypto::Digest;
-use crate::node::store::snapshot_store::{SnapshotStore, SnapshotStoreError};
-use crate::storage::PackError;
+use crate::store::snapshot_store::{SnapshotStore, SnapshotStoreError};
 
 const PIECE: usize = 1 << 20;
 const PIECES: u8 = 12;

@@ -8,23 +8,24 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::sync_channel;
 use std::sync::{Arc, Mutex};
 
-use crate::blocks::receipts::{MemoryNodes, ReceiptTree};
-use crate::blocks::{BatchRef, Body, codec};
-use crate::committee::{Height, ViewId};
-use crate::consortium::log_records::Name;
-use crate::consortium::{Command, Decided, Execution, Ledger};
-use crate::crypto::Digest;
-use crate::node::messages::{TableNote, ToReplica};
-use crate::node::recovery::TABLES;
-use crate::node::replica::wakeup;
-use crate::node::store::index::{BATCHES, BLOCKS, META, SEQUENCES};
-use crate::node::store::receipt_tiles;
-use crate::node::store::table_writer::{Files, STANDING, Standing, TableWriter};
-use crate::node::store::write_behind::{Pruning, WriteBehind};
-use crate::node::verify::tests::world::World;
-use crate::storage::{
+use consortium_blocks::receipts::{MemoryNodes, ReceiptTree};
+use consortium_blocks::{BatchRef, Body, codec};
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::Digest;
+use consortium_replica::log_records::Name;
+use consortium_replica::{Command, Decided, Execution, Ledger};
+use consortium_storage::{
     Batch, Direction, Position, Range, TableOptions, Tables, Tapped, open_tables,
 };
+
+use crate::messages::{TableNote, ToReplica};
+use crate::recovery::TABLES;
+use crate::replica::wakeup;
+use crate::store::index::{BATCHES, BLOCKS, META, SEQUENCES};
+use crate::store::receipt_tiles;
+use crate::store::table_writer::{Files, STANDING, Standing, TableWriter};
+use crate::store::write_behind::{Pruning, WriteBehind};
+use crate::testing::World;
 
 /// Rows of each table: more than go in one commit.
 const ROWS: u64 = 700;

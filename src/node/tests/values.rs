@@ -2,14 +2,14 @@
 //!
 //! Holds: one block is enough for all that ask. Elsewhere: other reads (`cluster`).
 
-use crate::api::{self, Host};
-use crate::blocks::Parameters;
-use crate::blocks::proof::Proof;
-use crate::committee::Height;
-use crate::crypto::Verifier;
-use crate::node::{Handle, Node};
+use consortium_api::{self as api, Host};
+use consortium_blocks::Parameters;
+use consortium_blocks::proof::Proof;
+use consortium_committee::Height;
+use consortium_crypto::Verifier;
 
 use super::cluster::{PATIENCE, prepare_as, start};
+use crate::{Handle, Node};
 
 /// A certified answer, checked against the genesis document alone.
 async fn certified(handle: &Handle) -> api::Value {

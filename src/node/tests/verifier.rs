@@ -7,14 +7,15 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use crate::blocks::Parameters;
-use crate::committee::{
+use consortium_blocks::Parameters;
+use consortium_committee::{
     Ballot, Height, Kind, MemberId, Regency, Seat, SeatKey, View, ViewId, Vote,
 };
-use crate::consortium::{FrameChecker, HearError, Heard, Message, Opened};
-use crate::crypto::{Digest, SecretKey, Verifier};
-use crate::node::intake::signature_cache::SignatureCache;
-use crate::node::replica::wakeup::{self, Wakeup};
+use consortium_crypto::{Digest, SecretKey, Verifier};
+use consortium_replica::{FrameChecker, HearError, Heard, Message, Opened};
+
+use crate::intake::signature_cache::SignatureCache;
+use crate::replica::wakeup::{self, Wakeup};
 
 const CHAIN: Digest = Digest([7; 32]);
 

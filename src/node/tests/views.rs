@@ -7,16 +7,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use consortium_api::BootstrapStage;
+use consortium_blocks::{Parameters, ViewRules};
+use consortium_bootstrap::Pin;
+use consortium_committee::ViewId;
+use consortium_crypto::Digest;
+
 use super::cluster::{PATIENCE, executed, prepare_as, put, start};
-use crate::api::BootstrapStage;
-use crate::blocks::{Parameters, ViewRules};
-use crate::bootstrap::Pin;
-use crate::committee::ViewId;
-use crate::crypto::Digest;
-use crate::node::error::RootError;
-use crate::node::init::member_dir;
-use crate::node::recovery::start_progress::Progress;
-use crate::node::{Node, NodeError, Options, Promise, keys};
+use crate::error::RootError;
+use crate::init::member_dir;
+use crate::recovery::start_progress::Progress;
+use crate::{Node, NodeError, Options, Promise, keys};
 
 fn rotating() -> Parameters {
     Parameters {

@@ -10,6 +10,12 @@ use std::thread;
 use std::time::Instant;
 
 use bytes::Bytes;
+use consortium_application::Registry;
+use consortium_blocks::{BatchRef, Body, CheckedBatch, Genesis, Group, Header};
+use consortium_committee::{Ballot, Height, Opening, View};
+use consortium_crypto::Digest;
+use consortium_replica::Block;
+use consortium_storage::{Objects, ObjectsError, Position};
 
 use super::findings::{Findings, Place};
 use super::group::GroupSeen;
@@ -18,15 +24,9 @@ use super::signatures::{Checker, Subject};
 use super::views::Views;
 use super::walk::{Context, Walked};
 use super::{Legacy, PredecessorState, Verdict, VerifyError, legacy, settle};
-use crate::application::Registry;
-use crate::blocks::{BatchRef, Body, CheckedBatch, Genesis, Group, Header};
-use crate::committee::{Ballot, Height, Opening, View};
-use crate::consortium::Block;
-use crate::crypto::Digest;
-use crate::node::archive::{
+use crate::archive::{
     self, Cut, Extent, ExtentError, Kind, Listing, PROOF_BYTES_MAX, Proof, extent_bytes_max,
 };
-use crate::storage::{Objects, ObjectsError, Position};
 
 /// The options for verifying an archive.
 pub struct VerifyArchive<'a> {
@@ -53,9 +53,8 @@ pub fn verify_archive(options: VerifyArchive<'_>) -> Result<Verdict, VerifyError
 
 /// Like [`verify_archive`], but also returns the statistics of the group engine, the protocol by
 /// which all members agree that a block is final.
-pub(crate) fn archive_group(
-    options: VerifyArchive<'_>,
-) -> Result<(Verdict, GroupSeen), VerifyError> {
+#[doc(hidden)]
+pub fn archive_group(options: VerifyArchive<'_>) -> Result<(Verdict, GroupSeen), VerifyError> {
     look(options, Cut::FORMAT).map(|(verdict, walked)| (verdict, walked.group))
 }
 

@@ -6,10 +6,10 @@
 use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
+use consortium_crypto::Digest;
+use consortium_storage::{LogReader, Position};
 
 use super::walk::Log;
-use crate::crypto::Digest;
-use crate::storage::{LogReader, Position};
 
 /// The maximum size of the cached batches. The oldest is evicted first.
 const HELD_BYTES_MAX: usize = 256 << 20;

@@ -7,16 +7,17 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use consortium_blocks::{Link, Step, ViewChain};
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::Verifier;
+use consortium_storage::is_pack_name;
+
 use super::findings::{Findings, Place};
 use super::walk::Context;
-use crate::blocks::{Link, Step, ViewChain};
-use crate::committee::{Height, ViewId};
-use crate::crypto::Verifier;
-use crate::node::store::snapshot_store::{
+use crate::store::snapshot_store::{
     Held, Proof, SNAPSHOTS, SnapshotStore, SnapshotStoreError, VIEWS, parse_checkpoint,
     parse_snapshot, parse_step,
 };
-use crate::storage::is_pack_name;
 
 /// The verified contents of the snapshot store.
 #[derive(Default)]
@@ -167,7 +168,7 @@ pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
     if (ballot.height, ballot.digest) != (last.height, last.digest()) {
         return Err("its certificate is for a different block".into());
     }
-    let body = crate::blocks::Body::Checkpoint(proof.body.clone());
+    let body = consortium_blocks::Body::Checkpoint(proof.body.clone());
     if body.root() != first.body || proof.body.height >= first.height {
         return Err("its body does not match its header".into());
     }
@@ -188,9 +189,10 @@ pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
             .checks(voters)
             .map_err(|error| error.to_string())?,
     );
-    match Verifier::ed25519().all_valid(&checks) {
-        true => Ok(checks.len() as u64),
-        false => Err("a signature is invalid".into()),
+    if Verifier::ed25519().all_valid(&checks) {
+        Ok(checks.len() as u64)
+    } else {
+        Err("a signature is invalid".into())
     }
 }
 
@@ -223,8 +225,8 @@ pub(super) fn names(data: &Path, findings: &mut Findings) {
 pub(super) fn file(data: &Path, error: &SnapshotStoreError) -> String {
     let path = match error {
         SnapshotStoreError::Sealed(
-            crate::storage::SealedError::Damaged { path }
-            | crate::storage::SealedError::Io { path, .. },
+            consortium_storage::SealedError::Damaged { path }
+            | consortium_storage::SealedError::Io { path, .. },
         )
         | SnapshotStoreError::Wrong { path, .. }
         | SnapshotStoreError::Io { path, .. } => path.clone(),

@@ -8,6 +8,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use consortium_blocks::receipts::Frontier;
+use consortium_blocks::{BatchRef, Body, codec};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_membership::register::Register;
+use consortium_replica::ledger::{Parts, remembered};
+use consortium_replica::log_records::Name;
+use consortium_replica::{Applied, Ledger};
+use consortium_storage::{
+    Position, Range, TableError, TableOptions, Tables, open_tables, verify_tables,
+};
+
 use super::VerifyError;
 use super::files::{Scratch, copy};
 use super::findings::{Findings, Place, log_file};
@@ -15,25 +27,14 @@ use super::long_results;
 use super::receipt_tiles::{self, Span};
 use super::replay::Replay;
 use super::row_differences::{Cursor, Difference};
-use crate::blocks::receipts::Frontier;
-use crate::blocks::{BatchRef, Body, codec};
-use crate::committee::Height;
-use crate::consortium::ledger::{Parts, remembered};
-use crate::consortium::log_records::Name;
-use crate::consortium::{Applied, Ledger};
-use crate::crypto::Digest;
-use crate::membership::register::Register;
-use crate::node::recovery;
-use crate::node::store::index::{
+use crate::recovery;
+use crate::store::index::{
     BATCHES, BLOCKS, CERTIFICATES, LONG_RESULTS, META, RESULTS, RUNS, SEQUENCES, row,
 };
-use crate::node::store::receipt_tiles::TILES;
-use crate::node::store::result_rows::result_rows;
-use crate::node::store::state_runs::{self, NAMED};
-use crate::node::store::table_writer::{REMEMBERED, STANDING, Standing};
-use crate::storage::{
-    Position, Range, TableError, TableOptions, Tables, open_tables, verify_tables,
-};
+use crate::store::receipt_tiles::TILES;
+use crate::store::result_rows::result_rows;
+use crate::store::state_runs::{self, NAMED};
+use crate::store::table_writer::{REMEMBERED, STANDING, Standing};
 
 const CACHE_BYTES: u64 = 64 << 20;
 /// The path that findings use if they do not concern a particular database file.

@@ -7,12 +7,13 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use consortium_storage::{Store, StoreError, StoreId};
+
 use super::findings::{Findings, Place};
 use super::{VerifyError, keys};
-use crate::node::folder_access::FOLDERS;
-use crate::node::forgettable;
-use crate::node::store::scratch;
-use crate::storage::{Store, StoreError, StoreId};
+use crate::folder_access::FOLDERS;
+use crate::forgettable;
+use crate::store::scratch;
 
 const STORE: &str = "STORE";
 const LOCK: &str = "LOCK";
@@ -157,7 +158,8 @@ fn is_sled_name(name: &str) -> bool {
 }
 
 /// Describes the process that holds the lock on `data`.
-pub(crate) fn owner(data: &Path) -> String {
+#[doc(hidden)]
+pub fn owner(data: &Path) -> String {
     let found = fs::metadata(data.join(LOCK)).and_then(|lock| {
         let locks = fs::read_to_string("/proc/locks")?;
         Ok(pid_of(&locks, lock.ino()))

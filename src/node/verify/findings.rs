@@ -2,10 +2,11 @@
 //!
 //! At most [`FAULTS_MAX`] faults are kept, and the rest are only counted.
 
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_storage::Position;
+
 use super::FAULTS_MAX;
-use crate::committee::Height;
-use crate::crypto::Digest;
-use crate::storage::Position;
 
 /// The maximum number of notes. There are only about a dozen kinds.
 const TABLE_NOTES_MAX: usize = 64;

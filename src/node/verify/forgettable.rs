@@ -5,12 +5,13 @@
 use std::io;
 use std::path::Path;
 
+use consortium_crypto::Digest;
+use consortium_storage::{Objects, ObjectsError};
+
 use super::VerifyError;
 use super::findings::{Findings, Place::Tip};
-use crate::crypto::Digest;
-use crate::node::archive::forgettable::{fetch, object};
-use crate::node::forgettable::files::{FOLDER, Files, Name, Place};
-use crate::storage::{Objects, ObjectsError};
+use crate::archive::forgettable::{fetch, object};
+use crate::forgettable::files::{FOLDER, Files, Name, Place};
 
 const FOREIGN: &str = "unexpected file";
 

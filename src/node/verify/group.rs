@@ -5,25 +5,26 @@
 //! all members in that round's view. The records of other engines are opaque, and are not checked.
 
 use bytes::Bytes;
+use consortium_blocks::{Chance, Genesis};
+use consortium_committee::Height;
+use consortium_consensus::{EngineChoice, Finality, FinishedRound};
+use consortium_crypto::Verifier;
+use consortium_replica::gate::{engine_chain, participants};
+use consortium_replica::journal::{Entry, Owner};
+use consortium_storage::Position;
 
 use super::views::Views;
 use super::walk::Walk;
-use crate::blocks::{Chance, Genesis};
-use crate::committee::Height;
-use crate::consensus::{EngineChoice, Finality, FinishedRound};
-use crate::consortium::gate::{engine_chain, participants};
-use crate::consortium::journal::{Entry, Owner};
-use crate::crypto::Verifier;
-use crate::storage::Position;
 
 /// What the verification found about the group engine, the protocol by which all members agree that
 /// a block is final.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct GroupSeen {
+#[doc(hidden)]
+pub struct GroupSeen {
     /// The number of members in the newest view, including those outside the committee.
-    pub(crate) members: usize,
+    pub members: usize,
     /// The number of finished `quorum-broadcast` rounds with valid signatures.
-    pub(crate) finished_rounds: u64,
+    pub finished_rounds: u64,
 }
 
 impl GroupSeen {

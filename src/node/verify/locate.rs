@@ -7,12 +7,13 @@ use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_replica::{Record, log_records};
+use consortium_storage::{LogError, Position, verify_log};
+
 use super::findings::{Findings, Place};
 use super::walk::Log;
-use crate::committee::Height;
-use crate::consortium::{Record, log_records};
-use crate::crypto::Digest;
-use crate::storage::{LogError, Position, verify_log};
 
 /// The unit in which a disk writes. A torn write ends at a multiple of it.
 const SECTOR_BYTES: u64 = 512;

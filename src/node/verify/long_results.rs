@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_replica::Applied;
+use consortium_storage::{Direction, Range, TableError, Tables};
+
 use super::row_differences::Difference;
-use crate::committee::Height;
-use crate::consortium::Applied;
-use crate::crypto::Digest;
-use crate::node::store::index::{Kept, LONG_RESULTS, RESULTS, kept, kept_whole};
-use crate::node::store::long_results::{self, is_long};
-use crate::node::store::result_rows::decode_results;
-use crate::storage::{Direction, Range, TableError, Tables};
+use crate::store::index::{Kept, LONG_RESULTS, RESULTS, kept, kept_whole};
+use crate::store::long_results::{self, is_long};
+use crate::store::result_rows::decode_results;
 
 /// The number of rows that are read at once. Each can be as long as a value.
 const ROWS_AT_ONCE: usize = 32;

@@ -34,27 +34,30 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use consortium_application::{Registry, RegistryError};
+use consortium_blocks::{Clients, Genesis, GenesisError, Parameters, Predecessor};
+use consortium_committee::{Height, ViewError};
+use consortium_crypto::{Digest, PublicKey};
+use consortium_storage::{LogError, ObjectsError, Store, TableError};
 use serde::Serialize;
 
-pub(crate) use self::archive::archive_group;
+#[doc(hidden)]
+pub use self::archive::archive_group;
 pub use self::archive::{VerifyArchive, archive_legacy, verify_archive};
 use self::checkpoints::Kept;
 use self::compare::{Compare, Opened};
-pub(crate) use self::files::owner as process_on;
+#[doc(hidden)]
+pub use self::files::owner as process_on;
 use self::files::{Folder, Scratch};
 use self::findings::{Findings, Place};
-pub(crate) use self::group::GroupSeen;
+#[doc(hidden)]
+pub use self::group::GroupSeen;
 pub use self::snapshots::{SnapshotFault, SnapshotVerdict, SnapshotsVerdict, verify_snapshots};
 use self::walk::{Context, Walked};
 use super::config::{Config, ConfigError};
 use super::keys;
 use super::recovery::predecessor_state::{PredecessorState, PredecessorStateError};
 use super::store::snapshot_store::has_checkpoint;
-use crate::application::{Registry, RegistryError};
-use crate::blocks::{Clients, Genesis, GenesisError, Parameters, Predecessor};
-use crate::committee::{Height, ViewError};
-use crate::crypto::{Digest, PublicKey};
-use crate::storage::{LogError, ObjectsError, Store, TableError};
 
 /// The options for verifying a member's directory.
 pub struct VerifyDir<'a> {
@@ -190,7 +193,8 @@ pub fn verify_dir(options: VerifyDir<'_>) -> Result<Verdict, VerifyError> {
 
 /// Like [`verify_dir`], but also returns the statistics of the group engine, the protocol by which
 /// all members agree that a block is final.
-pub(crate) fn verify_group(options: VerifyDir<'_>) -> Result<(Verdict, GroupSeen), VerifyError> {
+#[doc(hidden)]
+pub fn verify_group(options: VerifyDir<'_>) -> Result<(Verdict, GroupSeen), VerifyError> {
     look(options).map(|(verdict, walked)| (verdict, walked.group))
 }
 
@@ -331,9 +335,10 @@ impl Look<'_> {
             ));
         }
         let scratch = Scratch::new()?;
-        let compare = match is_running {
-            true => None,
-            false => self.tables(&scratch, &mut findings)?,
+        let compare = if is_running {
+            None
+        } else {
+            self.tables(&scratch, &mut findings)?
         };
         let kept = Kept::look(self.context, self.data, is_running, &mut findings);
         let mut walked = match store {
@@ -440,4 +445,4 @@ fn settle(context: &Context, walked: &Walked, findings: Findings, folder: &Path)
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;

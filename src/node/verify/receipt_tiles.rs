@@ -11,13 +11,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_blocks::receipts::{Frontier, node_hash};
+use consortium_crypto::Digest;
+use consortium_storage::{Direction, Range, Row, TableError, Tables};
+
 use super::row_differences::Difference;
-use crate::blocks::receipts::{Frontier, node_hash};
-use crate::crypto::Digest;
-use crate::node::store::receipt_tiles::{
+use crate::store::receipt_tiles::{
     PIN, TILE_HASHES, TILE_LEVELS, TILES, hashes, key, known, pin_key,
 };
-use crate::storage::{Direction, Range, Row, TableError, Tables};
 
 /// The number of rows that are read at once. Each has up to 8 KiB.
 const ROWS_AT_ONCE: usize = 256;
@@ -116,9 +117,10 @@ struct Level {
 impl Level {
     /// Returns the indexes of the rows that contain stored nodes.
     fn rows(self) -> Range64 {
-        match self.first < self.nodes {
-            true => self.first / TILE_HASHES..(self.nodes - 1) / TILE_HASHES + 1,
-            false => 0..0,
+        if self.first < self.nodes {
+            self.first / TILE_HASHES..(self.nodes - 1) / TILE_HASHES + 1
+        } else {
+            0..0
         }
     }
 }
@@ -283,9 +285,10 @@ impl Look<'_> {
                 && places.any(|(top, place)| at <= *top && index >> (top - at) == *place)
         };
         let pins: Vec<(u8, u64)> = self.pins.keys().filter(is_under).copied().collect();
-        let what = match is_row && !pins.is_empty() {
-            true => NO_MATCH,
-            false => OTHER,
+        let what = if is_row && !pins.is_empty() {
+            NO_MATCH
+        } else {
+            OTHER
         };
         if is_row {
             self.wrong.insert((level, index));

@@ -2,14 +2,15 @@
 //!
 //! It starts at genesis or at a snapshot, and stops at the first invalid block.
 
+use consortium_application::Application;
+use consortium_blocks::{Group, Header};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_replica::{Applied, Block, Decided, Ledger};
+
 use super::walk::Context;
-use crate::application::Application;
-use crate::blocks::{Group, Header};
-use crate::committee::Height;
-use crate::consortium::{Applied, Block, Decided, Ledger};
-use crate::crypto::Digest;
-use crate::node::replica::executor::execute;
-use crate::node::store::snapshot_store::{Held, SnapshotStore};
+use crate::replica::executor::execute;
+use crate::store::snapshot_store::{Held, SnapshotStore};
 
 /// The ledger and the application after the blocks replayed so far.
 pub(super) struct Replay {
@@ -97,9 +98,10 @@ impl Replay {
     /// Returns the digest of the application's state after the last valid block. Returns zero if
     /// that state is gone, because the application has since executed an invalid block.
     pub(super) fn state_digest(&self) -> Digest {
-        match self.is_ahead {
-            true => Digest::ZERO,
-            false => self.application.state_digest(),
+        if self.is_ahead {
+            Digest::ZERO
+        } else {
+            self.application.state_digest()
         }
     }
 

@@ -6,10 +6,11 @@
 use std::cmp::Ordering;
 use std::iter::Peekable;
 
-use crate::node::store::index::RESULTS;
-use crate::node::store::result_rows;
-use crate::node::store::sorted_run::Merged;
-use crate::storage::{Direction, Range, Row, TableError, Tables};
+use consortium_storage::{Direction, Range, Row, TableError, Tables};
+
+use crate::store::index::RESULTS;
+use crate::store::result_rows;
+use crate::store::sorted_run::Merged;
 
 /// The number of rows that are read at once.
 const ROWS_AT_ONCE: usize = 1024;

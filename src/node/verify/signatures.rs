@@ -7,10 +7,11 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{Scope, ScopedJoinHandle};
 
+use consortium_committee::Height;
+use consortium_crypto::{Check, Digest, Verifier};
+use consortium_storage::Position;
+
 use super::FAULTS_MAX;
-use crate::committee::Height;
-use crate::crypto::{Check, Digest, Verifier};
-use crate::storage::Position;
 
 /// The number of signatures that are verified as one batch.
 const GROUP: usize = 256;

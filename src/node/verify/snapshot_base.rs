@@ -4,13 +4,14 @@
 //! If the log still has blocks below the snapshot, they must form a chain that ends at the
 //! snapshot's block.
 
+use consortium_committee::{Height, VoterRecord};
+use consortium_replica::log_records::Name;
+use consortium_replica::{Block, Record};
+use consortium_storage::Position;
+
 use super::findings::Place;
 use super::walk::Walk;
-use crate::committee::{Height, VoterRecord};
-use crate::consortium::log_records::Name;
-use crate::consortium::{Block, Record};
-use crate::node::store::snapshot_store::SNAPSHOTS;
-use crate::storage::Position;
+use crate::store::snapshot_store::SNAPSHOTS;
 
 impl Walk<'_> {
     /// Prepares to verify a pruned log. The reconfiguration blocks that started the log's earliest

@@ -5,17 +5,17 @@
 
 use std::time::Instant;
 
+use consortium_blocks::ViewChain;
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_storage::Store;
 use serde::Serialize;
 
 use super::checkpoints::{Kept, file, names, prove};
 use super::files::owner;
 use super::findings::{Findings, Place};
 use super::{FAULTS_MAX, VerifyDir, VerifyError, context};
-use crate::blocks::ViewChain;
-use crate::committee::Height;
-use crate::crypto::Digest;
-use crate::node::store::snapshot_store::{Held, SNAPSHOTS, SnapshotStore, UnreadableError};
-use crate::storage::Store;
+use crate::store::snapshot_store::{Held, SNAPSHOTS, SnapshotStore, UnreadableError};
 
 /// The maximum number of verification attempts. A retry may be needed because a running member can
 /// delete a snapshot while we are reading it.

@@ -7,7 +7,6 @@
 mod archive;
 mod pruned;
 mod views;
-pub(crate) mod world;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -15,14 +14,15 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use self::world::{World, block_at, block_mut};
+use consortium_blocks::{BatchRef, codec};
+use consortium_committee::{Lock, Regency, ViewId, VoterRecord};
+use consortium_replica::Record;
+use consortium_storage::{Batch, Direction, Range, TableOptions, open_tables};
+
 use super::*;
-use crate::blocks::{BatchRef, codec};
-use crate::committee::{Lock, Regency, ViewId, VoterRecord};
-use crate::consortium::Record;
-use crate::node::store::{state_runs, table_writer};
-use crate::node::{keys, recovery};
-use crate::storage::{Batch, Direction, Range, TableOptions, open_tables};
+use crate::store::{state_runs, table_writer};
+use crate::testing::{self as world, World, block_at, block_mut};
+use crate::{keys, recovery};
 
 const BLOCKS: u64 = 40;
 /// How many flips the tests try; more by hand with `CONSORTIUM_FLIPS`.
@@ -40,12 +40,11 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
     for entry in fs::read_dir(dir).expect("readable") {
         let entry = entry.expect("readable");
         let data = entry.metadata().expect("readable");
-        match data.is_dir() {
-            true => found.extend(files(&entry.path())),
-            false => {
-                let written = data.modified().expect("this system keeps times");
-                found.insert(entry.path(), (data.len(), written));
-            }
+        if data.is_dir() {
+            found.extend(files(&entry.path()))
+        } else {
+            let written = data.modified().expect("this system keeps times");
+            found.insert(entry.path(), (data.len(), written));
         }
     }
     found
@@ -341,7 +340,7 @@ fn the_genesis_document_of_another_chain_is_found() {
 }
 
 /// Changes tables through their own door, so that every checksum is right.
-fn change(world: &World, change: impl FnOnce(&dyn crate::storage::Tables) -> Batch) {
+fn change(world: &World, change: impl FnOnce(&dyn consortium_storage::Tables) -> Batch) {
     let options = TableOptions {
         tables: recovery::TABLES.map(str::to_owned).to_vec(),
         cache_bytes: 1 << 20,
@@ -354,7 +353,7 @@ fn change(world: &World, change: impl FnOnce(&dyn crate::storage::Tables) -> Bat
 }
 
 /// Puts the application's entries where programs of the first format have them.
-fn as_first_written(tables: &dyn crate::storage::Tables) -> Batch {
+fn as_first_written(tables: &dyn consortium_storage::Tables) -> Batch {
     let mut batch = Batch::new();
     let mut entries = state_runs::entries(tables).expect("whole");
     while let Some((key, value)) = entries.next(tables).expect("whole") {
@@ -553,7 +552,7 @@ fn on_a_running_member_the_log_is_read_and_the_process_named() {
     let (world, story) = world();
     world.write(&story);
     let bound = keys::consensus(&world.member()).expect("its key").store;
-    let owner = crate::storage::Store::open(&world.data(), bound).expect("nobody has it");
+    let owner = consortium_storage::Store::open(&world.data(), bound).expect("nobody has it");
     let verdict = world.verify();
     assert_eq!(verdict.faults, []);
     assert_eq!(verdict.height, Height(BLOCKS));

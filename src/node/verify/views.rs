@@ -6,11 +6,12 @@
 //! such a height, because consensus runs on several heights at once. Those votes and decisions have
 //! no effect.
 
+use consortium_blocks::Step;
+use consortium_blocks::body::Reconfiguration;
+use consortium_committee::{Ballot, Height, Opening, View, ViewId};
+use consortium_crypto::{Check, PublicKey};
+
 use super::walk::Context;
-use crate::blocks::Step;
-use crate::blocks::body::Reconfiguration;
-use crate::committee::{Ballot, Height, Opening, View, ViewId};
-use crate::crypto::{Check, PublicKey};
 
 /// The views so far, indexed by id. There is always at least view 0.
 pub(super) struct Views {
@@ -106,11 +107,12 @@ impl Views {
         let view = self.get(id);
         let view = view.ok_or_else(|| format!("from view {id}, which no earlier block started"))?;
         let opening = view.opening().height;
-        match height > opening || height == Height(0) {
-            true => Ok(view),
-            false => Err(format!(
+        if height > opening || height == Height(0) {
+            Ok(view)
+        } else {
+            Err(format!(
                 "from view {id}, which only starts after block {opening}"
-            )),
+            ))
         }
     }
 
@@ -118,11 +120,12 @@ impl Views {
     /// the view's starting block was certified earlier in the log.
     pub(super) fn promised(&self, id: ViewId, height: Height) -> Result<&View, String> {
         let view = self.signed(id, height)?;
-        match id <= self.opened {
-            true => Ok(view),
-            false => Err(format!(
+        if id <= self.opened {
+            Ok(view)
+        } else {
+            Err(format!(
                 "from view {id}, which no earlier certificate started"
-            )),
+            ))
         }
     }
 

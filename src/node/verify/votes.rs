@@ -7,14 +7,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_blocks::evidence::Law;
+use consortium_blocks::{Body, Proposal};
+use consortium_committee::{Certificate, Height, Kind, Lock, Regency, View, ViewId, VoterRecord};
+use consortium_crypto::{Check, Digest, Verifier};
+use consortium_fsm::Payload;
+use consortium_replica::{Block, Fault};
+
 use super::views::Views;
 use super::walk::Context;
-use crate::blocks::evidence::Law;
-use crate::blocks::{Body, Proposal};
-use crate::committee::{Certificate, Height, Kind, Lock, Regency, View, ViewId, VoterRecord};
-use crate::consortium::{Block, Fault};
-use crate::crypto::{Check, Digest, Verifier};
-use crate::fsm::Payload;
 
 /// The number of recent headers that are remembered, so that each PERSIST vote can be compared with
 /// its header. This is ample, because a running member remembers far fewer headers.

@@ -9,6 +9,15 @@ use std::path::PathBuf;
 use std::thread;
 
 use bytes::Bytes;
+use consortium_application::Application;
+use consortium_blocks::{BatchRef, Body, Bounds, CheckedBatch, Genesis, Group, Header};
+use consortium_committee::{Certificate, Height, Kind, Opening, View};
+use consortium_crypto::{Check, Digest};
+use consortium_replica::log_records::{self, Name};
+use consortium_replica::{Block, Record};
+use consortium_storage::{
+    self as storage, DetailedReport, FrameDamage, LogError, Position, StoreId, verify_log_in_detail,
+};
 
 use super::batches::Batches;
 use super::checkpoints::Kept;
@@ -20,16 +29,7 @@ use super::replay::Replay;
 use super::signatures::{Checker, Subject};
 use super::views::Views;
 use super::votes::{self, Votes};
-use crate::application::Application;
-use crate::blocks::{BatchRef, Body, Bounds, CheckedBatch, Genesis, Group, Header};
-use crate::committee::{Certificate, Height, Kind, Opening, View};
-use crate::consortium::log_records::{self, Name};
-use crate::consortium::{Block, Record};
-use crate::crypto::{Check, Digest};
-use crate::node::recovery::predecessor_state::PredecessorState;
-use crate::storage::{
-    self, DetailedReport, FrameDamage, LogError, Position, StoreId, verify_log_in_detail,
-};
+use crate::recovery::predecessor_state::PredecessorState;
 
 /// The number of log bytes between two progress reports.
 const PROGRESS_BYTES: u64 = 4 << 20;

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 
+use consortium_tables::{Change, Column, Row, Schema, Stamp, split_key};
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
@@ -18,7 +19,6 @@ use super::super::compare::key_text;
 use super::super::connect::{qualified, quoted};
 use super::state::Source;
 use super::{FILL_AGAIN, stop_at};
-use crate::tables::{Change, Column, Row, Schema, Stamp, split_key};
 
 /// Expands the statement's parameter into rows `r` with their 1-based indexes `n`.
 const ROWS: &str = "unnest($1::jsonb[]) WITH ORDINALITY u(r, n)";
@@ -199,9 +199,10 @@ fn value(column: &Column) -> String {
 /// Converts a server error that occurred while writing the `table` of `owner`.
 pub(super) fn at_fault(owner: &str, table: &str, error: tokio_postgres::Error) -> Halt {
     let code = error.code().cloned();
-    let how = match code == Some(SqlState::UNIQUE_VIOLATION) {
-        true => "has diverged",
-        false => "cannot be written",
+    let how = if code == Some(SqlState::UNIQUE_VIOLATION) {
+        "has diverged"
+    } else {
+        "cannot be written"
     };
     match Halt::from(error) {
         // Treat the database running out of memory as fatal, because a retry would write the same

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use consortium_application::records::{Query, Range, TABLES};
+use consortium_tables::{Place, Position, Row, Schema};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::Client;
@@ -17,8 +19,6 @@ use super::state::{self, Kept, Source};
 use super::strays::{self, Tables};
 use super::watch::positions;
 use super::{FILL_AGAIN, Plan, recent, stop_at};
-use crate::application::records::{Query, Range, TABLES};
-use crate::tables::{Place, Position, Row, Schema};
 
 /// The maximum number of differing rows that are listed for each table. The rest are only counted.
 const NAMED_MAX: usize = 10;
@@ -34,22 +34,25 @@ const NOT_ON_LEDGER: &str = "not on the ledger";
 
 /// The result of checking one table.
 #[derive(Clone, Debug, Default, Serialize)]
-pub(crate) struct Checked {
-    pub(crate) table: String,
+pub struct Checked {
+    /// The name of the table.
+    pub table: String,
     /// The height of the state with which the table was compared.
-    pub(crate) height: u64,
+    pub height: u64,
     /// The number of row changes that the table's owner shared after `height`. They have not been
     /// applied to this database yet.
-    pub(crate) behind: u64,
-    pub(crate) rows: u64,
-    pub(crate) differences_count: u64,
+    pub behind: u64,
+    /// The number of rows that were compared.
+    pub rows: u64,
+    /// The number of rows that differ.
+    pub differences_count: u64,
     /// The first differing keys, each with `missing`, `changed` or `not on the ledger`.
-    pub(crate) differences: BTreeMap<String, &'static str>,
+    pub differences: BTreeMap<String, &'static str>,
 }
 
 /// Compares every replicated table with the ledger. It uses the history and exclusion options that
 /// `apply` stored in the database, and ignores those in `plan`.
-pub(crate) async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
+pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let client = session(&plan.address).await?;
     let Aligned { kept, height } = aligned(&plan, &client).await?;
     plan.excepted = kept.excepted;

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use consortium_tables::{Column, NAME_BYTES_MAX, Schema};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
@@ -13,7 +14,6 @@ use super::super::connect::{qualified, quoted};
 use super::super::halt::plain;
 use super::batch::at_fault;
 use super::{FILL_AGAIN, stop_at};
-use crate::tables::{Column, NAME_BYTES_MAX, Schema};
 
 /// A query that returns two values. The first says whether the schema `$1` contains any relation.
 /// The second says whether the relation `$2` in that schema is a replicated table that `apply`

@@ -9,6 +9,8 @@
 
 use std::mem;
 
+use consortium_application::records::{Entry, LIMIT_MAX, Next, Query, Range, TABLES};
+use consortium_tables::{Part, Place, Position, Stamp, space_of};
 use tokio_postgres::types::Type;
 
 use super::super::Halt;
@@ -17,8 +19,6 @@ use super::strays::Tables;
 use super::watch::positions;
 use super::writer::Writer;
 use super::{FILL_AGAIN, Plan, recent, stop_at};
-use crate::application::records::{Entry, LIMIT_MAX, Next, Query, Range, TABLES};
-use crate::tables::{Part, Place, Position, Stamp, space_of};
 
 /// The member whose entries are currently being read.
 struct Filled {
@@ -110,9 +110,10 @@ impl Filled {
 
     async fn end(mut self, writer: &mut Writer<'_>, at: &Stamp) -> Result<(), Halt> {
         self.part.position = self.position;
-        match self.part.position.as_ref().is_some_and(Position::is_open) {
-            true => writer.put_aside(&self.owner, self.part).await,
-            false => writer.finish(&self.owner, self.part, at).await,
+        if self.part.position.as_ref().is_some_and(Position::is_open) {
+            writer.put_aside(&self.owner, self.part).await
+        } else {
+            writer.finish(&self.owner, self.part, at).await
         }
     }
 }

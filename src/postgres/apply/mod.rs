@@ -20,16 +20,16 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use consortium_api::Chosen;
+use consortium_client::{AskError, Tail};
 use tokio::time::{Instant, timeout};
 
-pub(crate) use self::check::{Checked, check};
+pub use self::check::{Checked, check};
 use self::watch::Applied;
 use self::writer::Writer;
 use super::compare::Ledger;
 use super::halt::{persist, plain};
 use super::{Address, Halt, Report};
-use crate::api::Chosen;
-use crate::client::{AskError, Tail};
 
 /// Several ledger events are applied in one database transaction. It is committed when no new event
 /// arrives for this long, or after `GATHER_MOST` at the latest.
@@ -39,19 +39,23 @@ const GATHER_MOST: Duration = Duration::from_millis(200);
 const IDLE_EVERY: Duration = Duration::from_secs(5);
 
 /// The options of `apply`.
-pub(crate) struct Plan<'a> {
-    pub(crate) address: Address,
-    pub(crate) ledger: Ledger,
+pub struct Plan<'a> {
+    /// The destination database.
+    pub address: Address,
+    /// The members to read from, and the rules for verifying their responses.
+    pub ledger: Ledger,
     /// The members whose tables are excluded (`--except`).
-    pub(crate) excepted: BTreeSet<String>,
-    pub(crate) has_history: bool,
+    pub excepted: BTreeSet<String>,
+    /// Whether to keep the earlier versions of rows (`--history`).
+    pub has_history: bool,
     /// Whether to start by reloading the copies (`--again`).
-    pub(crate) is_again: Cell<bool>,
-    pub(crate) report: &'a dyn Report,
+    pub is_again: Cell<bool>,
+    /// Receives progress and warnings.
+    pub report: &'a dyn Report,
 }
 
 /// Applies changes until an error needs the operator, and returns that error.
-pub(crate) async fn run(plan: &Plan<'_>) -> Halt {
+pub async fn run(plan: &Plan<'_>) -> Halt {
     let applied = RefCell::default();
     tokio::select! {
         halt = persist(plan.report, async || round(plan, &applied).await) => halt,

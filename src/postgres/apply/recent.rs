@@ -9,13 +9,13 @@
 
 use std::time::Duration;
 
+use consortium_application::records::Query;
+use consortium_client::Page;
 use tokio::time::{Instant, sleep};
 
 use super::super::Halt;
 use super::super::compare::State;
 use super::Plan;
-use crate::application::records::Query;
-use crate::client::Page;
 
 /// The interval between retries of a query whose response came from an outdated ledger state.
 /// Retries stop after `CAUGHT_UP_WITHIN`. They help because a member sends events slightly before

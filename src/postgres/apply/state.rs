@@ -4,13 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use consortium_tables::{Position, Schema, TABLES_MAX};
 use serde::{Deserialize, Serialize};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::super::Halt;
 use super::{Plan, stop_at};
-use crate::tables::{Position, Schema, TABLES_MAX};
 
 /// The stored position and options of `apply`.
 pub(super) struct Kept {

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
+use consortium_application::records::{Query, Range, TABLES};
+use consortium_tables::{Place, Position, Totals};
 use tokio::time::sleep;
 
 use super::super::Halt;
@@ -16,8 +18,6 @@ use super::super::compare::State;
 use super::super::lag::{LOOK_EVERY, Lag, age};
 use super::Plan;
 use super::state::Source;
-use crate::application::records::{Query, Range, TABLES};
-use crate::tables::{Place, Position, Totals};
 
 /// The progress that the writer has committed.
 #[derive(Debug, Default)]

@@ -11,6 +11,8 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
+use consortium_api::DetailedEvent;
+use consortium_tables::{Change, Part, Stamp};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
@@ -23,8 +25,6 @@ use super::state::{self, Kept, Source, Waiting};
 use super::strays::{self, Tables};
 use super::watch::Applied;
 use super::{FILL_AGAIN, Plan, copies, stop_at};
-use crate::api::DetailedEvent;
-use crate::tables::{Change, Part, Stamp};
 
 /// Commits can be asynchronous, because the position is saved with the rows. If a crash loses a
 /// commit, its events are simply applied again.
@@ -110,9 +110,10 @@ impl<'a> Writer<'a> {
         let stamp = Stamp::of(event);
         self.applied.borrow_mut().works_on(stamp.time_us);
         for (owner, part) in parts {
-            match self.stays_open(&owner, &part) {
-                true => self.put_aside(&owner, part).await?,
-                false => self.finish(&owner, part, &stamp).await?,
+            if self.stays_open(&owner, &part) {
+                self.put_aside(&owner, part).await?
+            } else {
+                self.finish(&owner, part, &stamp).await?
             }
         }
         Ok(true)
@@ -244,9 +245,10 @@ impl<'a> Writer<'a> {
 
     async fn add(&mut self, owner: &str, changes: Vec<Change>, at: &Stamp) -> Result<(), Halt> {
         self.batch.add(owner, changes, at);
-        match self.batch.bytes() > BATCH_BYTES_MAX {
-            true => self.flush().await,
-            false => Ok(()),
+        if self.batch.bytes() > BATCH_BYTES_MAX {
+            self.flush().await
+        } else {
+            Ok(())
         }
     }
 

@@ -66,10 +66,10 @@ pub(super) enum Tls {
 
 /// The location of a database and the credentials for it.
 #[derive(Clone)]
-pub(crate) struct Address {
+pub struct Address {
     given: BTreeMap<String, String>,
     home: PathBuf,
-    pub(in crate::postgres) user: String,
+    pub(crate) user: String,
     pub(super) port: u16,
     pub(super) tls: Tls,
     pub(super) limit: Duration,
@@ -78,7 +78,7 @@ pub(crate) struct Address {
 impl Address {
     /// Parses `text`, and takes missing parameters from the environment. The error describes what
     /// is invalid.
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         Self::with(text, |name| std::env::var(name).ok())
     }
 
@@ -150,11 +150,12 @@ impl Address {
         })
     }
 
-    pub(in crate::postgres) fn get(&self, key: &str) -> Option<&str> {
+    pub(crate) fn get(&self, key: &str) -> Option<&str> {
         self.given.get(key).map(String::as_str)
     }
 
-    pub(crate) fn database(&self) -> &str {
+    /// Returns the name of the database.
+    pub fn database(&self) -> &str {
         self.get("dbname").unwrap_or(&self.user)
     }
 
@@ -186,7 +187,7 @@ impl Address {
 
     /// Returns the given password, or else the first match in the password file. As in libpq, the
     /// file is ignored if other users have access to it.
-    pub(in crate::postgres) fn password(&self) -> Option<String> {
+    pub(crate) fn password(&self) -> Option<String> {
         if let Some(password) = self.get("password") {
             return Some(password.into());
         }

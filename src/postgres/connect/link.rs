@@ -27,14 +27,14 @@ trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Socket for T {}
 
 /// A byte stream to one server.
-pub(in crate::postgres) struct Link {
+pub(crate) struct Link {
     socket: Box<dyn Socket>,
     /// The `tls-server-end-point` data for SCRAM channel binding, or `None` without TLS.
-    pub(in crate::postgres) end_point: Option<Vec<u8>>,
+    pub(crate) end_point: Option<Vec<u8>>,
 }
 
 impl Link {
-    pub(in crate::postgres) async fn open(address: &Address) -> Result<Self, Halt> {
+    pub(crate) async fn open(address: &Address) -> Result<Self, Halt> {
         if let Some(path) = address.socket() {
             let socket = UnixStream::connect(&path).await;
             return Ok(Self::plain(socket.map_err(no_server(path.display()))?));

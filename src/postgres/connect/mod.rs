@@ -14,7 +14,7 @@ use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Config};
 
-pub(crate) use self::address::Address;
+pub use self::address::Address;
 pub(super) use self::link::Link;
 use super::halt::Halt;
 

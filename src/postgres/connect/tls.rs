@@ -71,9 +71,10 @@ fn vouching(address: &Address) -> Result<Option<Vec<CertificateDer<'static>>>, H
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Halt> {
     let found = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<_, _>>);
     let found: Vec<_> = found.map_err(|why| unusable(path, why))?;
-    match found.is_empty() {
-        true => Err(unusable(path, "the file contains no certificate")),
-        false => Ok(found),
+    if found.is_empty() {
+        Err(unusable(path, "the file contains no certificate"))
+    } else {
+        Ok(found)
     }
 }
 

@@ -8,6 +8,7 @@
 
 use std::time::SystemTime;
 
+use consortium_tables::Place;
 use postgres_protocol::escape::escape_literal;
 use tokio_postgres::Client;
 
@@ -20,7 +21,6 @@ use super::Plan;
 use super::follow::follow;
 use super::outbox::Outbox;
 use super::source::Source;
-use crate::tables::{Place, Schema};
 
 /// Copies to the ledger each of `tables` that is new, or whose definition has changed since it was
 /// last copied.
@@ -112,10 +112,8 @@ async fn copy(
     done: &mut u64,
 ) -> Result<(), Halt> {
     let Table { name, schema, .. } = table;
-    let unfinished = Schema {
-        copied: None,
-        ..schema.clone()
-    };
+    let mut unfinished = schema.clone();
+    unfinished.copied = None;
     outbox.set_schema(name, unfinished).await?;
     let held = outbox.list(Place::Row(name, "")).await?;
     let ours = (snapshot, &table.from()[..], schema);
@@ -123,9 +121,10 @@ async fn copy(
         *done += u64::from(row.is_some());
         plan.report.advance(*done);
         let row = row.map(|row| outbox.fitted(name, key, row)).transpose()?;
-        match row == held {
-            true => Ok(()),
-            false => outbox.set_row((name, key), held.is_some(), row).await,
+        if row == held {
+            Ok(())
+        } else {
+            outbox.set_row((name, key), held.is_some(), row).await
         }
     });
     compared.await?;

@@ -16,6 +16,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use consortium_tables::{Place, Row, Schema, Unfinished};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::super::Halt;
@@ -26,7 +27,6 @@ use super::super::replication::Replication;
 use super::Plan;
 use super::outbox::Outbox;
 use super::source::{COMPARE_AGAIN, Source};
-use crate::tables::{Place, Row, Schema, Unfinished};
 
 /// A table whose changes are being shared, with the columns that the stream last described.
 struct Followed {
@@ -122,9 +122,10 @@ impl Follower<'_, '_> {
     /// beyond the position stored on the ledger. Without this rule, a busy database would retain
     /// its WAL indefinitely if its shared tables rarely changed.
     fn safe(&self) -> u64 {
-        match self.outbox.is_idle() && self.outbox.position.unfinished.is_none() {
-            true => self.seen,
-            false => self.outbox.durable_lsn,
+        if self.outbox.is_idle() && self.outbox.position.unfinished.is_none() {
+            self.seen
+        } else {
+            self.outbox.durable_lsn
         }
     }
 

@@ -20,17 +20,18 @@ mod watch;
 use std::cell::Cell;
 use std::convert::Infallible;
 
+use consortium_client::Client;
+use consortium_crypto::Digest;
+
 use self::outbox::{Backlog, Outbox};
 use self::source::Source;
 use super::compare::Ledger;
 use super::halt::persist;
 use super::{Address, Halt, Report};
-use crate::client::Client;
-use crate::crypto::Digest;
 
 /// Selects the tables to share.
 #[derive(Clone, Debug)]
-pub(crate) enum Choice {
+pub enum Choice {
     /// The tables with these names, which are resolved as in `psql`.
     Tables(Vec<String>),
     /// The tables of a publication that the database's owner manages.
@@ -38,27 +39,32 @@ pub(crate) enum Choice {
 }
 
 /// The options of `share`.
-pub(crate) struct Plan<'a> {
-    pub(crate) address: Address,
-    pub(crate) choice: Choice,
+pub struct Plan<'a> {
+    /// The source database.
+    pub address: Address,
+    /// The tables to share.
+    pub choice: Choice,
     /// The name of the member that owns the tables.
-    pub(crate) owner: String,
-    pub(crate) ledger: Ledger,
+    pub owner: String,
+    /// The members to read from, and the rules for verifying their responses.
+    pub ledger: Ledger,
     /// The ledger client, which signs as the owner or as one of the owner's clients. It sends one
     /// signed group of transactions at a time, so that the operations stay in order.
-    pub(crate) client: Client,
-    pub(crate) operation_bytes_max: usize,
+    pub client: Client,
+    /// The size limit of one ledger operation.
+    pub operation_bytes_max: usize,
     /// Whether an oversized row is shared without its longest values (`--leave-out`).
-    pub(crate) leaves_out: bool,
+    pub leaves_out: bool,
     /// The maximum amount of WAL that the slot may retain before it is dropped (`--keep-mib`).
-    pub(crate) kept_bytes_max: u64,
+    pub kept_bytes_max: u64,
     /// Whether to start with a new slot and compare all rows (`--again`).
-    pub(crate) is_again: Cell<bool>,
-    pub(crate) report: &'a dyn Report,
+    pub is_again: Cell<bool>,
+    /// Receives progress and warnings.
+    pub report: &'a dyn Report,
 }
 
 /// Shares the tables until an error needs the operator, and returns that error.
-pub(crate) async fn run(plan: &Plan<'_>) -> Halt {
+pub async fn run(plan: &Plan<'_>) -> Halt {
     let backlog = Cell::default();
     let beyond = tokio::select! {
         halt = persist(plan.report, async || round(plan, &backlog).await) => return halt,
@@ -68,7 +74,7 @@ pub(crate) async fn run(plan: &Plan<'_>) -> Halt {
 }
 
 /// Drops the slot and the publication that `share` created. Returns whether either existed.
-pub(crate) async fn end(
+pub async fn end(
     address: &Address,
     (chain, owner): (&Digest, &str),
     report: &dyn Report,

@@ -11,6 +11,13 @@ use std::mem;
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use consortium_api::{Submitted, Wait};
+use consortium_application::map::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use consortium_application::records::{
+    Code, Condition, Operation, Rules, Transaction, Who, code_name,
+};
+use consortium_client::ClientError;
+use consortium_tables::{Place, Position, Row, Schema, TABLES_MAX, space_of};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use tokio::sync::oneshot;
@@ -20,11 +27,6 @@ use super::super::catalog::Table;
 use super::super::compare::{Listing, State};
 use super::super::halt::plain;
 use super::Plan;
-use crate::api::{Submitted, Wait};
-use crate::application::map::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::application::records::{Code, Condition, Operation, Rules, Transaction, Who, code_name};
-use crate::client::ClientError;
-use crate::tables::{Place, Position, Row, Schema, TABLES_MAX, space_of};
 
 /// The limits on the number and size of operations in flight. All of them may end up in one block,
 /// and members must be able to execute that block well within the leader timeout.
@@ -145,9 +147,10 @@ impl<'a> Outbox<'a> {
         let what = format!(
             "a member can share at most {TABLES_MAX} tables, including those that it shared earlier"
         );
-        match self.schemas.len() + new.count() > TABLES_MAX {
-            true => Err(Halt::stop(what, "share fewer new tables")),
-            false => Ok(()),
+        if self.schemas.len() + new.count() > TABLES_MAX {
+            Err(Halt::stop(what, "share fewer new tables"))
+        } else {
+            Ok(())
         }
     }
 
@@ -250,9 +253,10 @@ impl<'a> Outbox<'a> {
     /// learn that no more will follow.
     pub(super) async fn finish(&mut self, lsn: u64) -> Result<(), Halt> {
         (self.position.lsn, self.position.unfinished) = (lsn, None);
-        match self.draft.is_empty() && self.is_open == self.position.is_open() {
-            true => Ok(()),
-            false => self.send().await,
+        if self.draft.is_empty() && self.is_open == self.position.is_open() {
+            Ok(())
+        } else {
+            self.send().await
         }
     }
 
@@ -352,9 +356,10 @@ async fn make_space(plan: &Plan<'_>) -> Result<(), Halt> {
     };
     let make = bytes_of(&Operation::CreateSpace(space_of(&plan.owner).into(), rules))?;
     let told = plan.client.submit(make, Wait::Durable).await?;
-    match told.result.as_ref().map(|result| result.code) == Some(Code::Occupied as u16) {
-        true => Ok(()),
-        false => judge(&told),
+    if told.result.as_ref().map(|result| result.code) == Some(Code::Occupied as u16) {
+        Ok(())
+    } else {
+        judge(&told)
     }
 }
 

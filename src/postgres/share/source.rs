@@ -6,6 +6,8 @@
 
 use std::time::Duration;
 
+use consortium_crypto::Digest;
+use consortium_tables::Position;
 use tokio::time::sleep;
 use tokio_postgres::Client;
 use tokio_postgres::types::{PgLsn, Type};
@@ -15,8 +17,6 @@ use super::super::connect::{alone, quoted, session};
 use super::super::halt::plain;
 use super::super::{Address, Halt};
 use super::Choice;
-use crate::crypto::Digest;
-use crate::tables::Position;
 
 /// PostgreSQL 13 is the first version that reports whether a slot has lost WAL.
 const VERSION_LEAST: i32 = 130_000;
@@ -146,14 +146,15 @@ impl Source {
             lsn,
         ];
         let row = self.client.query_typed_one(ask, &names).await?;
-        match position.lsn == 0 || row.get(0) && row.get(1) {
-            true => Ok(()),
-            false => Err(Halt::stop(
+        if position.lsn == 0 || row.get(0) && row.get(1) {
+            Ok(())
+        } else {
+            Err(Halt::stop(
                 "the changes since the last shared transaction are no longer available: the slot \
                  or the publication was dropped, the slot exceeded its WAL limit, or the database \
                  was restored",
                 COMPARE_AGAIN,
-            )),
+            ))
         }
     }
 
@@ -219,11 +220,12 @@ impl Source {
         }
         let targets: Vec<&str> = wanted.iter().map(|table| &table.target[..]).collect();
         let (name, targets) = (quoted(&self.publication), targets.join(", "));
-        let statement = match is_there {
-            true => format!("ALTER PUBLICATION {name} SET TABLE {targets}"),
-            false => format!(
+        let statement = if is_there {
+            format!("ALTER PUBLICATION {name} SET TABLE {targets}")
+        } else {
+            format!(
                 "CREATE PUBLICATION {name} FOR TABLE {targets} WITH (publish_via_partition_root)"
-            ),
+            )
         };
         Ok(self.client.batch_execute(&statement).await?)
     }

@@ -11,16 +11,16 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_application::kv::Operation;
+use consortium_blocks::{Batch, Transaction, codec};
+use consortium_crypto::SecretKey;
+use consortium_machine::To;
+use consortium_replica::{Applied, Execute, Execution, Message, OUTCOME_BYTES_MAX, Verdict};
 
 use super::clients;
-use crate::application::kv::Operation;
-use crate::blocks::{Batch, Transaction, codec};
-use crate::consortium::{Applied, Execute, Execution, Message, OUTCOME_BYTES_MAX, Verdict};
-use crate::crypto::SecretKey;
-use crate::machine::To;
-use crate::sim::event_queue::Happening;
-use crate::sim::rng::Rng;
-use crate::sim::world::World;
+use crate::event_queue::Happening;
+use crate::rng::Rng;
+use crate::world::World;
 
 /// The typical time between two batches. It is chosen so that this member sends about as often as
 /// the clients do.

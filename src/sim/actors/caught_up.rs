@@ -4,14 +4,15 @@
 //! This mirrors `node::replica::caught_up`. A member makes one attempt at a time, and tries again a
 //! few blocks after an attempt was rejected or has expired.
 
-use crate::blocks::Transaction;
-use crate::committee::Height;
-use crate::consortium::Applied;
-use crate::consortium::serve::Archive;
-use crate::crypto::Digest;
-use crate::membership::register::{Marks, Operation, Status};
-use crate::sim::event_queue::Happening;
-use crate::sim::world::World;
+use consortium_blocks::Transaction;
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_membership::register::{Marks, Operation, Status};
+use consortium_replica::Applied;
+use consortium_replica::serve::Archive;
+
+use crate::event_queue::Happening;
+use crate::world::World;
 
 /// A joining member announces in a transaction that it has caught up. That transaction expires
 /// after this many blocks, or sooner if the ledger's limit is lower.

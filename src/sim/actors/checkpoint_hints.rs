@@ -10,12 +10,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::committee::{Height, MemberId};
-use crate::consortium::{Message, Wanted, serve};
-use crate::machine::To;
-use crate::sim::Options;
-use crate::sim::rng::Rng;
-use crate::sim::world::World;
+use consortium_committee::{Height, MemberId};
+use consortium_machine::To;
+use consortium_replica::{Message, Wanted, serve};
+
+use crate::Options;
+use crate::rng::Rng;
+use crate::world::World;
 
 /// The probability, in thousandths, that a simulation run with checkpoints lets members retain
 /// blocks below the newest checkpoint.
@@ -158,17 +159,19 @@ impl World {
         }
         let present = self.newcomer_group.present;
         let one = self.hints.rng.index(present);
-        let to = match self.hints.rng.chance(500) {
-            true => 0..present,
-            false => one..one + 1,
+        let to = if self.hints.rng.chance(500) {
+            0..present
+        } else {
+            one..one + 1
         };
         for other in to.filter(|other| *other != index) {
             let height = self.forged_height(other);
             let running = self.members[other].running.as_ref();
             let at = running.map(|running| running.replica.ledger().height());
-            self.count(match at.is_some_and(|at| at >= self.oracle.certified) {
-                true => "lies: checkpoint hints sent to up-to-date members",
-                false => "lies: unrequested checkpoint hints",
+            self.count(if at.is_some_and(|at| at >= self.oracle.certified) {
+                "lies: checkpoint hints sent to up-to-date members"
+            } else {
+                "lies: unrequested checkpoint hints"
             });
             let to = To::One(self.members[other].id);
             self.send_plain(index, to, Message::Shorter(height));

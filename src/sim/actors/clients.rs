@@ -9,14 +9,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_application::kv::Operation;
+use consortium_blocks::{Genesis, Group, INLINE_BYTES_MAX, SignedGroup, Transaction};
+use consortium_committee::Height;
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, SecretKey, Verified};
 
 use super::spaces::Spaces;
-use crate::application::kv::Operation;
-use crate::blocks::{Genesis, Group, INLINE_BYTES_MAX, SignedGroup, Transaction};
-use crate::committee::Height;
-use crate::crypto::{Digest, SecretKey, Verified};
-use crate::sim::oracles::ledger::Name;
-use crate::sim::rng::Rng;
+use crate::oracles::ledger::Name;
+use crate::rng::Rng;
 
 /// The number of earlier groups of transactions that a client remembers for resubmission.
 const PAST_MAX: usize = 8;
@@ -69,7 +70,7 @@ pub(crate) fn signed(
         digest: signed.digest(),
         transactions,
     };
-    Verified::vouch((signed, group))
+    vouch((signed, group))
 }
 
 /// All clients of a simulation run.

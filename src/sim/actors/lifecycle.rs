@@ -3,23 +3,24 @@
 //! This is the simulator's counterpart of the driver in `node`. It also shows every event to the
 //! oracles, and passes all inputs and outputs of a Byzantine member through its [`Villain`].
 
-use super::member::{Fate, Leaving, Running};
-use crate::application::Registry;
-use crate::bootstrap::Leases;
-use crate::committee::{Height, MemberId};
-use crate::consortium::{
+use consortium_application::Registry;
+use consortium_bootstrap::Leases;
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::{Digest, Domain, SecretKey};
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Input, Span, Time, To};
+use consortium_replica::{
     Applied, Change, Command, Consortium, Event, Execute, MemoryUse, Options as ReplicaOptions,
     Wanted,
 };
-use crate::crypto::{Digest, Domain, SecretKey};
-use crate::machine::{Input, Span, Time, To};
-use crate::mutants::{self, Mutant};
-use crate::sim::audit::brief;
-use crate::sim::disks::keyring::Keyring;
-use crate::sim::disks::log::{self, Disk, Recovered, Root, Unreadable};
-use crate::sim::event_queue::Happening;
-use crate::sim::villain::{Stage, Villain};
-use crate::sim::world::{Ground, World};
+
+use super::member::{Fate, Leaving, Running};
+use crate::audit::brief;
+use crate::disks::keyring::Keyring;
+use crate::disks::log::{self, Disk, Recovered, Root, Unreadable};
+use crate::event_queue::Happening;
+use crate::villain::{Stage, Villain};
+use crate::world::{Ground, World};
 
 /// The maximum number of outputs that may wait for a log sync. The oracle `bound` reports a
 /// violation if there are more.
@@ -202,9 +203,10 @@ impl World {
         if self.members[index].state_sync.is_some() {
             return self.state_sync_link(index, other, is_up);
         }
-        let command = match is_up {
-            true => Command::Connected(other),
-            false => Command::Disconnected(other),
+        let command = if is_up {
+            Command::Connected(other)
+        } else {
+            Command::Disconnected(other)
         };
         self.input(index, Input::Command(command));
     }

@@ -11,21 +11,21 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use consortium_application::Application;
+use consortium_bootstrap::Leases;
+use consortium_committee::{Height, MemberId, ViewId};
+use consortium_crypto::SecretKey;
+use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
+use consortium_replica::{Consortium, Event, Lane, Message, PrefetchedBlocks, Timer};
 
 use super::caught_up::Tried;
 use super::state_sync::StateSync;
 use super::threshold_keys::Part;
-use crate::application::Application;
-use crate::bootstrap::Leases;
-use crate::committee::{Height, MemberId, ViewId};
-use crate::consortium::{Consortium, Event, Lane, Message, PrefetchedBlocks, Timer};
-use crate::crypto::SecretKey;
-use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
-use crate::sim::disks::keyring::Keyring;
-use crate::sim::disks::log::Disk;
-use crate::sim::event_queue::Happening;
-use crate::sim::faults::clock_skew::Clock;
-use crate::sim::villain::Villain;
+use crate::disks::keyring::Keyring;
+use crate::disks::log::Disk;
+use crate::event_queue::Happening;
+use crate::faults::clock_skew::Clock;
+use crate::villain::Villain;
 
 /// An output of a member that the simulator must carry out.
 #[derive(Debug)]

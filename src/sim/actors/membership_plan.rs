@@ -8,15 +8,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::blocks::{Genesis, ViewRules};
-use crate::committee::{Height, MemberId};
-use crate::consortium::ledger::Views;
-use crate::consortium::{Applied, Ledger};
-use crate::membership::register::{Register, Status};
-use crate::sim::Options;
-use crate::sim::faults::Faults;
-use crate::sim::oracles::ledger::faulty_max;
-use crate::sim::rng::Rng;
+use consortium_blocks::{Genesis, ViewRules};
+use consortium_committee::{Height, MemberId};
+use consortium_membership::register::{Register, Status};
+use consortium_replica::ledger::Views;
+use consortium_replica::{Applied, Ledger};
+
+use crate::Options;
+use crate::faults::Faults;
+use crate::oracles::ledger::faulty_max;
+use crate::rng::Rng;
 
 /// The probability, in thousandths, that a simulation run includes membership changes. It applies
 /// if all faults are enabled and the options do not set the number of changes.

@@ -5,13 +5,14 @@
 //! when the ledger is idle, and the oracle `anchor` checks that it still obtains a recent certified
 //! block in time.
 
+use consortium_committee::Height;
+
 use super::member::Fate;
-use crate::committee::Height;
-use crate::sim::Options;
-use crate::sim::event_queue::Happening;
-use crate::sim::faults::Faults;
-use crate::sim::rng::Rng;
-use crate::sim::world::World;
+use crate::Options;
+use crate::event_queue::Happening;
+use crate::faults::Faults;
+use crate::rng::Rng;
+use crate::world::World;
 
 /// The maximum number of new machines that start together.
 pub(crate) const CROWD_MAX: u32 = 16;

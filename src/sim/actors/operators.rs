@@ -3,17 +3,18 @@
 //! They start a change only if `membership_plan` confirms that no resulting committee has more than
 //! f faulty members. They submit its operations again until it takes effect or they give up.
 
+use consortium_blocks::{Transaction, ViewRules};
+use consortium_committee::{KeyProof, MemberId, ViewId};
+use consortium_crypto::{Digest, PublicKey};
+use consortium_membership::register::{Motion, Operation, Request, Status};
+
 use super::clients;
 use super::member::Fate;
 use super::membership_plan::{Act, Set, bit};
-use crate::blocks::{Transaction, ViewRules};
-use crate::committee::{KeyProof, MemberId, ViewId};
-use crate::crypto::{Digest, PublicKey};
-use crate::membership::register::{Motion, Operation, Request, Status};
-use crate::sim::event_queue::Happening;
-use crate::sim::oracles::ledger::faulty_max;
-use crate::sim::rng::Rng;
-use crate::sim::world::World;
+use crate::event_queue::Happening;
+use crate::oracles::ledger::faulty_max;
+use crate::rng::Rng;
+use crate::world::World;
 
 /// How often the operators check the ledger.
 const LOOK_US: u64 = 1_000_000;
@@ -36,14 +37,12 @@ impl World {
     /// while the membership change `act` takes effect.
     pub(crate) fn bears(&self, more: Set, act: Option<&Act>) -> bool {
         let suspects = self.suspects() | more;
-        match self.has_membership_plan {
-            true => self
-                .membership_plan
-                .bears(suspects, self.oracle.certified, act),
-            false => {
-                let most = self.ground.options.bearable();
-                suspects.count_ones() as usize <= most
-            }
+        if self.has_membership_plan {
+            self.membership_plan
+                .bears(suspects, self.oracle.certified, act)
+        } else {
+            let most = self.ground.options.bearable();
+            suspects.count_ones() as usize <= most
         }
     }
 

@@ -4,13 +4,14 @@
 //! Each machine's configuration lists all non-founders as observers, even those that have since
 //! become members. Datagrams are simulated as ordinary frames.
 
+use consortium_committee::MemberId;
+use consortium_machine::{Input, Machine, Outbox, Output, Time};
+use consortium_membership::Notice;
+use consortium_replica::newcomer_overlay::{Command, NewcomerOverlay};
+use consortium_replica::{Consortium, Heard};
+
 use super::state_sync::StateSyncTimer;
-use crate::committee::MemberId;
-use crate::consortium::newcomer_overlay::{Command, NewcomerOverlay};
-use crate::consortium::{Consortium, Heard};
-use crate::machine::{Input, Machine, Outbox, Output, Time};
-use crate::membership::Notice;
-use crate::sim::world::{Ground, World};
+use crate::world::{Ground, World};
 
 impl Ground {
     /// Returns the overlay of `member`, named as in the settings.

@@ -6,12 +6,13 @@
 
 use std::collections::BTreeSet;
 
+use consortium_bootstrap as bootstrap;
+use consortium_committee::{Height, MemberId};
+use consortium_machine::To;
+use consortium_replica::{Message, PREFETCHED_BYTES_MAX, PrefetchedBlocks, Wanted};
+
 use super::member::Leaving;
-use crate::bootstrap;
-use crate::committee::{Height, MemberId};
-use crate::consortium::{Message, PREFETCHED_BYTES_MAX, PrefetchedBlocks, Wanted};
-use crate::machine::To;
-use crate::sim::world::World;
+use crate::world::World;
 
 /// A bootstrapping member's state for prefetching.
 #[derive(Default)]
@@ -65,12 +66,11 @@ impl World {
         if let Err(error) = heard {
             state_sync.beside.linked.remove(&from);
             let sender = self.ground.by_id.get(&from);
-            match sender.is_some_and(|sender| self.oracle.is_faulty(*sender)) {
-                true => self.count("invented blocks refused"),
-                false => {
-                    let what = format!("newcomer {index} rejected blocks from {from}: {error}");
-                    self.oracle.breaks("faultless", what);
-                }
+            if sender.is_some_and(|sender| self.oracle.is_faulty(*sender)) {
+                self.count("invented blocks refused")
+            } else {
+                let what = format!("newcomer {index} rejected blocks from {from}: {error}");
+                self.oracle.breaks("faultless", what);
             }
         }
     }

@@ -5,15 +5,15 @@
 //! overwritten, names move between clients, and ballots both pass and fail.
 
 use bytes::Bytes;
-
-use crate::application::kv;
-use crate::application::records::{
+use consortium_application::kv;
+use consortium_application::records::{
     Condition, Keep, Mode, Operation, Rules, SpaceChange, Transaction, Who,
 };
-use crate::blocks::Genesis;
-use crate::crypto::{Digest, SecretKey};
-use crate::membership::register::{self, Act, Consent};
-use crate::sim::rng::Rng;
+use consortium_blocks::Genesis;
+use consortium_crypto::{Digest, SecretKey};
+use consortium_membership::register::{self, Act, Consent};
+
+use crate::rng::Rng;
 
 /// The number of spaces (key prefixes with an owner) that the generator creates.
 const SPACES: u8 = 4;

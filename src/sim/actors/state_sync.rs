@@ -9,28 +9,28 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_blocks::body::Checkpoint;
+use consortium_blocks::{Body, Header, Step};
+use consortium_bootstrap::{
+    self as bootstrap, Answer, Ask, Assembled, Bootstrap, Command, Event, Fresh, Options,
+    PEERS_MAX, Record, Stage, Timer, snapshot_source,
+};
+use consortium_checkpoint::{Assembler, Holding, Page};
+use consortium_committee::{Certificate, Height, MEMBERS_MAX, MemberId, ViewId};
+use consortium_crypto::{Digest, Domain};
+use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
+use consortium_replica::ledger::Base;
+use consortium_replica::newcomer_overlay::{self, NewcomerOverlay};
+use consortium_replica::serve::{self, Archive};
+use consortium_replica::{Message, Standing};
 
 use super::member::{Fate, Leaving, Member};
 use super::prefetched_blocks::Beside;
-use crate::blocks::body::Checkpoint;
-use crate::blocks::{Body, Header, Step};
-use crate::bootstrap::{
-    self, Answer, Ask, Assembled, Bootstrap, Command, Event, Fresh, Options, PEERS_MAX, Record,
-    Stage, Timer, snapshot_source,
-};
-use crate::checkpoint::{Assembler, Holding, Page};
-use crate::committee::{Certificate, Height, MEMBERS_MAX, MemberId, ViewId};
-use crate::consortium::ledger::Base;
-use crate::consortium::newcomer_overlay::{self, NewcomerOverlay};
-use crate::consortium::serve::{self, Archive};
-use crate::consortium::{Message, Standing};
-use crate::crypto::{Digest, Domain};
-use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
-use crate::sim::disks::log::Disk;
-use crate::sim::disks::snapshot_store::Snapshot;
-use crate::sim::event_queue::Happening;
-use crate::sim::faults::newcomer_crashes::{self, NewcomerCrash, Regained};
-use crate::sim::world::World;
+use crate::disks::log::Disk;
+use crate::disks::snapshot_store::Snapshot;
+use crate::event_queue::Happening;
+use crate::faults::newcomer_crashes::{self, NewcomerCrash, Regained};
+use crate::world::World;
 
 /// The typical time until a snapshot is durable.
 const TAKE_US: u64 = 200_000;
@@ -340,13 +340,17 @@ impl World {
     pub(crate) fn state_sync_link(&mut self, index: usize, other: MemberId, is_up: bool) {
         let state_sync = self.members[index].state_sync.as_mut();
         let linked = state_sync.map(|state_sync| &mut state_sync.beside.linked);
-        let command = match is_up {
-            true => Command::Connected(other),
-            false => Command::Disconnected(other),
+        let command = if is_up {
+            Command::Connected(other)
+        } else {
+            Command::Disconnected(other)
         };
-        linked.map(|linked| match is_up {
-            true => linked.insert(other),
-            false => linked.remove(&other),
+        linked.map(|linked| {
+            if is_up {
+                linked.insert(other)
+            } else {
+                linked.remove(&other)
+            }
         });
         let link = newcomer_overlay::Command::Link(other, is_up);
         self.tell_newcomer_overlay(index, Input::Command(link));
@@ -603,11 +607,12 @@ impl World {
             .assemble(&target, &manifest, records);
         disk.snapshot_store_mut()
             .await_block(target.anchor.header.height);
-        match newcomer_crash
+        if newcomer_crash
             .is_some_and(|newcomer_crash| newcomer_crash.step == newcomer_crashes::Step::Listing)
         {
-            true => self.meet_newcomer_crash(index, newcomer_crashes::Step::Listing),
-            false => self.end_state_sync(index),
+            self.meet_newcomer_crash(index, newcomer_crashes::Step::Listing)
+        } else {
+            self.end_state_sync(index)
         }
     }
 

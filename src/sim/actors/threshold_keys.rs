@@ -4,15 +4,16 @@
 //! As in `node`, each member submits its contributions to the key as transactions. The number of
 //! faulty members is limited so that every possible sample tolerates them.
 
+use consortium_blocks::{Call, Transaction, ViewRules};
+use consortium_committee::{Height, Risk};
+use consortium_membership::register::Stage;
+use consortium_replica::Applied;
+
 use super::clients;
-use crate::blocks::{Call, Transaction, ViewRules};
-use crate::committee::{Height, Risk};
-use crate::consortium::Applied;
-use crate::membership::register::Stage;
-use crate::sim::Options;
-use crate::sim::event_queue::Happening;
-use crate::sim::oracles::ledger::faulty_max;
-use crate::sim::world::World;
+use crate::Options;
+use crate::event_queue::Happening;
+use crate::oracles::ledger::faulty_max;
+use crate::world::World;
 
 /// With this many members or more, the committee is a sample.
 const EVERYONE_BELOW: u32 = 5;
@@ -46,9 +47,10 @@ pub(crate) fn rules(rules: ViewRules) -> ViewRules {
 impl Options {
     /// Returns how many members may be faulty at the same time.
     pub(crate) fn bearable(&self) -> usize {
-        match self.sample {
-            true => faulty_max(SEATS),
-            false => faulty_max(self.members),
+        if self.sample {
+            faulty_max(SEATS)
+        } else {
+            faulty_max(self.members)
         }
     }
 }

@@ -3,11 +3,12 @@
 //! As with the key files of a real member, a key is durable before its public half is sent, and an
 //! erased key does not come back after a restart.
 
-use crate::blocks::{Call, NextKey};
-use crate::committee::{KeyProof, View, ViewId};
-use crate::consortium::{Command, FrameChecker};
-use crate::sim::event_queue::Happening;
-use crate::sim::world::World;
+use consortium_blocks::{Call, NextKey};
+use consortium_committee::{KeyProof, View, ViewId};
+use consortium_replica::{Command, FrameChecker};
+
+use crate::event_queue::Happening;
+use crate::world::World;
 
 /// The typical time to write or erase a key file.
 const KEYS_US: u64 = 2_000;

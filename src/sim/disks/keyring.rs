@@ -6,10 +6,10 @@
 
 use std::collections::BTreeSet;
 
-use crate::blocks::Call;
-use crate::committee::{MemberId, View};
-use crate::crypto::{PublicKey, SecretKey};
-use crate::membership::register::Register;
+use consortium_blocks::Call;
+use consortium_committee::{MemberId, View};
+use consortium_crypto::{PublicKey, SecretKey};
+use consortium_membership::register::Register;
 
 /// The member's current consensus key. For a member that has not been on a committee yet, this is
 /// the key with which it applied to join.

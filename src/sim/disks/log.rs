@@ -11,22 +11,23 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use consortium_application::Application;
+use consortium_blocks::{BatchRef, CheckedBatch, Genesis, Group, Parameters};
+use consortium_committee::{Certificate, Height, MemberId, View};
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, Domain, SecretKey, Verified, Verifier};
+use consortium_replica::log_replay::{self, Beside, LogReplay};
+use consortium_replica::serve::{self, Archive};
+use consortium_replica::{
+    Applied, Block, Decided, Execute, Execution, Ledger, Outcome, Record, Restored, log_records,
+};
+use consortium_storage::simulated::Crash;
 
 use super::keyring::Keyring;
 use super::real_log::RealLog;
 use super::snapshot_store::{Snapshot, SnapshotStore};
-use crate::application::Application;
-use crate::blocks::{BatchRef, CheckedBatch, Genesis, Group, Parameters};
-use crate::committee::{Certificate, Height, MemberId, View};
-use crate::consortium::log_replay::{self, Beside, LogReplay};
-use crate::consortium::serve::{self, Archive};
-use crate::consortium::{
-    Applied, Block, Decided, Execute, Execution, Ledger, Outcome, Record, Restored, log_records,
-};
-use crate::crypto::{Digest, Domain, SecretKey, Verified, Verifier};
-use crate::sim::actors::checkpoint_hints::Retention;
-use crate::sim::rng::Rng;
-use crate::storage::simulated::Crash;
+use crate::actors::checkpoint_hints::Retention;
+use crate::rng::Rng;
 
 /// The probability, in thousandths, that a power loss destroys the member's stored state, so that
 /// it has to replay its log.
@@ -520,14 +521,14 @@ impl Root<'_> {
         let decoded = CheckedBatch::decode(bytes.clone(), self.view.chain(), &bounds);
         let (batch, _) =
             decoded.expect("a batch must be valid, because it was checked before it was logged");
-        Verified::vouch(batch)
+        vouch(batch)
     }
 }
 
 /// Executes a block on an application.
 pub(crate) fn run(app: &mut dyn Application, block: &Execute) -> Execution {
     let operations: Vec<&[u8]> = block.operations.iter().map(|bytes| &bytes[..]).collect();
-    let asked = crate::application::Block {
+    let asked = consortium_application::Block {
         height: block.height.0,
         timestamp_us: block.timestamp_us,
         operations: &operations,

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
+use consortium_replica::{Record, log_records};
+use consortium_storage::simulated::{Crash, Faults, SimulatedDisk};
+use consortium_storage::{Log, LogError, Medium, Options, StoreId};
 use rand::SeedableRng;
 use rand::rngs::ChaCha12Rng;
 
-use crate::consortium::{Record, log_records};
-use crate::sim::rng::Rng;
-use crate::storage::simulated::{Crash, Faults, SimulatedDisk};
-use crate::storage::{Log, LogError, Medium, Options, StoreId};
+use crate::rng::Rng;
 
 /// The size of a log file. It is small so that a simulation run uses several files.
 const FILE_BYTES: u32 = 512 << 10;

@@ -7,14 +7,14 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use consortium_checkpoint::Leaf;
+use consortium_crypto::Digest;
+use consortium_storage::Packs;
+use consortium_storage::simulated::{Crash, SimulatedDisk};
 use rand::SeedableRng;
 use rand::rngs::ChaCha12Rng;
 
-use crate::checkpoint::Leaf;
-use crate::crypto::Digest;
-use crate::sim::rng::Rng;
-use crate::storage::Packs;
-use crate::storage::simulated::{Crash, SimulatedDisk};
+use crate::rng::Rng;
 
 /// The pack files are synced after this many bytes. The value is small, like the simulated snapshot
 /// segments, so that a power loss leaves both synced and unsynced segments.

@@ -8,21 +8,21 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
+use consortium_application::{Application, Registry};
+use consortium_blocks::body::Checkpoint;
+use consortium_blocks::{Body, Header, Step};
+use consortium_bootstrap::{Held, Target};
+use consortium_checkpoint::{Holding, Leaf, Manifest, Page, Section};
+use consortium_committee::{Certificate, Height, Taken, ViewId};
+use consortium_crypto::Digest;
+use consortium_replica::ledger::Base;
+use consortium_replica::snapshot::{CutError, Reader, Whole};
+use consortium_replica::{Block, Ledger};
+use consortium_storage::simulated::Crash;
 
 use super::log::Root;
 use super::real_packs::RealPacks;
-use crate::application::{Application, Registry};
-use crate::blocks::body::Checkpoint;
-use crate::blocks::{Body, Header, Step};
-use crate::bootstrap::{Held, Target};
-use crate::checkpoint::{Holding, Leaf, Manifest, Page, Section};
-use crate::committee::{Certificate, Height, Taken, ViewId};
-use crate::consortium::ledger::Base;
-use crate::consortium::snapshot::{CutError, Reader, Whole};
-use crate::consortium::{Block, Ledger};
-use crate::crypto::Digest;
-use crate::sim::rng::Rng;
-use crate::storage::simulated::Crash;
+use crate::rng::Rng;
 
 /// The maximum number of snapshots. The snapshot from which recovery starts is never evicted.
 const SNAPSHOTS_MAX: usize = 3;

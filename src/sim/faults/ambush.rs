@@ -6,12 +6,13 @@
 //! ordering rules. One such isolation is called an *ambush*. It lasts for one leader term, and a
 //! series of ambushes covers several consecutive terms.
 
-use crate::committee::{Ballot, Height, Kind};
-use crate::consortium::Heard;
-use crate::fsm;
-use crate::sim::event_queue::Happening;
-use crate::sim::rng::Rng;
-use crate::sim::world::World;
+use consortium_committee::{Ballot, Height, Kind};
+use consortium_fsm as fsm;
+use consortium_replica::Heard;
+
+use crate::event_queue::Happening;
+use crate::rng::Rng;
+use crate::world::World;
 
 /// The probability, in thousandths, that all votes to one additional member are dropped. That
 /// member is not the one that is about to be isolated. The probability applies only if no member is
@@ -184,9 +185,10 @@ impl World {
             .filter_map(|(who, is_up)| Some((who?, is_up)));
         for (member, is_up) in changed {
             for other in (0..self.members.len()).filter(|other| *other != member) {
-                let after = match is_up {
-                    true => self.ambushes.rng.delay(1_000),
-                    false => 1_000,
+                let after = if is_up {
+                    self.ambushes.rng.delay(1_000)
+                } else {
+                    1_000
                 };
                 self.later(after, Happening::Link(member, other, is_up));
                 self.later(after, Happening::Link(other, member, is_up));

@@ -4,7 +4,7 @@
 //! then on. A jump therefore affects the wall clock immediately, but affects timers only after a
 //! restart.
 
-use crate::machine::{Span, Time};
+use consortium_machine::{Span, Time};
 
 const MILLION: i64 = 1_000_000;
 

@@ -7,14 +7,15 @@
 
 use std::collections::BTreeSet;
 
+use consortium_bootstrap::{Ask, Held, Record};
+use consortium_checkpoint::Assembler;
+use consortium_committee::ViewId;
+use consortium_crypto::Digest;
+
 use super::Fault;
-use crate::bootstrap::{Ask, Held, Record};
-use crate::checkpoint::Assembler;
-use crate::committee::ViewId;
-use crate::crypto::Digest;
-use crate::sim::event_queue::Happening;
-use crate::sim::rng::Rng;
-use crate::sim::world::World;
+use crate::event_queue::Happening;
+use crate::rng::Rng;
+use crate::world::World;
 
 /// The possible probabilities, in thousandths, that a bootstrap attempt is interrupted. Each
 /// simulation run chooses one of them.
@@ -139,9 +140,10 @@ impl World {
         self.count(step.name());
         let mut rng = self.newcomer_crashes.rng.clone();
         let after = rng.within(10_000, DOWN_US_MAX);
-        match rng.chance(ORDERLY) {
-            true => self.restart(index, after),
-            false => self.crash(index, after, &mut rng),
+        if rng.chance(ORDERLY) {
+            self.restart(index, after)
+        } else {
+            self.crash(index, after, &mut rng)
         }
         self.newcomer_crashes.rng = rng;
     }
@@ -242,7 +244,7 @@ impl Regained {
     pub(crate) fn judge_record(&self, record: &Record) -> Option<String> {
         match record {
             Record::Step(bytes) => {
-                let step = crate::blocks::Step::from_bytes(bytes).ok()?;
+                let step = consortium_blocks::Step::from_bytes(bytes).ok()?;
                 (step.body.next <= self.view).then(|| format!("the step to {}", step.body.next))
             }
             Record::Target(_) => self.target.map(|_| "a target".into()),

@@ -4,9 +4,9 @@
 //! detects the rollback before the member signs again, and `oracles::promises` describes the cases
 //! that it misses.
 
-use crate::sim::event_queue::Happening;
-use crate::sim::rng::Rng;
-use crate::sim::world::World;
+use crate::event_queue::Happening;
+use crate::rng::Rng;
+use crate::world::World;
 
 impl World {
     /// Stops `victim`, and restarts it from a random prefix of its durable log. Returns `false` if

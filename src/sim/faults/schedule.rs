@@ -5,15 +5,16 @@
 //! stay down or disconnected. Faults that affect single frames are in `links`, and the effects of a
 //! crash on a log are in `disks::log`.
 
+use consortium_committee::MemberId;
+use consortium_storage::simulated::Crash;
+
 use super::{Fault, Faults};
-use crate::committee::MemberId;
-use crate::sim::actors::member::{Fate, Member};
-use crate::sim::actors::membership_plan::bit;
-use crate::sim::event_queue::Happening;
-use crate::sim::oracles::ledger::quorum;
-use crate::sim::rng::Rng;
-use crate::sim::world::World;
-use crate::storage::simulated::Crash;
+use crate::actors::member::{Fate, Member};
+use crate::actors::membership_plan::bit;
+use crate::event_queue::Happening;
+use crate::oracles::ledger::quorum;
+use crate::rng::Rng;
+use crate::world::World;
 
 /// The maximum duration of one fault.
 const FAULT_US_MAX: u64 = 8_000_000;
@@ -349,9 +350,10 @@ impl World {
         }
         let seats = self.ground.options.members;
         let first = rng.index(seats);
-        let mut need = match self.ground.options.sample {
-            true => seats - self.ground.options.bearable(),
-            false => quorum(seats),
+        let mut need = if self.ground.options.sample {
+            seats - self.ground.options.bearable()
+        } else {
+            quorum(seats)
         };
         for turn in 0..self.newcomer_group.present {
             let index = if turn < seats {

@@ -4,12 +4,13 @@
 //! detect such a bug, this check waits until the faults have ended and a leader has ordered a few
 //! blocks. It then crashes that leader, and requires the next commit within [`World::healing_us`].
 
+use consortium_machine::Input;
+use consortium_replica::Command;
+
 use super::ledger::faulty_max;
-use crate::consortium::Command;
-use crate::machine::Input;
-use crate::sim::actors::member::Fate;
-use crate::sim::rng::Rng;
-use crate::sim::world::World;
+use crate::actors::member::Fate;
+use crate::rng::Rng;
+use crate::world::World;
 
 /// The number of leaders that are crashed, one after another.
 const DEATHS: usize = 2;
@@ -97,13 +98,14 @@ impl World {
 
 #[cfg(test)]
 mod tests {
+    use consortium_machine::mutants::{self, Mutant};
+
     use super::*;
-    use crate::mutants::{self, Mutant};
 
     /// How long each of eight leaders was missed that died one after the other on a quiet ledger,
     /// and the longest that is allowed.
     fn eight_deaths(seed: u64) -> (Vec<u64>, u64) {
-        let mut world = crate::sim::tests::warmed(seed);
+        let mut world = crate::tests::warmed(seed);
         world.calm();
         world.settle();
         let mut rng = Rng::new(seed, 0);

@@ -7,12 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::blocks::body::{Listed, Reconfiguration};
-use crate::blocks::{Body, Group, Parameters};
-use crate::committee::{Certificate, Height, MemberId, View, ViewId};
-use crate::consortium::ledger::Effect;
-use crate::consortium::{Answer, Applied, Executed, Verdict};
-use crate::crypto::{Digest, PublicKey, Verifier};
+use consortium_blocks::body::{Listed, Reconfiguration};
+use consortium_blocks::{Body, Group, Parameters};
+use consortium_committee::{Certificate, Height, MemberId, View, ViewId};
+use consortium_crypto::{Digest, PublicKey, Verifier};
+use consortium_replica::ledger::Effect;
+use consortium_replica::{Answer, Applied, Executed, Verdict};
 
 /// The number of violations that are recorded. Later ones usually follow from the first.
 const VIOLATIONS_MAX: usize = 16;
@@ -161,9 +161,10 @@ impl Oracle {
                 named.at
             ));
         }
-        match body.members == named.listed {
-            true => Ok(()),
-            false => Err("its member list differs from the announced one".into()),
+        if body.members == named.listed {
+            Ok(())
+        } else {
+            Err("its member list differs from the announced one".into())
         }
     }
 
@@ -524,9 +525,10 @@ fn is_same(first: &Executed, repeat: &Executed) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use consortium_blocks::{Genesis, Transaction};
+    use consortium_crypto::SecretKey;
+
     use super::*;
-    use crate::blocks::{Genesis, Transaction};
-    use crate::crypto::SecretKey;
 
     #[test]
     fn a_transaction_expires_behind_its_expiry_or_where_that_lies_too_far_ahead() {

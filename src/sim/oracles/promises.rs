@@ -12,14 +12,15 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
+use consortium_blocks::evidence::Evidence;
+use consortium_committee::{Height, Kind, Regency, Seat, ViewId, Vote};
+use consortium_crypto::Digest;
+use consortium_fsm as fsm;
+use consortium_replica::{Heard, Message};
+
 use super::ledger::quorum;
-use crate::blocks::evidence::Evidence;
-use crate::committee::{Height, Kind, Regency, Seat, ViewId, Vote};
-use crate::consortium::{Heard, Message};
-use crate::crypto::Digest;
-use crate::fsm;
-use crate::sim::actors::membership_plan::{Set, bit};
-use crate::sim::world::World;
+use crate::actors::membership_plan::{Set, bit};
+use crate::world::World;
 
 /// Identifies one vote of one member: the view, height, leader term, kind of vote and member's
 /// index. A correct member signs only one digest for each.

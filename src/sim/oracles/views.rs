@@ -7,16 +7,17 @@
 
 use std::collections::BTreeSet;
 
+use consortium_blocks::body::Reconfiguration;
+use consortium_blocks::{Body, NextKey};
+use consortium_committee::{Certificate, KeyProof, MemberId, View, ViewId};
+use consortium_crypto::PublicKey;
+use consortium_fsm as fsm;
+use consortium_replica::serve::Archive;
+use consortium_replica::{Block, Message};
+
 use super::ledger::{faulty_max, quorum};
-use crate::blocks::body::Reconfiguration;
-use crate::blocks::{Body, NextKey};
-use crate::committee::{Certificate, KeyProof, MemberId, View, ViewId};
-use crate::consortium::serve::Archive;
-use crate::consortium::{Block, Message};
-use crate::crypto::PublicKey;
-use crate::fsm;
-use crate::sim::actors::membership_plan::{Set, bit};
-use crate::sim::world::World;
+use crate::actors::membership_plan::{Set, bit};
+use crate::world::World;
 
 impl World {
     /// Checks a view when member `index` is the first to enter it, using the blocks on that
@@ -106,12 +107,13 @@ impl World {
             }
         }
         let most = faulty_max(seats).min(faulty_max(before.seats().len()));
-        match fresh + faulty_max(seats) >= seats && carried <= most {
-            true => Ok(()),
-            false => Err(format!(
+        if fresh + faulty_max(seats) >= seats && carried <= most {
+            Ok(())
+        } else {
+            Err(format!(
                 "only {fresh} of {seats} consensus keys are new, and {carried} are reused from \
                  the previous view"
-            )),
+            ))
         }
     }
 

@@ -2,16 +2,17 @@
 //!
 //! All links have the same delay, lose nothing and preserve order, and nothing is random.
 
+use consortium_replica::Command;
+
 use super::costs::{Costs, Counts, nanoseconds};
 use super::load::{Clients, Request};
 use super::server::{Server, Task};
 use super::{Experiment, Stalled};
-use crate::consortium::Command;
-use crate::sim::Options;
-use crate::sim::event_queue::Queue;
-use crate::sim::faults::Faults;
-use crate::sim::setting::Setting;
-use crate::sim::world::Ground;
+use crate::Options;
+use crate::event_queue::Queue;
+use crate::faults::Faults;
+use crate::setting::Setting;
+use crate::world::Ground;
 
 /// The time at which clients start, which lets the members connect first.
 const START_NS: u64 = 1_000_000_000;

@@ -7,28 +7,28 @@ use serde::Serialize;
 
 /// The costs of operations and the delays, in microseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize)]
-pub(crate) struct Costs {
+pub struct Costs {
     /// Creating a signature.
-    pub(crate) sign_us: f64,
+    pub sign_us: f64,
     /// Verifying a signature that the member has not seen before.
-    pub(crate) check_us: f64,
+    pub check_us: f64,
     /// Sending or receiving a frame, a client's request or a response.
-    pub(crate) frame_us: f64,
+    pub frame_us: f64,
     /// Sending, receiving or logging 1,024 bytes.
-    pub(crate) kib_us: f64,
+    pub kib_us: f64,
     /// Starting a sync of the log.
-    pub(crate) sync_us: f64,
+    pub sync_us: f64,
     /// Executing a transaction.
-    pub(crate) transaction_us: f64,
+    pub transaction_us: f64,
     /// Waiting for a sync to complete, during which the processor is free.
-    pub(crate) sync_wait_us: f64,
+    pub sync_wait_us: f64,
     /// The one-way delay between any two machines.
-    pub(crate) link_us: f64,
+    pub link_us: f64,
 }
 
 impl Costs {
     /// The default costs.
-    pub(crate) const STANDARD: Self = Self {
+    pub const STANDARD: Self = Self {
         sign_us: 15.0,
         check_us: 18.0,
         frame_us: 15.0,
@@ -86,21 +86,21 @@ pub(super) enum Purpose {
 
 /// Counts of the members' work: in total, per block or per transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-pub(crate) struct Counts {
-    pub(crate) processor_us: f64,
+pub struct Counts {
+    pub processor_us: f64,
     /// Frames between members, counted once per receiver. This is the sum of the next six fields.
-    pub(crate) frames: f64,
+    pub frames: f64,
     pub(crate) proposals: f64,
-    pub(crate) votes: f64,
+    pub votes: f64,
     pub(crate) batches: f64,
     pub(crate) acknowledgements: f64,
     pub(crate) overlay_frames: f64,
     pub(crate) other_frames: f64,
-    pub(crate) sent_bytes: f64,
-    pub(crate) signatures_made: f64,
-    pub(crate) signatures_checked: f64,
-    pub(crate) syncs: f64,
-    pub(crate) log_bytes: f64,
+    pub sent_bytes: f64,
+    pub signatures_made: f64,
+    pub signatures_checked: f64,
+    pub syncs: f64,
+    pub log_bytes: f64,
 }
 
 impl Counts {

@@ -2,11 +2,12 @@
 //!
 //! It is encoded, decoded and checked as in `node`, but only once for all receivers.
 
+use consortium_committee::MemberId;
+use consortium_crypto::{Check, Digest};
+use consortium_fsm as fsm;
+use consortium_replica::{FrameChecker, Heard, Message};
+
 use super::costs::Purpose;
-use crate::committee::MemberId;
-use crate::consortium::{FrameChecker, Heard, Message};
-use crate::crypto::{Check, Digest};
-use crate::fsm;
 
 /// A frame in transit.
 pub(super) struct Frame {

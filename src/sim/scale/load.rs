@@ -3,31 +3,31 @@
 //! As in the `bench` command, a few keys sign for all clients, and each key submits to one member.
 
 use bytes::Bytes;
+use consortium_application::kv::Operation;
+use consortium_blocks::Transaction;
+use consortium_committee::{Height, Regency};
+use consortium_crypto::SecretKey;
 use serde::Serialize;
 
-use crate::application::kv::Operation;
-use crate::blocks::Transaction;
-use crate::committee::{Height, Regency};
-use crate::crypto::SecretKey;
-use crate::sim::actors::clients::{Submission, signed};
-use crate::sim::world::Ground;
+use crate::actors::clients::{Submission, signed};
+use crate::world::Ground;
 
 /// The size of each operation.
-pub(crate) const OPERATION_BYTES: usize = 512;
+pub const OPERATION_BYTES: usize = 512;
 /// The maximum number of signing keys.
 const KEYS_MAX: usize = 8;
 
 /// The number of clients, and how they share signatures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Load {
-    pub(crate) clients: usize,
+pub struct Load {
+    pub clients: usize,
     /// The number of transactions under one signature. It must divide `clients`.
     pub(crate) batch_signature: usize,
 }
 
 impl Load {
     /// The standard loads for comparing ledgers.
-    pub(crate) const ALL: [Self; 3] = [Self::of(1, 1), Self::of(32, 1), Self::of(1_024, 32)];
+    pub const ALL: [Self; 3] = [Self::of(1, 1), Self::of(32, 1), Self::of(1_024, 32)];
 
     const fn of(clients: usize, batch_signature: usize) -> Self {
         Self {

@@ -11,13 +11,13 @@ mod frame;
 mod load;
 mod server;
 
+use consortium_fsm::PaceOptions;
+use consortium_machine::Span;
 use serde::Serialize;
 
 use self::cluster::{Cluster, ROUND_SECONDS_MAX};
-pub(crate) use self::costs::{Costs, Counts};
-pub(crate) use self::load::{Load, OPERATION_BYTES};
-use crate::fsm::PaceOptions;
-use crate::machine::Span;
+pub use self::costs::{Costs, Counts};
+pub use self::load::{Load, OPERATION_BYTES};
 
 /// The minimum number of measured rounds, however slow the ledger is.
 const ROUNDS_MIN: u64 = 10;
@@ -28,17 +28,21 @@ const WARM_UP_DIVISOR: u64 = 5;
 
 /// The parameters of one measurement.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Experiment {
+pub struct Experiment {
     /// The number of members, all of which are on the committee.
-    pub(crate) members: usize,
-    pub(crate) load: Load,
-    pub(crate) costs: Costs,
+    pub members: usize,
+    pub load: Load,
+    #[doc(hidden)]
+    pub costs: Costs,
     /// The simulated time to measure.
-    pub(crate) length: Span,
-    /// See [`crate::consortium::Options::pace`].
-    pub(crate) pace: PaceOptions,
-    /// See [`crate::consortium::Options::resend`].
-    pub(crate) resend: Span,
+    #[doc(hidden)]
+    pub length: Span,
+    /// See [`consortium_replica::Options::pace`].
+    #[doc(hidden)]
+    pub pace: PaceOptions,
+    /// See [`consortium_replica::Options::resend`].
+    #[doc(hidden)]
+    pub resend: Span,
 }
 
 impl Experiment {
@@ -47,7 +51,7 @@ impl Experiment {
     /// # Errors
     ///
     /// Returns [`Stalled`] if the ledger stops answering.
-    pub(crate) fn run(&self, progress: impl FnMut(f64)) -> Result<Figures, Stalled> {
+    pub fn run(&self, progress: impl FnMut(f64)) -> Result<Figures, Stalled> {
         let mut cluster = Cluster::new(self);
         self.run_rounds(&mut cluster, WARM_UP_DIVISOR, |_| {})?;
         cluster.take_tally();
@@ -103,25 +107,25 @@ impl Experiment {
 
 /// The results of an experiment.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub(crate) struct Figures {
-    pub(crate) members: usize,
+pub struct Figures {
+    pub members: usize,
     #[serde(flatten)]
-    pub(crate) load: Load,
+    pub load: Load,
     pub(crate) simulated_seconds: f64,
     pub(crate) committed: usize,
-    pub(crate) committed_per_second: f64,
+    pub committed_per_second: f64,
     /// The median time from sending a transaction until its client learns that it is durable.
-    pub(crate) p50_ms: f64,
-    pub(crate) tx_per_block: f64,
+    pub p50_ms: f64,
+    pub tx_per_block: f64,
     /// The processor utilisation of the busiest member.
-    pub(crate) busiest_percent: f64,
-    pub(crate) refusals: u64,
+    pub busiest_percent: f64,
+    pub refusals: u64,
     /// The number of leader changes, including those during the warm-up.
-    pub(crate) leader_changes: u64,
+    pub leader_changes: u64,
     /// The work of all members together, per transaction.
-    pub(crate) per_tx: Counts,
+    pub per_tx: Counts,
     /// The work of all members together, per block.
-    pub(crate) per_block: Counts,
+    pub per_block: Counts,
 }
 
 /// The error for a simulated ledger that has stopped ordering. Either the simulated CPU, disk and
@@ -130,7 +134,8 @@ pub(crate) struct Figures {
 #[error(
     "clients waited for {ROUND_SECONDS_MAX} simulated seconds (changes of leader: {leader_changes})"
 )]
-pub(crate) struct Stalled {
+#[doc(hidden)]
+pub struct Stalled {
     leader_changes: u64,
 }
 

@@ -8,22 +8,22 @@ use std::collections::HashSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::Digest;
+use consortium_machine::{Input, Time, To};
+use consortium_replica::{
+    Applied, Change, Command, Consortium, Denied, Event, Message, Timer, Verdict, log_records,
+    serve,
+};
 
 use super::cluster::{Happening, Surroundings};
 use super::costs::{Purpose, Work, nanoseconds};
 use super::frame::Frame;
 use super::load::{OPERATION_BYTES, Request};
-use crate::committee::{Height, MemberId};
-use crate::consortium::{
-    Applied, Change, Command, Consortium, Denied, Event, Message, Timer, Verdict, log_records,
-    serve,
-};
-use crate::crypto::Digest;
-use crate::machine::{Input, Time, To};
-use crate::sim::actors::lifecycle::LINGERS_US;
-use crate::sim::actors::member::{Leaving, Member, Running};
-use crate::sim::disks::log::{self, Disk};
-use crate::sim::world::{BEGINNING_US, Ground};
+use crate::actors::lifecycle::LINGERS_US;
+use crate::actors::member::{Leaving, Member, Running};
+use crate::disks::log::{self, Disk};
+use crate::world::{BEGINNING_US, Ground};
 
 /// How long a client waits after a rejection that does not say when to retry.
 const RETRY_MS: u64 = 50;

@@ -1,13 +1,13 @@
 //! Worlds with a member that has expensive and malformed operations ordered.
 
 use bytes::Bytes;
+use consortium_application::Signers;
+use consortium_application::kv::Kv;
+use consortium_replica::Execute;
 
 use super::*;
-use crate::application::Signers;
-use crate::application::kv::Kv;
-use crate::consortium::Execute;
-use crate::sim::actors::abuser::large_reads;
-use crate::sim::disks::log;
+use crate::actors::abuser::large_reads;
+use crate::disks::log;
 
 fn abused(seed: u64, faults: &str) -> Options {
     Options {

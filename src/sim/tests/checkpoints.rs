@@ -1,9 +1,10 @@
 //! Worlds with checkpoints: members prune, and one that is too far behind fetches a snapshot.
 
+use consortium_bootstrap::Ask;
+use consortium_committee::{Nonce, ViewId};
+
 use super::*;
-use crate::bootstrap::Ask;
-use crate::committee::{Nonce, ViewId};
-use crate::sim::faults::newcomer_crashes::Regained;
+use crate::faults::newcomer_crashes::Regained;
 
 fn checkpoints(seed: u64, faults: &str, every: u32) -> Options {
     Options {

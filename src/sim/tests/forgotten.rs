@@ -4,15 +4,16 @@
 //! In: worlds whose views rotated. Out: what newcomers and replicas say to the best forgery.
 //! Holds: with the secrets that were erased the same forgery would pass, so that this can fail.
 //! Elsewhere: forging (`forged_views`), what a running process has in memory and files
-//! (`tests/views.rs`).
+//! (`tests/system/views.rs`).
+
+use consortium_blocks::{Body, Step, ViewChain};
+use consortium_committee::View;
+use consortium_crypto::SecretKey;
+use consortium_replica::serve::Archive;
+use consortium_replica::{Block, Extent, Message};
 
 use super::*;
-use crate::blocks::{Body, Step, ViewChain};
-use crate::committee::View;
-use crate::consortium::serve::Archive;
-use crate::consortium::{Block, Extent, Message};
-use crate::crypto::SecretKey;
-use crate::sim::villain::forged_views::{Pads, certify, usurpers};
+use crate::villain::forged_views::{Pads, certify, usurpers};
 
 /// The member that never erased anything: one of the f.
 const HOARDER: usize = 0;

@@ -1,11 +1,12 @@
 //! Worlds whose members come and go, and violations that the oracles of views must find.
 
+use consortium_committee::{Kind, View, ViewId, Voter};
+use consortium_crypto::Digest;
+use consortium_replica::Message;
+
 use super::*;
-use crate::committee::{Kind, View, ViewId, Voter};
-use crate::consortium::Message;
-use crate::crypto::Digest;
-use crate::sim::actors::membership_plan::bit;
-use crate::sim::disks::keyring::Keyring;
+use crate::actors::membership_plan::bit;
+use crate::disks::keyring::Keyring;
 
 /// A world without faults whose view is not the first any more.
 fn handed_over(seed: u64) -> World {
@@ -130,7 +131,7 @@ fn a_member_that_lost_the_secret_of_its_seat_is_found() {
 
 #[test]
 fn no_act_begins_that_could_leave_a_committee_with_too_many_suspects() {
-    use crate::sim::actors::membership_plan::Act;
+    use crate::actors::membership_plan::Act;
     let world = World::new(&Options {
         membership: Some(4),
         faults: Faults::none(),

@@ -1,7 +1,8 @@
 //! Worlds on other overlays than the default: who has no seat gets every block, and how.
 
+use consortium_membership::overlays;
+
 use super::*;
-use crate::membership::overlays;
 
 const OBSERVERS: u32 = 8;
 

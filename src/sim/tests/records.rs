@@ -1,8 +1,9 @@
 //! Worlds of version 2 with the application `records`: names, votes and history are state like any
 //! other, through restarts, snapshots and newcomers.
 
+use consortium_membership::register::{Deed, Say};
+
 use super::*;
-use crate::membership::register::{Deed, Say};
 
 fn records(seed: u64, faults: &str) -> Options {
     Options {

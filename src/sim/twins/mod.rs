@@ -17,10 +17,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use consortium_machine::mutants::{self, Mutant};
 use serde::Serialize;
 
 use self::stage::Stage;
-use crate::mutants::{self, Mutant};
 
 /// The number of machines: four committee members, and a duplicate (twin) of one of them.
 const NODES: usize = 5;

@@ -6,14 +6,16 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-
-use super::{NODES, Partition};
-use crate::committee::{Height, Kind, MemberId, Regency, Seat, SeatKey, View, ViewId, Voter};
-use crate::crypto::{Digest, Domain, SecretKey, Verified};
-use crate::fsm::{
+use consortium_committee::{Height, Kind, MemberId, Regency, Seat, SeatKey, View, ViewId, Voter};
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, Domain, SecretKey};
+use consortium_fsm::{
     Command, Event, Message, Options, Ordering, PaceOptions, Payload, Resumed, Timer, Work,
 };
-use crate::machine::{Input, Machine, Outbox, Output, Span, Time, To};
+use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
+
+use super::{NODES, Partition};
 
 /// The number of committee members, one of which is run by two machines.
 pub(super) const SEATS: usize = 4;
@@ -156,7 +158,7 @@ impl Stage {
 
     fn arrive(&mut self, wire: Wire) {
         let from = self.nodes[wire.from].seat;
-        let message = Verified::vouch(wire.message); // Twins sign validly.
+        let message = vouch(wire.message); // Twins sign validly.
         self.input(wire.to, Input::Message { from, message });
     }
 
@@ -278,7 +280,7 @@ fn secret(seat: usize) -> SecretKey {
         Domain::Audit,
         &[u8::try_from(seat).expect("a committee index must fit in u8")],
     );
-    SecretKey::simulated(seed.0, Digest::ZERO)
+    simulated_key(seed.0, Digest::ZERO)
 }
 
 fn view() -> View {

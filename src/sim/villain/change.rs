@@ -5,12 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use consortium_committee::{Certificate, Claim, Height, Lock, MemberId, Regency, Seat, StopData};
+use consortium_fsm as fsm;
+use consortium_replica::Message;
+
 use super::toolbox::{Half, Misbehaviour, Toolbox, say};
-use crate::committee::{Certificate, Claim, Height, Lock, MemberId, Regency, Seat, StopData};
-use crate::consortium::Message;
-use crate::fsm;
-use crate::sim::actors::member::Leaving;
-use crate::sim::rng::Rng;
+use crate::actors::member::Leaving;
+use crate::rng::Rng;
 
 /// Sends each member a different false leader-change report (STOP-DATA). The report omits or
 /// invents locks, starts from a block that does not exist, or states an extreme timeout.

@@ -7,13 +7,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::blocks::Header;
-use crate::blocks::body::{Listed, NextSeat, Reconfiguration};
-use crate::committee::{
+use consortium_blocks::Header;
+use consortium_blocks::body::{Listed, NextSeat, Reconfiguration};
+use consortium_committee::{
     Ballot, Certificate, KeyProof, Kind, MemberId, Regency, Seat, View, ViewId, Voter,
 };
-use crate::crypto::{Digest, SecretKey, Signature};
-use crate::sim::setting::Setting;
+use consortium_crypto::{Digest, SecretKey, Signature};
+
+use crate::setting::Setting;
 
 /// How to fill in the signatures of committee members whose key the adversary lacks.
 pub(crate) enum Pads<'a> {

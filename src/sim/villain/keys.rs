@@ -7,16 +7,17 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use consortium_blocks::body::{Assemble, Reconfiguration};
+use consortium_blocks::{Body, Call, NextKey, Proposal};
+use consortium_committee::{Height, KeyProof, Kind, MemberId, Regency, View, ViewId, Voter};
+use consortium_fsm as fsm;
+use consortium_machine::{Span, To};
+use consortium_replica::Message;
+
 use super::toolbox::{Misbehaviour, Toolbox, as_message, receivers, say, vote_of};
 use super::{Stage, Villain};
-use crate::blocks::body::{Assemble, Reconfiguration};
-use crate::blocks::{Body, Call, NextKey, Proposal};
-use crate::committee::{Height, KeyProof, Kind, MemberId, Regency, View, ViewId, Voter};
-use crate::consortium::Message;
-use crate::fsm;
-use crate::machine::{Span, To};
-use crate::sim::actors::member::Leaving;
-use crate::sim::rng::Rng;
+use crate::actors::member::Leaving;
+use crate::rng::Rng;
 
 /// The maximum number of messages that an [`Exhumer`] remembers.
 const REMEMBERED_MAX: usize = 128;
@@ -247,7 +248,7 @@ impl Usurper {
     fn usurp(
         &mut self,
         tools: &mut Toolbox<'_>,
-        vote: &crate::committee::Vote,
+        vote: &consortium_committee::Vote,
         bytes: &[u8],
     ) -> Option<Message> {
         let mut proposal = Proposal::from_bytes(bytes).ok()?;

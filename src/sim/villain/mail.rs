@@ -3,14 +3,15 @@
 
 use std::collections::VecDeque;
 
+use consortium_blocks::{BatchRef, Body, Proposal};
+use consortium_committee::{Kind, MemberId};
+use consortium_fsm as fsm;
+use consortium_machine::Span;
+use consortium_replica::Message;
+
 use super::toolbox::{Half, Misbehaviour, Toolbox, say};
-use crate::blocks::{BatchRef, Body, Proposal};
-use crate::committee::{Kind, MemberId};
-use crate::consortium::Message;
-use crate::fsm;
-use crate::machine::Span;
-use crate::sim::actors::member::Leaving;
-use crate::sim::rng::Rng;
+use crate::actors::member::Leaving;
+use crate::rng::Rng;
 
 /// The number of messages that a [`Replayer`] remembers.
 const REMEMBERED_MAX: usize = 256;

@@ -28,6 +28,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use consortium_committee::{MemberId, View};
+use consortium_crypto::SecretKey;
+use consortium_machine::{Input, Time};
+use consortium_replica::{Command, Consortium, Heard, Message};
+
 use self::keys::{KeyHolder, Trick};
 use self::toolbox::{Misbehaviour, Toolbox, receivers};
 use super::Options;
@@ -38,10 +43,6 @@ use super::disks::log::Disk;
 use super::faults::Fault;
 use super::rng::Rng;
 use super::world::Ground;
-use crate::committee::{MemberId, View};
-use crate::consortium::{Command, Consortium, Heard, Message};
-use crate::crypto::SecretKey;
-use crate::machine::{Input, Time};
 
 /// The probability, in thousandths, that a simulation run has Byzantine members, if that fault is
 /// enabled.

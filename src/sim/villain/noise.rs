@@ -3,15 +3,16 @@
 //! They give these messages valid signatures whenever they can, so that the messages pass the
 //! signature check and exercise the protocol code.
 
+use consortium_blocks::body::BLOCK_BATCHES_MAX;
+use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
+use consortium_blocks::{BatchRef, Body, FORMAT_VERSION, Proposal};
+use consortium_committee::{Height, Kind, MemberId, Regency};
+use consortium_fsm as fsm;
+use consortium_machine::{Span, To};
+use consortium_replica::{DIGESTS_MAX, Message};
+
 use super::toolbox::{Misbehaviour, Toolbox, as_message, say, vote_of};
-use crate::blocks::body::BLOCK_BATCHES_MAX;
-use crate::blocks::codec::{self, ENCODED_BYTES_MAX};
-use crate::blocks::{BatchRef, Body, FORMAT_VERSION, Proposal};
-use crate::committee::{Height, Kind, MemberId, Regency};
-use crate::consortium::{DIGESTS_MAX, Message};
-use crate::fsm;
-use crate::machine::{Span, To};
-use crate::sim::actors::member::Leaving;
+use crate::actors::member::Leaving;
 
 /// How far in the future a flooding member's messages can be. Their heights and leader terms exceed
 /// the current ones by at most this number.
@@ -69,10 +70,10 @@ impl Garbler {
             6 => Message::Fetch(vec![digest; DIGESTS_MAX + 1]),
             7 => Message::Order(fsm::Message::Fetch(height, digest)),
             _ => {
-                let claims = (1..=100).map(|height| crate::committee::Claim {
+                let claims = (1..=100).map(|height| consortium_committee::Claim {
                     height: Height(height),
                     is_decided: true,
-                    lock: crate::committee::Lock { regency, digest },
+                    lock: consortium_committee::Lock { regency, digest },
                 });
                 let next = regency.next();
                 let none = (Height(0), digest);

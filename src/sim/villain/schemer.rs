@@ -8,14 +8,15 @@
 
 use std::collections::BTreeMap;
 
-use super::toolbox::{Misbehaviour, Toolbox, say};
-use crate::blocks::Proposal;
-use crate::committee::{
+use consortium_blocks::Proposal;
+use consortium_committee::{
     Certificate, Claim, Height, Kind, Lock, MemberId, Regency, Seat, StopData, Vote,
 };
-use crate::consortium::Message;
-use crate::fsm;
-use crate::sim::actors::member::Leaving;
+use consortium_fsm as fsm;
+use consortium_replica::Message;
+
+use super::toolbox::{Misbehaviour, Toolbox, say};
+use crate::actors::member::Leaving;
 
 /// The number of alternative proposals that it remembers.
 const SECONDS_MAX: usize = 64;

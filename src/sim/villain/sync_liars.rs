@@ -7,20 +7,20 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_blocks::Step;
+use consortium_bootstrap::{Anchor, Answer, Message as Word};
+use consortium_checkpoint::Holding;
+use consortium_committee::{Height, MemberId, ViewId, Voter};
+use consortium_crypto::{Digest, SecretKey};
+use consortium_machine::{Span, To};
+use consortium_replica::Message;
+use consortium_replica::serve::Archive;
 
 use super::forged_views::{Pads, certify, usurpers};
-use crate::blocks::Step;
-use crate::bootstrap::{Anchor, Answer, Message as Word};
-use crate::checkpoint::Holding;
-use crate::committee::{Height, MemberId, ViewId, Voter};
-use crate::consortium::Message;
-use crate::consortium::serve::Archive;
-use crate::crypto::{Digest, SecretKey};
-use crate::machine::{Span, To};
-use crate::sim::actors::member::{Leaving, Member};
-use crate::sim::disks::snapshot_store::SnapshotStore;
-use crate::sim::rng::Rng;
-use crate::sim::world::World;
+use crate::actors::member::{Leaving, Member};
+use crate::disks::snapshot_store::SnapshotStore;
+use crate::rng::Rng;
+use crate::world::World;
 
 /// The range of delays of a slow response, in microseconds.
 const DRIP_US: (u64, u64) = (500_000, 20_000_000);

@@ -1,14 +1,15 @@
 //! Worlds in which one of four does wrong, and what the others make of it.
 
+use consortium_committee::Kind as Of;
+use consortium_crypto::Digest;
+use consortium_replica::FaultKind;
+
 use super::toolbox::{as_message, say, vote_of};
 use super::votes::Equivocator;
 use super::*;
-use crate::committee::Kind as Of;
-use crate::consortium::FaultKind;
-use crate::crypto::Digest;
-use crate::sim::tests::assert_settles;
-use crate::sim::world::World;
-use crate::sim::{Options, run};
+use crate::tests::assert_settles;
+use crate::world::World;
+use crate::{Options, run};
 
 fn options(seed: u64, kind: &str) -> Options {
     Options {
@@ -23,7 +24,7 @@ fn options(seed: u64, kind: &str) -> Options {
 /// A world with one villain, which does as `misbehaviour` says; and which member it is.
 fn world_with(seed: u64, misbehaviour: Box<dyn Misbehaviour>) -> (World, usize) {
     let mut world = World::new(&options(seed, "silent"));
-    let is_villain = |member: &crate::sim::actors::member::Member| member.villain.is_some();
+    let is_villain = |member: &crate::actors::member::Member| member.villain.is_some();
     let villain = world.members.iter().position(is_villain);
     let villain = villain.expect("one is forced");
     let rng = Rng::new(seed, 7);
@@ -133,7 +134,7 @@ fn at_most_f_members_are_villains_and_often_none() {
                 ..Options::default()
             });
             assert!(
-                drawn.len() <= crate::committee::Sizes::of(members).f,
+                drawn.len() <= consortium_committee::Sizes::of(members).f,
                 "{seed}"
             );
             *counts.entry((members, drawn.len())).or_insert(0) += 1;

@@ -4,17 +4,19 @@
 //! earlier votes. To get around that refusal, this module creates a new voter, with no history, for
 //! every signature.
 
-use super::Stage;
-use crate::committee::{
+use consortium_committee::{
     Ballot, Certificate, Claim, Height, Kind, MemberId, Regency, Seat, SeatSet, StopData, View,
     Vote, Voter,
 };
-use crate::consortium::Message;
-use crate::crypto::{Digest, SecretKey, Verified};
-use crate::fsm;
-use crate::machine::To;
-use crate::sim::actors::member::Leaving;
-use crate::sim::rng::Rng;
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, SecretKey};
+use consortium_fsm as fsm;
+use consortium_machine::To;
+use consortium_replica::Message;
+
+use super::Stage;
+use crate::actors::member::Leaving;
+use crate::rng::Rng;
 
 /// Expands `to` into receivers. A Byzantine member's broadcasts go only to the other committee
 /// members.
@@ -107,7 +109,7 @@ impl<'a> Toolbox<'a> {
         let signed = match of {
             Kind::Propose => voter.propose(regency, height, digest),
             Kind::Write => voter.write(regency, height, digest),
-            Kind::Accept => voter.accept(&Verified::vouch(self.writes(regency, height, digest))),
+            Kind::Accept => voter.accept(&vouch(self.writes(regency, height, digest))),
             Kind::Persist => voter.persist(height, digest),
         };
         let (_, vote) = signed.expect("a voter that has not voted yet must not refuse to sign");

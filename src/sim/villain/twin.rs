@@ -7,14 +7,15 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use consortium_committee::MemberId;
+use consortium_machine::{Input, To};
+use consortium_replica::{Command, Consortium, Event, Message, Timer, serve};
+
 use super::toolbox::{Half, receivers, say};
 use super::{Stage, Villain};
-use crate::committee::MemberId;
-use crate::consortium::{Command, Consortium, Event, Message, Timer, serve};
-use crate::machine::{Input, To};
-use crate::sim::actors::member::{Leaving, Running};
-use crate::sim::disks::log::{self, Disk};
-use crate::sim::rng::Rng;
+use crate::actors::member::{Leaving, Running};
+use crate::disks::log::{self, Disk};
+use crate::rng::Rng;
 
 /// The second replica.
 pub(super) struct Twin {

@@ -3,14 +3,15 @@
 
 use std::collections::BTreeMap;
 
+use consortium_blocks::Proposal;
+use consortium_committee::{Ballot, Height, Kind, MemberId, Regency, Seat, Vote};
+use consortium_crypto::Digest;
+use consortium_fsm as fsm;
+use consortium_replica::Message;
+
 use super::toolbox::{Half, Misbehaviour, Toolbox, as_message, say, vote_of};
-use crate::blocks::Proposal;
-use crate::committee::{Ballot, Height, Kind, MemberId, Regency, Seat, Vote};
-use crate::consortium::Message;
-use crate::crypto::Digest;
-use crate::fsm;
-use crate::sim::actors::member::Leaving;
-use crate::sim::rng::Rng;
+use crate::actors::member::Leaving;
+use crate::rng::Rng;
 
 /// The number of alternative proposals that an [`Equivocator`] remembers.
 const SECONDS_MAX: usize = 64;
@@ -110,7 +111,8 @@ impl Misbehaviour for DoubleVoter {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
         let vote = vote_of(message).filter(|vote| vote.seat == tools.seat());
         // Derive the second digest from the first, so that it is the same for all receivers.
-        let another = |vote: &Vote| Digest::of(crate::crypto::Domain::Audit, &vote.ballot.digest.0);
+        let another =
+            |vote: &Vote| Digest::of(consortium_crypto::Domain::Audit, &vote.ballot.digest.0);
         let second = vote.and_then(|vote| as_message(tools.revote(vote, another(vote))));
         let Some(second) = second else {
             return vec![say(to, message.clone())];

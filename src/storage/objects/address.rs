@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 
+use consortium_util::without_secrets;
 use object_store::path::Path as Key;
 use url::Url;
 
@@ -66,23 +67,9 @@ fn folder(rest: &str) -> Option<PathBuf> {
     // Earlier versions did not percent-decode addresses, so they may have created a directory with
     // the undecoded name. Keep using that directory if it exists and the decoded path does not.
     let literal = PathBuf::from(rest.strip_prefix("//").unwrap_or(rest));
-    match literal.is_dir() && !decoded.exists() {
-        true => Some(literal),
-        false => Some(decoded),
-    }
-}
-
-/// Returns `address` without the parts that may contain a secret. The query string is removed. If
-/// there appears to be a `user:password@` part, only the scheme is kept, because the password may
-/// itself contain `/`.
-pub fn without_secrets(address: &str) -> String {
-    let plain = address.split_once('?').map_or(address, |(plain, _)| plain);
-    let Some((scheme, rest)) = address.split_once("://") else {
-        return plain.to_owned();
-    };
-    let user = rest.split('/').next().unwrap_or(rest);
-    match user.contains(':') && rest.contains('@') {
-        true => format!("{scheme}://…"),
-        false => plain.to_owned(),
+    if literal.is_dir() && !decoded.exists() {
+        Some(literal)
+    } else {
+        Some(decoded)
     }
 }

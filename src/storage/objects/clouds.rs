@@ -93,10 +93,11 @@ fn s3(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, 
         inner: Arc::clone(asked.credentials()),
         places: places(&profile),
     });
-    let peer = match is_on(&builder, S3::S3Express) {
+    let peer = if is_on(&builder, S3::S3Express) {
         // S3 Express signs requests with session credentials and does not support `Content-MD5`.
-        true => Peer::Store,
-        false => Peer::S3(Arc::new(Signing::new(Arc::clone(&credentials), region))),
+        Peer::Store
+    } else {
+        Peer::S3(Arc::new(Signing::new(Arc::clone(&credentials), region)))
     };
     let builder = builder.with_credentials(credentials);
     let transport = Transport::new(permission, peer);
@@ -133,12 +134,13 @@ fn with_credentials(
         S3::ContainerCredentialsFullUri,
     ];
     let is_alone = !has_any(&builder) && !is_any_set(&builder, &containers);
-    match is_alone && environment.is_on("AWS_EC2_METADATA_DISABLED") {
-        true => Err(Refusal::no_credentials(
+    if is_alone && environment.is_on("AWS_EC2_METADATA_DISABLED") {
+        Err(Refusal::no_credentials(
             "AWS_EC2_METADATA_DISABLED is set",
             &places(profile),
-        )),
-        false => Ok(builder),
+        ))
+    } else {
+        Ok(builder)
     }
 }
 

@@ -41,9 +41,10 @@ impl Environment {
         begun.filter_map(|(name, value)| {
             let key = name.to_ascii_lowercase().parse().ok()?;
             let is_address = value.contains("://");
-            let value = match is_address {
-                true => value.trim_end_matches('/'),
-                false => value,
+            let value = if is_address {
+                value.trim_end_matches('/')
+            } else {
+                value
             };
             Some((key, name.as_str(), value))
         })

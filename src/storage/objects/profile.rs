@@ -267,9 +267,10 @@ fn sections(text: &str) -> BTreeMap<String, Section> {
         let value = value.split(" #").next().unwrap_or(value);
         let value = value.split(" ;").next().unwrap_or(value).trim();
         let mut name = name.trim().to_ascii_lowercase();
-        match line.starts_with([' ', '\t']) && !above.is_empty() {
-            true => name = format!("{above}.{name}"),
-            false => above.clone_from(&name),
+        if line.starts_with([' ', '\t']) && !above.is_empty() {
+            name = format!("{above}.{name}")
+        } else {
+            above.clone_from(&name)
         }
         section.insert(name, value.to_owned());
     }

@@ -182,9 +182,10 @@ impl Refusal {
             element(&body, "AuthenticationErrorDetail"),
         ];
         let parts: Vec<&str> = parts.into_iter().flatten().collect();
-        let what = match parts.is_empty() {
-            true => format!("the store responded with {status}"),
-            false => parts.join(": "),
+        let what = if parts.is_empty() {
+            format!("the store responded with {status}")
+        } else {
+            parts.join(": ")
         };
         Some(Self {
             again,

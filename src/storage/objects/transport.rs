@@ -148,9 +148,10 @@ impl HttpConnector for Transport {
         let allowed = options.get_config_value(&ClientConfigKey::AllowHttp);
         let builder = HttpsConnectorBuilder::new().with_tls_config(config);
         let is_plain_allowed = allowed.as_deref() == Some("true");
-        let builder = match is_plain_allowed {
-            true => builder.https_or_http(),
-            false => builder.https_only(),
+        let builder = if is_plain_allowed {
+            builder.https_or_http()
+        } else {
+            builder.https_only()
         };
         let connector = builder.enable_http1().wrap_connector(sockets);
         Ok(HttpClient::new(Service {
@@ -254,9 +255,10 @@ impl Service {
     /// Classifies a connection error, which determines whether the request is retried.
     fn broken(&self, error: hyper_util::client::legacy::Error) -> HttpError {
         let Some(tls) = cause::<rustls::Error>(&error) else {
-            let kind = match error.is_connect() {
-                true => HttpErrorKind::Connect,
-                false => HttpErrorKind::Interrupted,
+            let kind = if error.is_connect() {
+                HttpErrorKind::Connect
+            } else {
+                HttpErrorKind::Interrupted
             };
             return HttpError::new(kind, error);
         };
@@ -265,15 +267,16 @@ impl Service {
             None => "no trusted root certificates were found on this machine".into(),
         };
         // An immediate retry would not fix a TLS error.
-        let next = match matches!(tls, rustls::Error::InvalidCertificate(_)) {
-            true => format!(
+        let next = if matches!(tls, rustls::Error::InvalidCertificate(_)) {
+            format!(
                 "the store's certificate must be valid today and match the endpoint's host name; \
                  {trusted}; set {ROOTS_VARIABLE} to use another file"
-            ),
-            false => format!(
+            )
+        } else {
+            format!(
                 "the endpoint must support TLS 1.3; to use an http:// endpoint, set {}=true",
                 self.permission
-            ),
+            )
         };
         let refusal = Refusal::lasting(format!("TLS: {tls}"), next);
         // The clock may not have been set yet after a boot.
@@ -283,12 +286,13 @@ impl Service {
                 CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. }
             )
         );
-        refused(match is_early {
-            true => Refusal {
+        refused(if is_early {
+            Refusal {
                 again: Again::Later,
                 ..refusal
-            },
-            false => refusal,
+            }
+        } else {
+            refusal
         })
     }
 }

@@ -5,7 +5,7 @@
 //! header), followed by the segment. The header's checksum also covers the pack number and offset,
 //! so a record is valid only where it was written.
 
-use crate::crypto::Digest;
+use consortium_crypto::Digest;
 
 const MAGIC: &[u8; 16] = b"consortium pack1";
 pub(super) const HEAD_BYTES: u64 = 32;

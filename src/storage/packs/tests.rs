@@ -3,12 +3,12 @@
 use std::cell::Cell;
 use std::fs;
 
+use consortium_crypto::Domain;
 use rand::SeedableRng;
 use rand::rngs::ChaCha12Rng;
 
 use super::*;
-use crate::crypto::Domain;
-use crate::storage::simulated::{Crash, Faults, SimulatedDisk};
+use crate::simulated::{Crash, Faults, SimulatedDisk};
 
 fn segment(number: u64, bytes: usize) -> (Digest, Vec<u8>) {
     let content: Vec<u8> = (0..bytes).map(|i| (i as u64 * 31 + number) as u8).collect();

@@ -321,12 +321,13 @@ pub(super) fn bytes_below(dir: &Path) -> std::io::Result<u64> {
         let entry = entry?;
         // The engine may delete a file or directory after we have listed it.
         let Ok(data) = entry.metadata() else { continue };
-        bytes += match data.is_dir() {
-            true => match bytes_below(&entry.path()) {
+        bytes += if data.is_dir() {
+            match bytes_below(&entry.path()) {
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => 0,
                 below => below?,
-            },
-            false => data.len(),
+            }
+        } else {
+            data.len()
         };
     }
     Ok(bytes)

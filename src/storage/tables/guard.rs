@@ -41,12 +41,13 @@ pub(super) fn guarded<T>(
 pub(super) fn hush() {
     HUSHED.call_once(|| {
         let tell = panic::take_hook();
-        panic::set_hook(Box::new(
-            move |panic: &PanicHookInfo<'_>| match is_of_engine() {
-                true => tracing::debug!(%panic, "the storage engine panicked"),
-                false => tell(panic),
-            },
-        ));
+        panic::set_hook(Box::new(move |panic: &PanicHookInfo<'_>| {
+            if is_of_engine() {
+                tracing::debug!(%panic, "the storage engine panicked")
+            } else {
+                tell(panic)
+            }
+        }));
     });
 }
 

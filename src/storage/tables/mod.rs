@@ -17,7 +17,7 @@ mod redb;
 mod seal;
 #[cfg(feature = "sled")]
 mod sled;
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 mod tapped;
 mod verify;
 
@@ -25,12 +25,11 @@ use std::path::Path;
 
 #[cfg(test)]
 use checked::Edit;
-pub use damage::{damaged_tables, remade_tables, remove_tables};
-#[cfg(test)]
-pub(crate) use tapped::Tapped;
-pub use verify::{TablesReport, verify_tables};
-
 use checked::{Checked, Engine, bytes_below};
+pub use damage::{damaged_tables, remade_tables, remove_tables};
+#[cfg(any(test, feature = "testing"))]
+pub use tapped::Tapped;
+pub use verify::{TablesReport, verify_tables};
 
 /// Tables above this size are not verified when they are opened, because startup would take
 /// minutes.

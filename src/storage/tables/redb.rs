@@ -66,12 +66,13 @@ fn broken<E: Into<::redb::Error>>(act: &'static str) -> impl FnOnce(E) -> TableE
                     | Error::TypeDefinitionChanged { .. }
             )
         };
-        match is_damage {
-            true => TableError::Damaged {
+        if is_damage {
+            TableError::Damaged {
                 place: FILE.into(),
                 what: error.to_string(),
-            },
-            false => failed(ENGINE, act)(error),
+            }
+        } else {
+            failed(ENGINE, act)(error)
         }
     }
 }

@@ -35,9 +35,10 @@ pub(super) type Difference = (String, u64, String);
 
 /// Durably removes the seal (the recorded checksums), after which the files may be modified.
 pub(super) fn break_open(dir: &Path) -> io::Result<()> {
-    match remove(&dir.join(SEAL_FILE))? {
-        true => sync_dir(dir),
-        false => Ok(()),
+    if remove(&dir.join(SEAL_FILE))? {
+        sync_dir(dir)
+    } else {
+        Ok(())
     }
 }
 

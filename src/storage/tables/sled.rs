@@ -26,12 +26,13 @@ use std::mem;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
-use super::checked::{Edit, Engine};
-use super::{Direction, Row, TableError, failed};
 use draft::Raw;
 use generation::Generation;
 use renewal::{Failure, Renewal};
 use space::{Remains, Space};
+
+use super::checked::{Edit, Engine};
+use super::{Direction, Row, TableError, failed};
 
 /// The name of this engine.
 pub(super) const ENGINE: &str = "sled";
@@ -120,12 +121,13 @@ fn broken(act: &'static str) -> impl FnOnce(::sled::Error) -> TableError {
             ::sled::Error::Corruption { .. } | ::sled::Error::ReportableBug(_) => true,
             ::sled::Error::CollectionNotFound(_) | ::sled::Error::Unsupported(_) => false,
         };
-        match is_damage {
-            true => TableError::Damaged {
+        if is_damage {
+            TableError::Damaged {
                 place: ENGINE.into(),
                 what: error.to_string(),
-            },
-            false => failed(ENGINE, act)(error),
+            }
+        } else {
+            failed(ENGINE, act)(error)
         }
     }
 }

@@ -3,11 +3,11 @@
 use super::{Batch, Direction, Range, Row, TableError, Tables};
 
 /// Tables whose commits are handled by a closure.
-pub(crate) struct Tapped<F> {
+pub struct Tapped<F> {
     /// The wrapped tables.
-    pub(crate) tables: Box<dyn Tables>,
+    pub tables: Box<dyn Tables>,
     /// Called in place of `commit`, with the wrapped tables and the batch.
-    pub(crate) commit: F,
+    pub commit: F,
 }
 
 impl<F> Tables for Tapped<F>

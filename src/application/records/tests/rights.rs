@@ -220,9 +220,10 @@ fn a_transaction_makes_all_its_changes_or_none() {
             "bob",
             json!({"transact": {"if": conditions, "do": changes}}),
         );
-        let want = match holds {
-            true => (0, &b""[..]),
-            false => (8, &b"condition 1 does not hold"[..]),
+        let want = if holds {
+            (0, &b""[..])
+        } else {
+            (8, &b"condition 1 does not hold"[..])
         };
         assert_eq!((told.code, &told.bytes[..]), want, "{condition}");
     }

@@ -7,7 +7,7 @@ use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::application::map::Map;
+use crate::map::Map;
 
 /// An operation of `kv` on one of a few keys, some of them too long for a part of the map.
 fn any_of_kv(chance: &mut ChaCha8Rng) -> Vec<u8> {

@@ -1,9 +1,9 @@
 //! Transcripts of one binary agreement, at the points where the bare crate leaves others waiting.
 
 use super::*;
-use crate::consensus::honeybadger::epoch::{Epoch, Node};
-use crate::consensus::honeybadger::keys::Keys;
-use crate::consensus::honeybadger::topic::{Broadcast, Proof};
+use crate::honeybadger::epoch::{Epoch, Node};
+use crate::honeybadger::keys::Keys;
+use crate::honeybadger::topic::{Broadcast, Proof};
 
 struct One(Group, Epoch);
 

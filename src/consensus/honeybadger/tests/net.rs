@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_machine::To;
+
 use super::*;
-use crate::machine::To;
 
 pub(super) fn id(index: usize) -> MemberId {
     MemberId(Digest([index as u8; 32]))
 }
 
 pub(super) fn setup(n: usize, me: usize) -> EngineSetup {
-    let key = |index: usize| SecretKey::simulated([index as u8; 32], Digest::ZERO);
+    let key = |index: usize| simulated_key([index as u8; 32], Digest::ZERO);
     let participant = |index| Participant {
         id: id(index),
         key: Some(key(index).public()),
@@ -21,7 +24,7 @@ pub(super) fn setup(n: usize, me: usize) -> EngineSetup {
         participants: (0..n).map(participant).collect(),
         me: Some(id(me)),
         secret: Some(key(me)),
-        verifier: Verifier::simulated(Digest::ZERO),
+        verifier: simulated_verifier(Digest::ZERO),
         seed: [0; 32],
         emitted: Mark {
             place: 0,

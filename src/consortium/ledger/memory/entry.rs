@@ -3,13 +3,14 @@
 //! Client keys and outcomes are stored in [`Common`], where entries can share them. Packing loses
 //! nothing except that the result is truncated to [`OUTCOME_BYTES_MAX`].
 
+use consortium_committee::Height;
+use consortium_crypto::{Digest, PublicKey};
+
 use super::shared::Shared;
 use super::slab::Number;
-use crate::committee::Height;
-use crate::consortium::OUTCOME_BYTES_MAX;
-use crate::consortium::contract::{Executed, Outcome};
-use crate::consortium::ledger::{Name, result_bytes};
-use crate::crypto::{Digest, PublicKey};
+use crate::OUTCOME_BYTES_MAX;
+use crate::contract::{Executed, Outcome};
+use crate::ledger::{Name, result_bytes};
 
 /// The size of a packed outcome's prefix: the result code and the digest of the untruncated result.
 const HEAD: usize = 2 + 32;
@@ -19,11 +20,11 @@ type Room = [u8; HEAD + OUTCOME_BYTES_MAX];
 
 /// A remembered transaction in packed form.
 #[derive(Clone, Debug)]
-pub(in crate::consortium::ledger) struct Entry {
+pub(in crate::ledger) struct Entry {
     /// The digest of its operation.
-    pub(in crate::consortium::ledger) operation: Digest,
+    pub(in crate::ledger) operation: Digest,
     /// The last height at which it is remembered.
-    pub(in crate::consortium::ledger) expiry: Height,
+    pub(in crate::ledger) expiry: Height,
     /// Its index in the receipt log.
     pub(super) place: u64,
     height: Height,

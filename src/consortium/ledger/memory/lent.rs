@@ -6,7 +6,7 @@
 use std::sync::OnceLock;
 
 use super::slab::{Number, PAGE};
-use crate::consortium::contract::Executed;
+use crate::contract::Executed;
 
 /// A lazily allocated array of write-once cells.
 type Cells<T> = OnceLock<Box<[OnceLock<T>]>>;

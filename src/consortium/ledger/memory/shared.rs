@@ -5,7 +5,7 @@ use std::hash::Hash;
 use std::num::NonZeroU32;
 
 use super::slab::{Number, Slab};
-use crate::consortium::lookup::Finder;
+use crate::lookup::Finder;
 
 /// Distinct values with their reference counts.
 #[derive(Clone, Debug)]

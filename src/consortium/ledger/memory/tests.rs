@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_crypto::{Digest, PublicKey};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::consortium::OUTCOME_BYTES_MAX;
-use crate::consortium::contract::Outcome;
-use crate::crypto::{Digest, PublicKey};
+use crate::OUTCOME_BYTES_MAX;
+use crate::contract::Outcome;
 
 /// Seeds, each with a run of its own.
 const SEEDS: u64 = 40;
@@ -97,9 +97,10 @@ fn the_memory_agrees_with_a_plain_map() {
             check(&memory, &model, height, seed);
             if chance.random_ratio(1, 8) {
                 let all = |_: &Executed| true;
-                memory = match chance.random() {
-                    true => sorted(&model).into_memory(usize::MAX, all),
-                    false => memory.clone().into_memory(usize::MAX, all),
+                memory = if chance.random() {
+                    sorted(&model).into_memory(usize::MAX, all)
+                } else {
+                    memory.clone().into_memory(usize::MAX, all)
                 }
                 .expect("everything belongs to it");
                 check(&memory, &model, height, seed);

@@ -1,15 +1,18 @@
 //! Operations of the ledger itself: they change the register and never reach the application.
 
+use consortium_blocks::{Clients, Founder};
+use consortium_committee::{KeyProof, MemberId};
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::{Domain, SecretKey};
+use consortium_membership::register::{Done, Motion, Operation, Refusal, Status};
+
 use super::*;
-use crate::blocks::{Clients, Founder};
-use crate::committee::{KeyProof, MemberId};
-use crate::crypto::{Domain, SecretKey};
-use crate::membership::register::{Done, Motion, Operation, Refusal, Status};
 
 const WORLD: Digest = Digest([0xee; 32]);
 
 pub(super) fn secret(number: u8) -> SecretKey {
-    SecretKey::simulated([number; 32], WORLD)
+    simulated_key([number; 32], WORLD)
 }
 
 pub(super) fn founded(clients: Clients) -> Genesis {
@@ -33,7 +36,7 @@ pub(super) fn founded(clients: Clients) -> Genesis {
 }
 
 pub(super) fn of(genesis: &Genesis) -> Ledger {
-    Ledger::genesis(genesis).with_verifier(Verifier::simulated(WORLD))
+    Ledger::genesis(genesis).with_verifier(simulated_verifier(WORLD))
 }
 
 /// A group of one client: its sequences count from `first`.
@@ -121,7 +124,7 @@ fn where_clients_are_listed_members_may_change_the_register_and_nothing_else() {
     let (member, stranger) = (secret(1).public(), secret(30));
     let join = |ledger: &Ledger| {
         let chain = ledger.tip().chain;
-        Operation::Join(crate::membership::register::Request {
+        Operation::Join(consortium_membership::register::Request {
             name: "ann".into(),
             address: String::new(),
             tags: Vec::new(),

@@ -1,11 +1,12 @@
 //! What the application is told of who signed, and ballots on its operations.
 
+use consortium_blocks::Signer;
+use consortium_checkpoint::Leaf;
+use consortium_membership::register::{Act, Consent, Done, Operation, Refusal};
+
 use super::own::{founded, of, secret};
 use super::*;
-use crate::blocks::Signer;
-use crate::checkpoint::Leaf;
-use crate::consortium::snapshot::{Reader, Whole};
-use crate::membership::register::{Act, Consent, Done, Operation, Refusal};
+use crate::snapshot::{Reader, Whole};
 
 /// The secret of a key that no founder has.
 const CLIENT: u8 = 50;

@@ -1,9 +1,10 @@
 //! What control bodies change, and which of them have no effect and leave an empty block.
 
+use consortium_blocks::body::{Assemble, NextSeat};
+use consortium_committee::MemberId;
+
 use super::own::{founded, of};
 use super::*;
-use crate::blocks::body::{Assemble, NextSeat};
-use crate::committee::MemberId;
 
 /// A ledger of four founders whose views last eight blocks and wait four for keys.
 fn rotating() -> Ledger {

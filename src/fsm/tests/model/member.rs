@@ -7,15 +7,17 @@
 
 use std::collections::VecDeque;
 
+use consortium_committee::{Ballot, Height, Kind, Lock, Regency, Seat, StopData, VoterRecord};
+use consortium_crypto::Digest;
+use consortium_crypto::internal::vouch;
+use consortium_machine::{Input, Machine as _, Outbox, Output, Span, Time};
+
 use super::world::{Ballots, World};
-use crate::committee::{Ballot, Height, Kind, Lock, Regency, Seat, StopData, VoterRecord};
-use crate::crypto::{Digest, Verified};
-use crate::fsm::sync::is_proved;
-use crate::fsm::{
+use crate::sync::is_proved;
+use crate::{
     Command, Event, Held, Message, Options, Ordering, PaceOptions, Recall, Record, Resumed, Status,
     Stop, Sync,
 };
-use crate::machine::{Input, Machine as _, Outbox, Output, Span, Time};
 
 /// What a member is told in one step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -137,12 +139,13 @@ impl Member {
         let writes = writes
             .filter(|lock| lock.regency == voter.installed())
             .count();
-        let sync = self
-            .sync
-            .map(|number| match writes < world.scope.digests.len() {
-                true => Entered::By(number),
-                false => Entered::Written(syncs[number].regency),
-            });
+        let sync = self.sync.map(|number| {
+            if writes < world.scope.digests.len() {
+                Entered::By(number)
+            } else {
+                Entered::Written(syncs[number].regency)
+            }
+        });
         Meaning {
             seat: self.seat,
             installed: voter.installed(),
@@ -271,7 +274,7 @@ impl<'a> Life<'a> {
 
     fn told(&mut self, from: Seat, message: Message) -> Result<(), String> {
         self.check(from, &message)?;
-        let message = Verified::vouch(message);
+        let message = vouch(message);
         self.input(Input::Message { from, message })
     }
 

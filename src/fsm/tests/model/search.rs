@@ -9,12 +9,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::rc::Rc;
 
+use consortium_committee::{Ballot, Certificate, Height, Kind, Regency, StopData};
+use consortium_crypto::Digest;
+
 use super::member::{Meaning, Member, Moment, Stimulus};
 use super::world::{Ballots, Scope, World};
-use crate::committee::{Ballot, Certificate, Height, Kind, Regency, StopData};
-use crate::crypto::Digest;
-use crate::fsm::sync::{is_proved, needed, settle};
-use crate::fsm::{Message, Payload, Sync};
+use crate::sync::{is_proved, needed, settle};
+use crate::{Message, Payload, Sync};
 
 /// A correct member and everything it has ever said: a row of [`Search::seats`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

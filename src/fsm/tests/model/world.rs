@@ -7,13 +7,16 @@
 //! Elsewhere: what correct members do with them (`member`), in which orders (`search`).
 
 use bytes::Bytes;
-
-use crate::committee::{
+use consortium_committee::{
     Ballot, Certificate, Claim, Height, Kind, Lock, MemberId, Regency, Seat, SeatKey, StopData,
     View, ViewId, Vote, Voter,
 };
-use crate::crypto::{Digest, Domain, SecretKey, Verified, Verifier};
-use crate::fsm::Payload;
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, Domain, SecretKey, Verified, Verifier};
+
+use crate::Payload;
 
 const SEATS: u16 = 4;
 
@@ -50,7 +53,7 @@ fn audit(bytes: &[u8]) -> Digest {
 
 fn secret(seat: Seat) -> SecretKey {
     let seed = [u8::try_from(seat.0 + 1).expect("four seats"); 32];
-    SecretKey::simulated(seed, audit(b"model"))
+    simulated_key(seed, audit(b"model"))
 }
 
 impl World {
@@ -97,7 +100,7 @@ impl World {
     }
 
     pub(super) fn verifier(&self) -> Verifier {
-        Verifier::simulated(audit(b"model"))
+        simulated_verifier(audit(b"model"))
     }
 
     /// The voter of `seat`, which has promised nothing.
@@ -156,9 +159,8 @@ impl World {
     /// the signatures hold, so one stands for all.
     pub(super) fn certificate(&self, ballot: Ballot) -> Certificate {
         let signers = (0..self.view.sizes().q).map(|i| Seat(i as u16));
-        let votes: Vec<Verified<Vote>> = signers
-            .map(|seat| Verified::vouch(self.vote(seat, ballot)))
-            .collect();
+        let votes: Vec<Verified<Vote>> =
+            signers.map(|seat| vouch(self.vote(seat, ballot))).collect();
         let certificate = Certificate::assemble(&self.view, &votes).expect("a quorum signed");
         certificate.into_inner()
     }

@@ -1,17 +1,18 @@
 //! Evidence that a member is gone opens a ballot, and nothing but the vote excludes.
 
+use consortium_crypto::Signature;
+use consortium_crypto::internal::simulated_verifier;
 use proptest::prelude::*;
 
 use super::*;
-use crate::crypto::Signature;
-use crate::membership::envelope::Seal;
-use crate::membership::{Accusation, OverlaySetup};
+use crate::envelope::Seal;
+use crate::{Accusation, OverlaySetup};
 
 fn accusation(chain: Digest, by: u16, accused: MemberId, incarnation: u64) -> Accusation {
     let setup = OverlaySetup {
         chain,
         identity: secret(by),
-        verifier: Verifier::simulated(land::WORLD),
+        verifier: simulated_verifier(land::WORLD),
         seed: [0; 32],
         first_counter: 0,
     };
@@ -34,7 +35,7 @@ fn evidence_of_two_opens_the_ballot_that_excludes_and_the_vote_decides() {
     let act = moved(&accusations(&land, [1, 2]));
     let ballot = Motion::Exclude(land.id(3)).ballot();
     assert_eq!(act.ballot(), Some(ballot));
-    let (bytes, verifier) = (act.to_bytes(), Verifier::simulated(land::WORLD));
+    let (bytes, verifier) = (act.to_bytes(), simulated_verifier(land::WORLD));
     let mut draft = Draft::new(&land.register, land.height, &verifier);
     let course = draft.take(&secret(0).public(), &bytes.clone().into());
     assert_eq!(course, Course::Register);

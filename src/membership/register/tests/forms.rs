@@ -1,11 +1,12 @@
 //! Encodings are those of `docs/reference/formats.md`, and rows read back.
 
+use consortium_blocks::Call;
+use consortium_blocks::codec::ENCODED_BYTES_MAX;
+use consortium_committee::{EVERYONE_BELOW, MEMBERS_MAX, Risk};
+use consortium_crypto::Hasher;
+
 use super::super::*;
 use super::land::{Land, secret};
-use crate::blocks::Call;
-use crate::blocks::codec::ENCODED_BYTES_MAX;
-use crate::committee::{EVERYONE_BELOW, MEMBERS_MAX, Risk};
-use crate::crypto::Hasher;
 
 fn rules() -> (ViewRules, [u8; 24]) {
     let risk = Risk {
@@ -257,7 +258,7 @@ fn rows_read_back_and_belong_to_their_chain() {
 #[test]
 fn the_digest_of_states_differs_where_the_register_does() {
     let digest = |register: &Register| {
-        let mut hasher = Hasher::new(crate::crypto::Domain::State);
+        let mut hasher = Hasher::new(consortium_crypto::Domain::State);
         register.hash_into(&mut hasher);
         hasher.finish()
     };
@@ -282,7 +283,10 @@ fn rows_of_a_full_register_fit_the_codec() {
     let key = register.members.values().next().and_then(|m| m.key);
     let text = (LIST_BYTES_MAX / MEMBERS_MAX).saturating_sub(216);
     for n in 0..MEMBERS_MAX as u32 {
-        let identity = PublicKey(Digest::of(crate::crypto::Domain::Audit, &n.to_le_bytes()));
+        let identity = PublicKey(Digest::of(
+            consortium_crypto::Domain::Audit,
+            &n.to_le_bytes(),
+        ));
         let member = Member {
             address: "a".repeat(text),
             key,
@@ -301,7 +305,10 @@ fn rows_of_a_full_register_fit_the_codec() {
         key: key.expect("a founder has a key").proof,
     };
     for n in 0..(BALLOTS_MAX + REQUESTS_MAX) as u32 {
-        let identity = PublicKey(Digest::of(crate::crypto::Domain::Body, &n.to_le_bytes()));
+        let identity = PublicKey(Digest::of(
+            consortium_crypto::Domain::Body,
+            &n.to_le_bytes(),
+        ));
         let mut ballot = Ballot::new(Motion::Invite(identity), Height(0), None);
         if n < BALLOTS_MAX as u32 {
             ballot.approvals = (0..MEMBERS_MAX as u32).collect();
@@ -315,9 +322,9 @@ fn rows_of_a_full_register_fit_the_codec() {
         }
         register.ballots.insert(ballot.motion.ballot(), ballot);
     }
-    let key = |n: u32| PublicKey(Digest::of(crate::crypto::Domain::Map, &n.to_le_bytes()));
+    let key = |n: u32| PublicKey(Digest::of(consortium_crypto::Domain::Map, &n.to_le_bytes()));
     register.clients = Some(
-        (0..crate::blocks::LISTED_CLIENTS_MAX as u32)
+        (0..consortium_blocks::LISTED_CLIENTS_MAX as u32)
             .map(key)
             .collect(),
     );

@@ -1,12 +1,13 @@
 //! Threshold keys that are made in the chain, by members that keep the rules and by some that do
 //! not.
 
+use consortium_blocks::body::NextSeat;
+use consortium_blocks::{Call, Link};
+use consortium_crypto::{Hasher, SecretKey};
+
 use super::super::*;
 use super::land::{Land, secret};
-use crate::blocks::body::NextSeat;
-use crate::blocks::{Call, Link};
-use crate::crypto::{Hasher, SecretKey};
-use crate::membership::register::threshold_key::*;
+use crate::register::threshold_key::*;
 
 const FROM: Height = Height(100);
 /// Steps end at 108, 116 and 124.
@@ -271,22 +272,22 @@ fn a_key_is_held_only_by_seats_with_the_keys_that_it_was_made_for() {
 
 #[test]
 fn the_dealings_of_the_largest_committee_have_room() {
-    let n = crate::committee::SEATS_MAX;
-    let f = crate::committee::Sizes::of(n).f;
+    let n = consortium_committee::SEATS_MAX;
+    let f = consortium_committee::Sizes::of(n).f;
     let receivers = vec![
-        crate::crypto::threshold::Receiver {
+        consortium_crypto::threshold::Receiver {
             seat: 0,
             key: Bytes::new(),
         };
         n
     ];
-    let terms = crate::crypto::threshold::Terms {
+    let terms = consortium_crypto::threshold::Terms {
         context: &Digest::ZERO,
         degree: f,
         receivers: &receivers,
     };
     assert!((2 * f + 1) * terms.dealing_bytes() < DEALINGS_BYTES_MAX);
-    const { assert!(DEALINGS_BYTES_MAX < crate::blocks::codec::ENCODED_BYTES_MAX) };
+    const { assert!(DEALINGS_BYTES_MAX < consortium_blocks::codec::ENCODED_BYTES_MAX) };
 }
 
 #[test]
@@ -316,7 +317,7 @@ fn everybody_seated_makes_no_key() {
 #[test]
 fn rows_and_digests_have_what_is_under_way() {
     let digest = |register: &Register| {
-        let mut hasher = Hasher::new(crate::crypto::Domain::State);
+        let mut hasher = Hasher::new(consortium_crypto::Domain::State);
         register.hash_into(&mut hasher);
         hasher.finish()
     };

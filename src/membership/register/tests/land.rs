@@ -4,10 +4,13 @@
 //! Holds: everything is of the simulated scheme; marks name made-up digests.
 //! Elsewhere: what must follow (`tests`).
 
+use consortium_blocks::body::{Body, NextSeat, Reconfiguration};
+use consortium_blocks::{Founder, Link, Parameters};
+use consortium_crypto::SecretKey;
+use consortium_crypto::internal::simulated_key;
+use consortium_crypto::internal::simulated_verifier;
+
 use super::super::*;
-use crate::blocks::body::{Body, NextSeat, Reconfiguration};
-use crate::blocks::{Founder, Link, Parameters};
-use crate::crypto::SecretKey;
 
 pub(super) const WORLD: Digest = Digest([0xee; 32]);
 
@@ -15,7 +18,7 @@ pub(super) const WORLD: Digest = Digest([0xee; 32]);
 pub(super) fn secret(number: u16) -> SecretKey {
     let mut seed = [0; 32];
     seed[..2].copy_from_slice(&number.to_le_bytes());
-    SecretKey::simulated(seed, WORLD)
+    simulated_key(seed, WORLD)
 }
 
 pub(super) fn open(ballot: Digest, approvals: u32, needed: u32) -> Done {
@@ -91,7 +94,7 @@ impl Land {
             height: Height(801),
             marks,
             bounds: genesis.parameters.bounds(),
-            verifier: Verifier::simulated(WORLD),
+            verifier: simulated_verifier(WORLD),
             fresh: 1_000,
         }
     }

@@ -1,9 +1,10 @@
 //! Every misuse is told what is wrong with it, and changes nothing.
 
+use consortium_committee::{MEMBERS_MAX, POSITIONS_MAX, WEIGHT_MAX};
+use consortium_crypto::SecretKey;
+
 use super::super::*;
 use super::land::{Land, digest_at, secret};
-use crate::committee::{MEMBERS_MAX, POSITIONS_MAX, WEIGHT_MAX};
-use crate::crypto::SecretKey;
 
 /// Who does what, and what they are told.
 type Case = (SecretKey, Operation, Refusal);
@@ -284,7 +285,10 @@ fn the_oldest_request_without_a_vote_gives_way_and_no_other_does() {
 fn the_list_keeps_its_bounds_of_members_bytes_and_positions() {
     let fill = |land: &mut Land, count: usize, weight: u32, address: usize| {
         for n in 0..count as u32 {
-            let identity = PublicKey(Digest::of(crate::crypto::Domain::Audit, &n.to_le_bytes()));
+            let identity = PublicKey(Digest::of(
+                consortium_crypto::Domain::Audit,
+                &n.to_le_bytes(),
+            ));
             let member = Member {
                 weight,
                 address: "a".repeat(address),

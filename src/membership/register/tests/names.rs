@@ -1,11 +1,12 @@
 //! Names are given once, follow their members, and read back from the rows.
 
+use consortium_blocks::Signer;
+use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::{Domain, Hasher, SecretKey, Signature};
 use proptest::prelude::*;
 
 use super::super::names::{Holder, Moment};
 use super::*;
-use crate::blocks::Signer;
-use crate::crypto::{Domain, Hasher, SecretKey, Signature};
 
 fn name(land: &Land, who: &SecretKey) -> Option<String> {
     let later = land.height.next();
@@ -39,7 +40,7 @@ fn invited(land: &mut Land, number: u16, wanted: &str) -> SecretKey {
 
 /// `by` acts in a block of its own; gives the code.
 fn act(land: &mut Land, by: &SecretKey, act: &Act) -> u16 {
-    let verifier = Verifier::simulated(land::WORLD);
+    let verifier = simulated_verifier(land::WORLD);
     let mut draft = Draft::new(&land.register, land.height, &verifier);
     let Course::Settled(outcome) = draft.take(&by.public(), &act.to_bytes().into()) else {
         panic!("{act:?} is not settled");
@@ -268,7 +269,11 @@ fn the_largest_roster_fits_its_rows_and_forgets_the_oldest_names_first() {
         };
         roster.ballots.insert(key(n).0, ballot);
     }
-    land.register.clients = Some((0..crate::blocks::LISTED_CLIENTS_MAX).map(key).collect());
+    land.register.clients = Some(
+        (0..consortium_blocks::LISTED_CLIENTS_MAX)
+            .map(key)
+            .collect(),
+    );
     let register = &land.register;
     assert_eq!(register.signer(&key(0), Height(0)), Signer::Key(key(0)));
     assert!(register.signer(&key(1), Height(1)).name().is_some());

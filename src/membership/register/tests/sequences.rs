@@ -1,10 +1,10 @@
 //! Whatever is done in whatever order, the register keeps its rules.
 
+use consortium_committee::{MEMBERS_MAX, POSITIONS_MAX, View};
 use proptest::prelude::*;
 
 use super::super::*;
 use super::land::{Land, digest_at, secret};
-use crate::committee::{MEMBERS_MAX, POSITIONS_MAX, View};
 
 /// Identities that act: five founders and seven others.
 const PEOPLE: [u16; 12] = [0, 1, 2, 3, 4, 20, 21, 22, 23, 24, 25, 26];

@@ -1,9 +1,10 @@
 //! What is said of a view follows from what is known of its seats, and from nothing less.
 
+use consortium_committee::{Regency, SeatKey};
+use consortium_crypto::{Digest, SecretKey};
+use consortium_replica::{LostSeats, PoolOverview};
+
 use super::*;
-use crate::committee::{Regency, SeatKey};
-use crate::consortium::{LostSeats, PoolOverview};
-use crate::crypto::{Digest, SecretKey};
 
 fn member(n: u8) -> MemberId {
     MemberId::of(&SecretKey::from_seed([n; 32]).public())
@@ -25,9 +26,9 @@ pub(crate) fn overview(lost: &[u8], reachable: usize) -> Overview {
         role: "follower",
         state: "follower",
         regency_state: "normal",
-        height: crate::committee::Height(1),
-        certified: crate::committee::Height(1),
-        finality: crate::consensus::Finality::Certificate,
+        height: consortium_committee::Height(1),
+        certified: consortium_committee::Height(1),
+        finality: consortium_consensus::Finality::Certificate,
         participants: 4,
         view: 0,
         regency: Regency(0),
@@ -46,7 +47,7 @@ pub(crate) fn overview(lost: &[u8], reachable: usize) -> Overview {
             transactions: 0,
             bytes: 0,
         },
-        snapshots: crate::consortium::ledger::Snapshots::default(),
+        snapshots: consortium_replica::ledger::Snapshots::default(),
     }
 }
 

@@ -1,11 +1,12 @@
 //! A state file is read whole and as it was written, or not at all.
 
+use consortium_application::Block;
+use consortium_application::kv::{Kv, Operation};
+use consortium_blocks::testing::full_genesis;
+use consortium_blocks::{Parameters, Predecessor, Transaction};
+use consortium_replica::{Decided, Verdict};
+
 use super::*;
-use crate::application::Block;
-use crate::application::kv::{Kv, Operation};
-use crate::blocks::tests::fixtures::full_genesis;
-use crate::blocks::{Parameters, Predecessor, Transaction};
-use crate::consortium::{Decided, Verdict};
 
 fn application() -> Box<dyn Application> {
     Box::new(Kv::new())
@@ -102,7 +103,7 @@ fn a_name_that_was_used_before_executes_nothing_while_it_would_have_been_remembe
     let genesis = successor(Digest::ZERO);
     let mut ledger = Ledger::genesis(&genesis).inheriting(carried.names());
     for height in 1..=3 {
-        let groups = (1..=3).map(|n: u8| crate::blocks::Group {
+        let groups = (1..=3).map(|n: u8| consortium_blocks::Group {
             client: PublicKey(Digest([n; 32])),
             digest: Digest([height; 32]),
             transactions: vec![Transaction {
@@ -113,17 +114,14 @@ fn a_name_that_was_used_before_executes_nothing_while_it_would_have_been_remembe
         });
         let work = ledger.begin(Decided {
             height: Height(height.into()),
-            view: crate::committee::ViewId(0),
+            view: consortium_committee::ViewId(0),
             proposed_us: 0,
             is_sealed: false,
-            body: crate::blocks::Body::Transactions(Vec::new()),
+            body: consortium_blocks::Body::Transactions(Vec::new()),
             groups: groups.collect(),
         });
         let mut application = application();
-        let applied = ledger.finish(crate::node::replica::executor::execute(
-            &mut *application,
-            &work,
-        ));
+        let applied = ledger.finish(crate::replica::executor::execute(&mut *application, &work));
         let answers = applied.expect("its results").answers;
         let is_expired = answers
             .iter()

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, TrySendError};
 
 use bytes::Bytes;
+use consortium_machine::{Input, Output, Span, Time};
+use consortium_membership::Notice;
+use consortium_replica::{Command, Consortium, Heard, Message};
 
 use super::{Driver, Ports};
-use crate::consortium::{Command, Consortium, Heard, Message};
-use crate::machine::{Input, Output, Span, Time};
-use crate::membership::Notice;
-use crate::node::overlay::board::{Board, Look};
+use crate::overlay::board::{Board, Look};
 
 /// The minimum interval between publishing copies of the overlay's state for other threads.
 const SHOW_EVERY: Span = Span::from_ms(250);

@@ -1,10 +1,11 @@
 //! A tree whose older nodes went into tables proves what one in memory does.
 
+use consortium_blocks::receipts::MemoryNodes;
+use consortium_crypto::Domain;
+use consortium_storage::{Batch, TableOptions, open_tables};
+
 use super::*;
-use crate::blocks::receipts::MemoryNodes;
-use crate::crypto::Domain;
-use crate::node::recovery::TABLES;
-use crate::storage::{Batch, TableOptions, open_tables};
+use crate::recovery::TABLES;
 
 fn leaf(index: u64) -> Digest {
     Digest::of(Domain::Audit, &index.to_le_bytes())

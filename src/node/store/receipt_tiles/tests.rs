@@ -1,10 +1,11 @@
 //! Trees over tiles of which the oldest are gone.
 
+use consortium_blocks::receipts::{Frontier, MemoryNodes, ReceiptError, ReceiptTree};
+use consortium_crypto::Domain;
+use consortium_storage::{TableOptions, open_tables};
+
 use super::*;
-use crate::blocks::receipts::{Frontier, MemoryNodes, ReceiptError, ReceiptTree};
-use crate::crypto::Domain;
-use crate::node::recovery::TABLES;
-use crate::storage::{TableOptions, open_tables};
+use crate::recovery::TABLES;
 
 /// More leaves than the hashes of one tile cover at its second level.
 const LEAVES: u64 = 66_500;

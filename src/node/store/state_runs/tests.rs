@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_storage::{TableOptions, engines, open_tables};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::node::recovery::TABLES;
-use crate::storage::{TableOptions, engines, open_tables};
+use crate::recovery::TABLES;
 
 /// What the tables should hold.
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -84,9 +84,10 @@ fn changes(chance: &mut ChaCha8Rng, model: &mut Model) -> Vec<Change> {
         let value = vec![chance.random::<u8>(); length];
         let is_kept = chance.random_range(0..3) > 0;
         changes.push(change(&key, is_kept.then_some(&value)));
-        match is_kept {
-            true => model.insert(key.to_vec(), value),
-            false => model.remove(&key[..]),
+        if is_kept {
+            model.insert(key.to_vec(), value)
+        } else {
+            model.remove(&key[..])
         };
     }
     changes

@@ -1,8 +1,10 @@
 //! What a member says of itself while it hears the others, one word after the other.
 
+use consortium_committee::{Ballot, Certificate, Kind, Regency, SeatKey, SeatSet};
+use consortium_crypto::internal::vouch;
+use consortium_crypto::{Digest, SecretKey};
+
 use super::*;
-use crate::committee::{Ballot, Certificate, Kind, Regency, SeatKey, SeatSet};
-use crate::crypto::{Digest, SecretKey, Verified};
 
 fn member(n: u8) -> MemberId {
     MemberId::of(&SecretKey::from_seed([n; 32]).public())
@@ -41,7 +43,7 @@ impl Hearer {
     }
 
     fn certificate(&self, from: u8, height: u64) {
-        let message = Heard::Certificate(Verified::vouch(Certificate {
+        let message = Heard::Certificate(vouch(Certificate {
             ballot: Ballot {
                 kind: Kind::Persist,
                 view: self.view.id(),
@@ -65,7 +67,7 @@ impl Hearer {
             certified: Height(height),
             is_question: false,
         };
-        let message = Heard::Order(Verified::vouch(fsm::Message::Status(status)));
+        let message = Heard::Order(vouch(fsm::Message::Status(status)));
         let from = member(from);
         self.lag.hear(self.now, &Input::Message { from, message });
     }

@@ -8,14 +8,15 @@
 use std::fs;
 use std::path::Path;
 
-use crate::blocks::Link;
-use crate::blocks::codec::{self, ENCODED_BYTES_MAX};
-use crate::bootstrap::{Held, Target};
-use crate::committee::{Height, ViewId};
-use crate::node::error::NodeError;
-use crate::node::recovery::start_progress::Progress;
-use crate::node::store::snapshot_store::{SnapshotStore, SnapshotStoreError};
-use crate::storage::{SealedError, read_sealed, write_sealed};
+use consortium_blocks::Link;
+use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
+use consortium_bootstrap::{Held, Target};
+use consortium_committee::{Height, ViewId};
+use consortium_storage::{SealedError, read_sealed, write_sealed};
+
+use crate::error::NodeError;
+use crate::recovery::start_progress::Progress;
+use crate::store::snapshot_store::{SnapshotStore, SnapshotStoreError};
 
 /// The log target. It is fixed so that operators' filters do not depend on the module's path.
 const LOG_TARGET: &str = "consortium::node::bootstrap::folder";

@@ -5,13 +5,13 @@
 //! read, but not updated.
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
+use consortium_machine::{Input, Machine, Outbox, Output, To};
+use consortium_replica::newcomer_overlay::{Command, NewcomerOverlay};
 
 use super::StateSync;
-use crate::committee::MemberId;
-use crate::consortium::newcomer_overlay::{Command, NewcomerOverlay};
-use crate::machine::{Input, Machine, Outbox, Output, To};
-use crate::node::error::NodeError;
-use crate::node::replica::outputs::send_overlay;
+use crate::error::NodeError;
+use crate::replica::outputs::send_overlay;
 
 impl StateSync<'_> {
     /// Tells the overlay that a peer has gone up or down.
@@ -24,9 +24,10 @@ impl StateSync<'_> {
 
     /// Passes a message to the gossip protocol (overlay), if the sender runs the same protocol.
     pub(super) fn hear_overlay(&mut self, from: MemberId, message: Bytes) -> Result<(), NodeError> {
-        match self.shares_overlay(from)? {
-            true => self.tell_overlay(Input::Message { from, message }),
-            false => Ok(()),
+        if self.shares_overlay(from)? {
+            self.tell_overlay(Input::Message { from, message })
+        } else {
+            Ok(())
         }
     }
 

@@ -4,12 +4,12 @@
 //! Holds: what cannot be proved is what `docs/operate/checkpoints.md` says. Elsewhere: whole
 //! members (`node::tests::pruned`).
 
+use consortium_blocks::receipts::{ReceiptTree, leaf_hash};
+use consortium_storage::{Batch, TableOptions, open_tables};
 use tempfile::TempDir;
 
 use super::*;
-use crate::blocks::receipts::{ReceiptTree, leaf_hash};
-use crate::node::store::receipt_tiles::ReceiptTiles;
-use crate::storage::{Batch, TableOptions, open_tables};
+use crate::store::receipt_tiles::ReceiptTiles;
 
 /// A receipt log in tables: begun from a snapshot, or from nothing, and pruned.
 struct Log {

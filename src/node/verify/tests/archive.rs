@@ -1,12 +1,12 @@
 //! An archive proves the chain, and whatever is changed in it is found and named.
 
 use bytes::Bytes;
+use consortium_storage::Objects;
 
 use super::*;
-use crate::node::archive::{Cut, Extent, Kind, name, tail};
-use crate::node::verify::archive::look;
-use crate::node::{Archiver, Config, VerifyArchive};
-use crate::storage::Objects;
+use crate::archive::{Cut, Extent, Kind, name, tail};
+use crate::verify::archive::look;
+use crate::{Archiver, Config, VerifyArchive};
 
 const SHORT: Cut = Cut {
     blocks: 7,
@@ -282,7 +282,7 @@ fn a_certificate_that_the_views_seats_did_not_sign_is_found() {
     let archived = Archived::new();
     let name = &archived.names(".proof")[1];
     let held = archived.read(name);
-    let mut proof = crate::node::archive::Proof::decode(&held).expect("a proof");
+    let mut proof = crate::archive::Proof::decode(&held).expect("a proof");
     proof.certificate.signatures[0].0[5] ^= 1;
     let forged = proof.encode();
     let verdict = archived.changed(name, |_| forged.to_vec());

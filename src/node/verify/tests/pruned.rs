@@ -10,11 +10,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use consortium_storage::{TableError, Tables, Tapped};
+
 use super::*;
-use crate::node::store::table_writer::{Files, STANDING, Standing, TableWriter};
-use crate::node::store::write_behind::Pruning;
-use crate::node::verify::files::copy;
-use crate::storage::{TableError, Tables, Tapped};
+use crate::store::table_writer::{Files, STANDING, Standing, TableWriter};
+use crate::store::write_behind::Pruning;
+use crate::verify::files::copy;
 
 const FLOOR: u64 = 24;
 
@@ -97,9 +98,10 @@ fn what_pruning_leaves_is_no_fault_wherever_a_kill_cut_it_off() {
                 .max_by_key(|(_, row)| row.clone())
                 .expect("rows are left");
             let mut batch = Batch::new();
-            match is_lost {
-                true => batch.delete(table, row.0.clone()),
-                false => batch.put(table, [7; 32], row.1.clone()),
+            if is_lost {
+                batch.delete(table, row.0.clone())
+            } else {
+                batch.put(table, [7; 32], row.1.clone())
             }
             batch
         });

@@ -1,10 +1,11 @@
 //! A log across views: each record is judged by the view that it is of.
 
+use consortium_blocks::{Body, ViewChain};
+use consortium_committee::{Certificate, VoterRecord};
+use consortium_crypto::Verifier;
+
 use super::*;
-use crate::blocks::{Body, ViewChain};
-use crate::committee::{Certificate, VoterRecord};
-use crate::crypto::Verifier;
-use crate::node::store::view_chain::{Opened, steps};
+use crate::store::view_chain::{Opened, steps};
 
 /// The story of a member whose views last eight blocks, and the heights that ended them.
 fn rotating() -> (World, Vec<Record>, Vec<u64>) {
@@ -92,14 +93,14 @@ fn a_certificate_with_the_keys_of_another_view_is_found() {
     let (mut voter, view) = {
         // The key of view 2 signs the block that ends view 1.
         let view = world.view.clone();
-        let seat = crate::committee::SeatKey {
+        let seat = consortium_committee::SeatKey {
             member: view.seats()[0].member,
             key: Some(world::key(ViewId(2)).public()),
         };
         let other =
-            crate::committee::View::new(ViewId(1), *view.chain(), vec![seat], &Digest::ZERO);
+            consortium_committee::View::new(ViewId(1), *view.chain(), vec![seat], &Digest::ZERO);
         let other = other.expect("one seat");
-        let voter = crate::committee::Voter::new(&other, world::key(ViewId(2)));
+        let voter = consortium_committee::Voter::new(&other, world::key(ViewId(2)));
         (voter.expect("its seat"), other)
     };
     let digest = certificate_at(&mut story, height).ballot.digest;

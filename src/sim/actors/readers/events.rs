@@ -1,13 +1,14 @@
 //! The client that follows the unfiltered event stream, and the oracle `events`.
 
+use consortium_api::DetailedEvent;
+use consortium_blocks::Step;
+use consortium_client::ClientError;
+use consortium_committee::Certificate;
+use consortium_crypto::Verifier;
+
 use super::Readers;
 use super::history::Evidence;
-use crate::api::DetailedEvent;
-use crate::blocks::Step;
-use crate::client::ClientError;
-use crate::committee::Certificate;
-use crate::crypto::Verifier;
-use crate::sim::world::World;
+use crate::world::World;
 
 /// The maximum number of events in one batch. It is small so that the lying member gets many
 /// opportunities to falsify a batch.

@@ -7,16 +7,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-
-use crate::api::{self, DetailedEvent, EventProof};
-use crate::application::kv::Operation;
-use crate::application::{Application, Registry};
-use crate::blocks::receipts::{MemoryNodes, Receipt, ReceiptTree};
-use crate::blocks::{Genesis, Group, Header, SignedGroup};
-use crate::committee::{Certificate, Height};
-use crate::consortium::{Applied, Verdict};
-use crate::crypto::Digest;
-use crate::membership::register::describe::{operation_json, operation_keys};
+use consortium_api::{self as api, DetailedEvent, EventProof};
+use consortium_application::kv::Operation;
+use consortium_application::{Application, Registry};
+use consortium_blocks::receipts::{MemoryNodes, Receipt, ReceiptTree};
+use consortium_blocks::{Genesis, Group, Header, SignedGroup};
+use consortium_committee::{Certificate, Height};
+use consortium_crypto::Digest;
+use consortium_membership::register::describe::{operation_json, operation_keys};
+use consortium_replica::{Applied, Verdict};
 
 /// Every block, event and value so far.
 pub(crate) struct History {

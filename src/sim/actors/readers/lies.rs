@@ -6,21 +6,21 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use consortium_api::Outcome;
+use consortium_application::{Block, kv};
+use consortium_blocks::receipts::outcome_digest;
+use consortium_blocks::{Transaction, codec, time};
+use consortium_committee::Certificate;
+use consortium_crypto::{Digest, Domain};
+use consortium_membership::register::describe::operation_json;
 
 use super::Readers;
 use super::events::Batch;
 use super::history::empty_application;
 use super::values::Response;
-use crate::api::Outcome;
-use crate::application::{Block, kv};
-use crate::blocks::receipts::outcome_digest;
-use crate::blocks::{Transaction, codec, time};
-use crate::committee::Certificate;
-use crate::crypto::{Digest, Domain};
-use crate::membership::register::describe::operation_json;
-use crate::sim::rng::Rng;
-use crate::sim::villain::forged_views::{Pads, certify};
-use crate::sim::world::World;
+use crate::rng::Rng;
+use crate::villain::forged_views::{Pads, certify};
+use crate::world::World;
 
 const INVENTED: &[u8] = b"invented";
 

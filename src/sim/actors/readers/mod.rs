@@ -8,18 +8,19 @@
 //! - `events`, which contains the client that follows events, and its oracle.
 //! - `lies`, which implements the lying member.
 
+use consortium_blocks::{Genesis, Header, Step};
+use consortium_client::Rules;
+use consortium_client::event_check::EventChecker;
+use consortium_committee::{Certificate, Height};
+use consortium_replica::Applied;
+use consortium_replica::serve::Archive;
+
 use self::history::History;
 use self::lies::Liar;
 use super::member::Running;
-use crate::blocks::{Genesis, Header, Step};
-use crate::client::Rules;
-use crate::client::event_check::EventChecker;
-use crate::committee::{Certificate, Height};
-use crate::consortium::Applied;
-use crate::consortium::serve::Archive;
-use crate::sim::event_queue::Happening;
-use crate::sim::rng::Rng;
-use crate::sim::world::World;
+use crate::event_queue::Happening;
+use crate::rng::Rng;
+use crate::world::World;
 
 mod events;
 mod history;

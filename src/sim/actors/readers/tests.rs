@@ -2,7 +2,7 @@
 
 use super::lies::{EVENT_LIES, VALUE_LIES, ValueLie};
 use super::*;
-use crate::sim::{Options, VillainKind, run};
+use crate::{Options, VillainKind, run};
 
 fn options(faults: &str) -> Options {
     Options {

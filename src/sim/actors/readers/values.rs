@@ -1,13 +1,13 @@
 //! The client that reads values, and the oracle `read`.
 
 use bytes::Bytes;
+use consortium_blocks::proof::{Proof, StateProof};
+use consortium_client::CertifiedValue;
+use consortium_client::freshness::{Freshest, Need};
+use consortium_committee::Height;
 
 use super::Readers;
-use crate::blocks::proof::{Proof, StateProof};
-use crate::client::CertifiedValue;
-use crate::client::freshness::{Freshest, Need};
-use crate::committee::Height;
-use crate::sim::world::World;
+use crate::world::World;
 
 /// A member's response to a read: what it claims, and the proof that it offers.
 #[derive(Clone)]

@@ -302,9 +302,10 @@ fn a_bucket_of_another_region_is_found_where_the_store_says() {
         let bucket = Bucket::default();
         let server = Server::start(move |asked| {
             let body = format!("<Code>AuthorizationHeaderMalformed</Code>{region}");
-            match asked.headers["authorization"].contains("/eu-west-3/s3/") {
-                true => bucket.reply(asked),
-                false => Reply::Says(status, head.into(), body.into_bytes()),
+            if asked.headers["authorization"].contains("/eu-west-3/s3/") {
+                bucket.reply(asked)
+            } else {
+                Reply::Says(status, head.into(), body.into_bytes())
             }
         });
         let door = s3(&server, &[]).expect("settings");

@@ -10,11 +10,11 @@
 use std::collections::BTreeMap;
 
 use ::sled::{Db, IVec};
+use consortium_crypto::{Digest, Domain};
 
 use super::super::TableError;
 use super::super::checked::Edit;
 use super::{ENGINE, broken};
-use crate::crypto::{Digest, Domain};
 
 /// The maximum size of a piece. Twenty pieces and their keys fit in one page.
 pub(super) const PIECE_BYTES: usize = 4096;
@@ -82,12 +82,11 @@ fn pieces(row: &[u8]) -> Option<u16> {
 
 fn piece_key(key: &[u8], number: u16) -> Vec<u8> {
     let number = number.to_be_bytes();
-    match key.len() <= KEY_IN_PIECE_MAX {
-        true => [&[PIECES, BY_KEY], key, &number].concat(),
-        false => {
-            let digest = Digest::of(Domain::Storage, key);
-            [&[PIECES, BY_DIGEST], &digest.as_bytes()[..], &number].concat()
-        }
+    if key.len() <= KEY_IN_PIECE_MAX {
+        [&[PIECES, BY_KEY], key, &number].concat()
+    } else {
+        let digest = Digest::of(Domain::Storage, key);
+        [&[PIECES, BY_DIGEST], &digest.as_bytes()[..], &number].concat()
     }
 }
 

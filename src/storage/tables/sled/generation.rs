@@ -118,9 +118,10 @@ pub(super) fn remove(dir: &Path, generations: &[Generation]) -> io::Result<()> {
     for generation in generations {
         fs::remove_dir_all(generation.folder(dir))?;
     }
-    match generations.is_empty() {
-        true => Ok(()),
-        false => sync_dir(dir),
+    if generations.is_empty() {
+        Ok(())
+    } else {
+        sync_dir(dir)
     }
 }
 

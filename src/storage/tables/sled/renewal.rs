@@ -157,11 +157,12 @@ impl Renewal {
 /// Fails unless at least `bytes` are known to be free on the file system of `dir`.
 pub(super) fn room(dir: &Path, bytes: u64) -> Result<(), TableError> {
     let free = free_below(dir).map_err(failed(ENGINE, "get free space"))?;
-    match free >= bytes {
-        true => Ok(()),
-        false => Err(failed(ENGINE, "copy the tables")(io::Error::new(
+    if free >= bytes {
+        Ok(())
+    } else {
+        Err(failed(ENGINE, "copy the tables")(io::Error::new(
             io::ErrorKind::StorageFull,
             format!("{free} bytes of disk space are free, but {bytes} are needed"),
-        ))),
+        )))
     }
 }

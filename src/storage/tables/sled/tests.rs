@@ -163,9 +163,10 @@ fn bytes_below(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
-        bytes += match path.is_dir() {
-            true => bytes_below(&path)?,
-            false => fs::metadata(path)?.len(),
+        bytes += if path.is_dir() {
+            bytes_below(&path)?
+        } else {
+            fs::metadata(path)?.len()
         };
     }
     Ok(bytes)

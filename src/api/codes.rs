@@ -1,0 +1,71 @@
+//! Serialises a result as JSON, adding a `code_name` next to its numeric code.
+//!
+//! The name is omitted if the code is unknown or ambiguous.
+
+use consortium_application as application;
+use consortium_membership::register::{ClientRefusal, Refusal};
+use serde::{Serialize, Serializer};
+
+use crate::{Encoding, Outcome};
+
+/// The name of a result code.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Word {
+    Application(&'static str),
+    Ledger(Refusal),
+    Clients(ClientRefusal),
+}
+
+impl Word {
+    fn of(code: u16) -> Option<Self> {
+        let of_application = || application::code_name(code).map(Self::Application);
+        Refusal::of(code)
+            .map(Self::Ledger)
+            .or(ClientRefusal::of(code).map(Self::Clients))
+            .or_else(of_application)
+    }
+}
+
+#[derive(Serialize)]
+struct Written<'a> {
+    code: u16,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code_name: Option<Word>,
+    value: &'a str,
+    encoding: Encoding,
+}
+
+impl Serialize for Outcome {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let written = Written {
+            code: self.code,
+            code_name: Word::of(self.code),
+            value: &self.value,
+            encoding: self.encoding,
+        };
+        written.serialize(to)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_code_has_its_word_beside_it_where_it_is_known() {
+        let written = |code| serde_json::to_value(Outcome::new(code, b"a")).expect("JSON");
+        let done = serde_json::json!({
+            "code": 0, "code_name": "done", "value": "a", "encoding": "utf8"
+        });
+        assert_eq!(written(0), done);
+        assert_eq!(written(260)["code_name"], "no_member");
+        // These tests register another application, whose codes 1 to 255 are its own.
+        for code in [2, 255, u16::MAX] {
+            let unknown = serde_json::json!({ "code": code, "value": "a", "encoding": "utf8" });
+            assert_eq!(written(code), unknown);
+        }
+        let read: Outcome = serde_json::from_value(done).expect("an outcome");
+        assert_eq!(read, Outcome::new(0, b"a"));
+    }
+}

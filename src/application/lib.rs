@@ -1,0 +1,334 @@
+//! The interface for applications, which are the replicated state machines that run on the ledger.
+//!
+//! The ledger orders operations and verifies their signatures, and an [`Application`] gives them
+//! their meaning. [`kv`] and [`records`] are built in, and a [`Registry`] finds an application by
+//! the name in the genesis file.
+//!
+//! The *host*, which is normally a member, drives an application from one thread and has it execute
+//! each block. A block is *sealed* if the committee signs its header. After a sealed block, the
+//! host stores the result of [`Application::drain_changes`]. Once a newer state root is certified,
+//! the host frees older ones with [`Application::release`]. Other threads read through a
+//! [`Reader`], which is a cheap immutable view of the state.
+//!
+//! Every application must follow these rules:
+//! - It is deterministic. The same blocks produce the same outcomes, state roots and snapshot bytes
+//!   on every member.
+//! - An operation that fails changes nothing. It stays in its block with a non-zero result code.
+//! - No operation causes a panic, whatever its bytes are.
+
+pub mod kv;
+pub mod map;
+mod read;
+pub mod records;
+mod registry;
+mod store;
+mod tree;
+
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+pub use consortium_blocks::{Outcome, Signer, Signers};
+use consortium_crypto::Digest;
+use serde_json::Value;
+
+pub use self::kv::{Handled, Handler, State};
+pub use self::read::ReadError;
+#[doc(hidden)]
+pub use self::registry::code_name;
+pub use self::registry::{Plugin, Registration, Registry, RegistryError};
+pub use self::store::{Store, Stored};
+
+/// The part of a block that an application executes.
+#[derive(Clone, Copy, Debug)]
+pub struct Block<'a> {
+    /// The block's height, which is greater than that of every block executed before. Heights may
+    /// be skipped if their blocks contain no operations.
+    pub height: u64,
+    /// The block's timestamp in microseconds since the Unix epoch. It increases from block to block
+    /// and is the same on every member, so use it instead of a clock.
+    pub timestamp_us: u64,
+    /// The operations to execute, in order.
+    pub operations: &'a [&'a [u8]],
+    /// Whether the committee signs this block's header. If so, the application must compute the
+    /// state root.
+    pub sealed: bool,
+}
+
+/// The result of executing a block.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Executed {
+    /// One outcome per operation, in order.
+    pub results: Vec<Outcome>,
+    /// The state root after the block. It is present only if [`Block::sealed`] is set and the
+    /// application has an authenticated state.
+    pub state_root: Option<Digest>,
+}
+
+/// A change for the member to store on disk: a key with its new value, or with `None` if it was
+/// deleted.
+pub type Change = (Bytes, Option<Bytes>);
+
+/// The state at one height as a stream of chunks, which later execution does not affect.
+pub struct Snapshot {
+    /// The height of the last block that the snapshot includes.
+    pub height: u64,
+    /// The digest of the state, equal to [`Application::state_digest`] at that height.
+    pub digest: Digest,
+    /// The serialised state, which is identical on every member. Each chunk becomes one segment of
+    /// a checkpoint.
+    pub chunks: Box<dyn Iterator<Item = Bytes> + Send>,
+}
+
+/// An immutable view of one state, which any thread can read while execution continues.
+pub trait Reader: Send + Sync {
+    /// Returns the height of the last block that this state includes.
+    fn height(&self) -> u64;
+
+    /// Runs a read-only query. The application defines the encoding of the request and the
+    /// response.
+    ///
+    /// # Errors
+    ///
+    /// [`QueryError::Malformed`] if the request cannot be decoded.
+    fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError>;
+
+    /// Returns a proof of the value of `key` under the state root `root`. Roots are retained only
+    /// for blocks whose header the committee signs. [`Application::verify`] can check the proof.
+    ///
+    /// # Errors
+    ///
+    /// - [`QueryError::Root`] if that root is not retained.
+    /// - [`QueryError::Uncertified`] if the application has no authenticated state.
+    fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError>;
+
+    /// Returns a reader of the earlier state whose Merkle root is `root`. The reader stays valid
+    /// until it is dropped.
+    ///
+    /// Returns `None` if the application cannot read earlier states or has not retained this one. A
+    /// state is retained only if the committee signs the header of its block.
+    fn sealed(&self, root: &Digest) -> Option<Arc<dyn Reader>> {
+        let _ = root;
+        None
+    }
+
+    /// Estimates how many bytes of stored values `operation` would read in this state.
+    ///
+    /// A member counts these bytes towards the submitting client's quota, so that short operations
+    /// with long results cannot overload the member. The estimate never affects a result. It is
+    /// computed for every submitted operation, so it should not read the disk.
+    fn read_bytes(&self, operation: &[u8]) -> usize {
+        let _ = operation;
+        0
+    }
+}
+
+/// A deterministic state machine whose operations and results are bytes.
+///
+/// See the [module documentation](self) for the rules that it must follow.
+pub trait Application: Send + Sync {
+    /// Checks whether `operation` may enter a block.
+    ///
+    /// The result must depend only on the bytes and never on the state, because a member runs
+    /// checks on a separate instance, in parallel with execution.
+    fn check(&self, operation: &[u8]) -> Result<(), CheckError>;
+
+    /// Like [`Application::check`], but for an operation that a client submits directly to this
+    /// member.
+    ///
+    /// Operations that arrive through other members do not go through this check. It may therefore
+    /// be stricter, and may differ between releases.
+    fn check_submitted(&self, operation: &[u8]) -> Result<(), CheckError> {
+        self.check(operation)
+    }
+
+    /// Executes one block, whose height must be greater than [`Application::height`].
+    fn execute(&mut self, block: &Block<'_>) -> Executed;
+
+    /// Like [`Application::execute`], but also receives the signer of each operation. Members call
+    /// this method, so override it to implement access control.
+    fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
+        let _ = signers;
+        self.execute(block)
+    }
+
+    /// Gives the application temporary disk storage. A member calls this before it executes,
+    /// restores or loads anything. The simulator and some other callers provide no storage, so
+    /// results must be the same with and without it.
+    fn use_store(&mut self, store: Arc<dyn Store>) {
+        let _ = store;
+    }
+
+    /// Returns the last height that was executed, restored or loaded, which is 0 at genesis.
+    fn height(&self) -> u64;
+
+    /// Returns a digest of the state. The digest must depend only on the state's contents, and not
+    /// on the operations that produced them.
+    fn state_digest(&self) -> Digest;
+
+    /// Returns a reader of the current state.
+    fn reader(&self) -> Arc<dyn Reader>;
+
+    /// Calls [`Reader::query`] on the current state.
+    fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError> {
+        self.reader().query(request)
+    }
+
+    /// Calls [`Reader::prove`] on the current state.
+    fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError> {
+        self.reader().prove(key, root)
+    }
+
+    /// Verifies `proof` against `root`, and returns the value of `key`, or `None` if the key does
+    /// not exist. This must not use the state, because clients call it on an empty instance.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the proof is invalid.
+    fn verify(&self, root: &Digest, key: &[u8], proof: &[u8])
+    -> Result<Option<Bytes>, VerifyError>;
+
+    /// Converts an operation to the JSON form that blocks and events show. The default is a hex
+    /// string.
+    fn operation_to_json(&self, operation: &[u8]) -> Value {
+        hex::encode(operation).into()
+    }
+
+    /// Parses the JSON form of an operation. The default accepts a hex string.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the JSON is not an operation, or if [`Application::check`] rejects it.
+    fn operation_from_json(&self, operation: &Value) -> Result<Vec<u8>, CheckError> {
+        let bytes = operation.as_str().and_then(|text| hex::decode(text).ok());
+        let bytes = bytes.ok_or_else(|| CheckError {
+            reason: "an operation must be a string of hex digits".to_owned(),
+        })?;
+        self.check(&bytes)?;
+        Ok(bytes)
+    }
+
+    /// Returns the keys or key prefixes that `operation` acts on. Event filters use them to
+    /// select operations.
+    fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
+        let _ = operation;
+        Vec::new()
+    }
+
+    /// Returns an example operation in JSON that succeeds on a new ledger. It is shown to users who
+    /// try the application for the first time.
+    fn first_operation(&self) -> Option<Value> {
+        None
+    }
+
+    /// Converts the outcome of `operation` to JSON for display.
+    fn outcome_to_json(&self, operation: &[u8], outcome: &Outcome) -> Value {
+        let _ = operation;
+        serde_json::json!({ "code": outcome.code, "bytes": hex::encode(&outcome.bytes) })
+    }
+
+    /// Keeps the state with `root` at `height` available for proofs, and returns whether it is
+    /// available.
+    ///
+    /// Executing a block with [`Block::sealed`] set retains its root automatically. The member
+    /// calls this method for a state that was loaded or restored.
+    fn retain(&mut self, height: u64, root: &Digest) -> bool;
+
+    /// Releases the retained roots of all heights below `below`.
+    fn release(&mut self, below: u64);
+
+    /// Returns a snapshot of the current state in non-empty chunks of about `piece_bytes`, and at
+    /// most [`SEGMENT_BYTES_MAX`](consortium_blocks::SEGMENT_BYTES_MAX).
+    ///
+    /// Chunk boundaries must depend only on the contents. Ideally a small change moves few of them,
+    /// because a chunk that two snapshots share is stored and downloaded only once.
+    fn snapshot(&self, piece_bytes: usize) -> Snapshot;
+
+    /// Replaces the state with the contents of a snapshot. After an error, the state is unchanged.
+    ///
+    /// The restored entries do not appear in [`Application::drain_changes`]. Instead, the member
+    /// clears its local database and refills it from [`Application::entries`].
+    fn restore(&mut self, chunks: Chunks<'_>) -> Result<(), RestoreError>;
+
+    /// Returns the changes since the previous call, with one entry per key in key order.
+    fn drain_changes(&mut self) -> Vec<Change>;
+
+    /// Returns every entry of the current state, in the form in which a member stores it.
+    fn entries(&self) -> Box<dyn Iterator<Item = (Bytes, Bytes)> + Send>;
+
+    /// Replaces the state with the entries that the member stored at `height`, which may come in
+    /// any order. After an error, the state is unchanged.
+    fn load(&mut self, entries: TableEntries<'_>, height: u64) -> Result<(), RestoreError>;
+}
+
+/// The bytes of a snapshot, in chunks. The chunk boundaries may differ from those with which the
+/// snapshot was written.
+pub type Chunks<'a> = &'a mut dyn Iterator<Item = io::Result<Bytes>>;
+
+/// The stored entries of a state, as pairs of key and value.
+pub type TableEntries<'a> = &'a mut dyn Iterator<Item = io::Result<(Bytes, Bytes)>>;
+
+/// The reason why an operation may not enter a block. The client that signed the operation is at
+/// fault, as is any member that admitted it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("operation refused: {reason}")]
+pub struct CheckError {
+    /// What is wrong with the operation.
+    pub reason: String,
+}
+
+/// The reason why a query or a request for a proof failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QueryError {
+    /// The request cannot be decoded.
+    #[error("request refused: {reason}")]
+    Malformed {
+        /// What is wrong with the request.
+        reason: String,
+    },
+    /// This member cannot prove anything under the requested state root, because it never retained
+    /// that state or has since released it. Ask for a newer root.
+    #[error("the state with root {root} is not retained")]
+    Root {
+        /// The requested root.
+        root: Digest,
+    },
+    /// The application has no authenticated state. To get a provable result, submit the read as a
+    /// transaction.
+    #[error("this application keeps no authenticated state")]
+    Uncertified,
+}
+
+/// The reason why a proof is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invalid proof: {reason}")]
+pub struct VerifyError {
+    /// What is wrong with the proof.
+    pub reason: String,
+}
+
+/// The reason why a state could not be restored or loaded. The previous state is unchanged.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// The data cannot be decoded.
+    #[error("unreadable state: {0}")]
+    Read(#[from] ReadError),
+    /// An entry is out of order or duplicated.
+    #[error("entry {index} is duplicated or out of order")]
+    Order {
+        /// The position of the entry in the stream.
+        index: u64,
+    },
+    /// The state is larger than any that a valid chain can reach.
+    #[error("the state is larger than {max} bytes")]
+    Size {
+        /// The maximum size in bytes.
+        max: u64,
+    },
+    /// Reading the data failed, so the data itself may be valid.
+    #[error("cannot read the state: {0}")]
+    Source(#[from] io::Error),
+}

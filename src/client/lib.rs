@@ -1,0 +1,381 @@
+//! The Rust client, which submits transactions, reads the ledger and verifies the responses.
+//!
+//! - [`Client`] signs and submits operations with one key, and reads values with proofs.
+//! - [`Members`] reads from several members without a key, and follows events through a [`Tail`].
+//! - [`Api`] calls one member's HTTP API, without retries or verification.
+//! - [`Rules`] says what responses are verified against, which is normally the genesis file.
+//! - [`Keystore`] stores keys, and the transactions that have an idempotency key.
+//!
+//! Operations that arrive while a request is in flight are batched into one *transaction group*,
+//! which has a single signature. If a member fails, the client sends the same signed bytes to
+//! another one. The ledger recognises the duplicate, so a transaction executes at most once.
+//!
+//! See `docs/use/write-a-client.md` for a complete example.
+
+mod backoff;
+mod block_pace;
+mod certified;
+mod checked;
+mod compat;
+mod connect;
+mod error;
+#[doc(hidden)]
+pub mod event_check;
+mod event_verifier;
+mod events;
+mod forgettable;
+#[doc(hidden)]
+pub mod freshness;
+mod hedge;
+mod keystore;
+mod ledger_height;
+mod liveness;
+mod member_order;
+mod members;
+mod missing_proofs;
+mod overlay;
+mod prove;
+mod records;
+mod result_quorum;
+mod roots;
+mod route;
+mod rules;
+mod salting;
+mod session;
+mod tail;
+mod transport;
+mod views;
+mod witnesses;
+mod writes;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_api::{Submitted, Wait};
+use consortium_blocks::{Bounds, Parameters, SignedGroup, Transaction, codec};
+use consortium_committee::Height;
+use consortium_crypto::{Digest, PublicKey, SecretKey};
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::Instant;
+
+pub use self::backoff::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
+use self::block_pace::BlockPace;
+pub use self::certified::CertifiedValue;
+pub use self::compat::*;
+pub use self::error::ClientError;
+pub use self::events::EventStream;
+pub use self::forgettable::Forgettable;
+#[doc(hidden)]
+pub use self::freshness::Proved;
+use self::hedge::Hedge;
+pub use self::keystore::{ID_BYTES_MAX, IDS_MAX, Kept, Keystore, sequence_of};
+pub use self::members::Members;
+pub use self::records::Page;
+use self::result_quorum::ResultQuorum;
+pub use self::roots::Roots;
+use self::route::{Known, Parcel, route};
+pub use self::rules::{Rules, Shown, check_proof};
+#[doc(hidden)]
+pub use self::salting::needs_salt;
+use self::session::{Job, Session};
+pub use self::tail::Tail;
+#[doc(hidden)]
+pub use self::tail::{OTHER_LEDGER_CODE, other_ledger};
+#[doc(hidden)]
+pub use self::transport::Surroundings;
+pub use self::transport::{Api, AskError, Asked, Doors, Transport};
+pub use self::views::walk_views;
+
+/// The default number of blocks after which a transaction expires.
+///
+/// Once a client has measured the block rate, it lowers this to the number of blocks produced in
+/// about a minute, but not below 3,000.
+pub const EXPIRY_BLOCKS: u64 = 5_000;
+/// The capacity of a client's submission queue. When it is full, further submissions wait for room.
+pub const QUEUE_MAX: usize = 16_384;
+/// How long the known height is used before the members are asked again.
+const HEIGHT_AGE: Duration = Duration::from_secs(2);
+
+/// The settings of a [`Client`].
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// The maximum number of transactions under one signature. The default is the ledger's limit.
+    pub group_transactions_max: usize,
+    /// The maximum number of submission requests in flight, each with a signed group of
+    /// transactions. The default of 1 keeps submissions in order. A higher value increases
+    /// throughput, but requests may then overtake each other.
+    pub groups_under_way_max: usize,
+    /// The timeout of a submission or a read. The default is 30 seconds.
+    pub limit: Duration,
+    /// The number of blocks after which a transaction expires, capped at 90% of the ledger's
+    /// maximum. Only the default, [`EXPIRY_BLOCKS`], adapts to the block rate.
+    pub expiry_blocks: u64,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            group_transactions_max: consortium_blocks::GROUP_TRANSACTIONS_MAX,
+            groups_under_way_max: 1,
+            limit: Duration::from_secs(30),
+            expiry_blocks: EXPIRY_BLOCKS,
+        }
+    }
+}
+
+/// The state that a client's clones and its background task share.
+pub(crate) struct Shared {
+    transport: Arc<dyn Transport>,
+    rules: Rules,
+    secret: SecretKey,
+    known: Known,
+    /// Chooses the members for reads.
+    hedge: Hedge,
+    /// One permit for each forgettable value that is being uploaded.
+    deliveries: Semaphore,
+    bounds: Bounds,
+    options: Options,
+    height: AtomicU64,
+    height_at: std::sync::Mutex<Option<Instant>>,
+    /// The block rate estimate, or `None` if the caller chose a fixed expiry.
+    pace: Option<std::sync::Mutex<BlockPace>>,
+}
+
+/// A client that signs transactions with one key, and verifies results and reads.
+///
+/// Clones are cheap and share one submission queue, so concurrent submissions are batched.
+#[derive(Clone)]
+pub struct Client {
+    shared: Arc<Shared>,
+    queue: mpsc::Sender<Job>,
+}
+
+impl Client {
+    /// Creates a client that signs with `secret` for the ledger that `rules` describes.
+    /// `parameters` must come from that ledger's genesis file.
+    ///
+    /// # Panics
+    ///
+    /// Panics outside a Tokio runtime, because it spawns a background task.
+    pub fn new(
+        transport: Arc<dyn Transport>,
+        rules: Rules,
+        parameters: &Parameters,
+        secret: SecretKey,
+        mut options: Options,
+    ) -> Self {
+        let pace = (options.expiry_blocks == EXPIRY_BLOCKS).then(Default::default);
+        // Stay 10% below the ledger's maximum expiry. The member that accepts the transaction may
+        // lag behind the one that reported the height, and would find the expiry too far ahead.
+        let ahead_max = u64::from(parameters.expiry_blocks_max);
+        options.expiry_blocks = options.expiry_blocks.min(ahead_max - ahead_max / 10).max(1);
+        // Choose the first member to contact from the client's public key, so that different
+        // clients start with different members.
+        let [a, b, c, d, e, f, g, h, ..] = *secret.public().as_bytes();
+        let seed = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
+        let known = Known::new(Arc::clone(&transport), seed);
+        let hedge = Hedge::new(transport.members_count());
+        let shared = Arc::new(Shared {
+            transport,
+            rules,
+            secret,
+            known,
+            hedge,
+            deliveries: Semaphore::new(forgettable::DELIVERIES_MAX),
+            bounds: parameters.bounds(),
+            options,
+            height: AtomicU64::new(0),
+            height_at: std::sync::Mutex::new(None),
+            pace,
+        });
+        let (queue, jobs) = mpsc::channel(QUEUE_MAX);
+        tokio::spawn(Session::new(Arc::clone(&shared), jobs).run());
+        Self { shared, queue }
+    }
+
+    /// Returns the public key that identifies this client on the ledger.
+    pub fn public(&self) -> PublicKey {
+        self.shared.secret.public()
+    }
+
+    /// Submits `operation`, and waits until it has reached the stage `wait`.
+    ///
+    /// Concurrent submissions are batched. An operation that the application rejects during
+    /// execution still returns `Ok`, so check the code in [`Submitted::result`].
+    ///
+    /// # Errors
+    ///
+    /// See [`ClientError`]. After a timeout or a lost connection, the transaction may still
+    /// execute. Use [`Client::submit_named`] if you need to retry safely.
+    pub async fn submit(&self, operation: Bytes, wait: Wait) -> Result<Submitted, ClientError> {
+        let told = self.enqueue(operation, wait).await?;
+        let submitted = told.await.map_err(|_| ClientError::Closed)??;
+        Ok(*submitted)
+    }
+
+    /// Queues `operation`, and returns a receiver for its result. If `groups_under_way_max` is 1,
+    /// operations execute in queue order unless one of them times out.
+    #[doc(hidden)]
+    pub async fn enqueue(
+        &self,
+        operation: Bytes,
+        wait: Wait,
+    ) -> Result<oneshot::Receiver<Result<Box<Submitted>, ClientError>>, ClientError> {
+        self.shared.check_length(&operation)?;
+        let (tell, told) = oneshot::channel();
+        let job = Job {
+            operation,
+            wait,
+            tell,
+        };
+        let queued = self.queue.send(job).await;
+        queued.map(|()| told).map_err(|_| ClientError::Closed)
+    }
+
+    /// Submits `operation` with the idempotency key `id`.
+    ///
+    /// The signed transaction is saved in `keystore`. A repeated call, even from another process
+    /// that uses the same keystore, executes nothing new and returns the same result until the
+    /// transaction expires.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::submit`], and with [`ClientError::Conflict`] if `id` was already used
+    /// for a different operation.
+    pub async fn submit_named(
+        &self,
+        keystore: &Keystore,
+        id: &str,
+        operation: Bytes,
+        wait: Wait,
+    ) -> Result<Submitted, ClientError> {
+        let (shared, start) = (&self.shared, Instant::now());
+        shared.check_length(&operation)?;
+        if id.is_empty() || id.len() > ID_BYTES_MAX {
+            return Err(ClientError::TooLong {
+                what: "an id",
+                bytes: id.len(),
+                most: ID_BYTES_MAX,
+            });
+        }
+        let (chain, client) = (*shared.rules.chain(), self.public());
+        let kept = match keystore.kept(&chain, &client, id)? {
+            Some(kept) => kept,
+            None => {
+                let transaction = shared
+                    .transaction(sequence_of(&client, id), &operation)
+                    .await?;
+                let group =
+                    SignedGroup::sign(&chain, &shared.secret, std::slice::from_ref(&transaction));
+                let fresh = Kept::new(id, &transaction, group);
+                keystore.keep(&chain, &client, fresh, shared.present())?
+            }
+        };
+        let digest = Digest::of(consortium_crypto::Domain::Operation, &operation);
+        if kept.operation != digest || kept.group.client != client {
+            return Err(ClientError::Conflict);
+        }
+        let told = shared
+            .send(&kept.group, std::iter::once(kept.sequence), wait, start)
+            .await;
+        let told = told.into_iter().next();
+        told.unwrap_or(Err(ClientError::Closed)).map(|told| *told)
+    }
+}
+
+impl Shared {
+    fn check_length(&self, operation: &Bytes) -> Result<(), ClientError> {
+        let (bytes, most) = (operation.len(), self.bounds.transaction_bytes_max);
+        if bytes == 0 || bytes > most {
+            let what = "an operation";
+            return Err(ClientError::TooLong { what, bytes, most });
+        }
+        Ok(())
+    }
+
+    /// Returns the highest height that this client has seen.
+    fn present(&self) -> Height {
+        Height(self.height.load(Ordering::Relaxed))
+    }
+
+    /// Records that the chain has reached `height`.
+    fn saw(&self, height: Height) {
+        self.height.fetch_max(height.0, Ordering::Relaxed);
+        let now = Instant::now();
+        *self.height_at() = Some(now);
+        if let Some(pace) = &self.pace {
+            let mut pace = pace.lock().expect("the lock should not be poisoned");
+            pace.saw(self.present(), now);
+        }
+    }
+
+    /// Returns the lifetime of a new transaction in blocks.
+    fn expiry_blocks(&self) -> u64 {
+        let most = self.options.expiry_blocks;
+        self.pace.as_ref().map_or(most, |pace| {
+            let pace = pace.lock().expect("the lock should not be poisoned");
+            pace.expiry_blocks(most)
+        })
+    }
+
+    fn height_at(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
+        self.height_at
+            .lock()
+            .expect("the lock should not be poisoned")
+    }
+
+    /// Asks the members for the height, unless the known height is recent.
+    async fn refresh_height(&self) -> Result<(), ClientError> {
+        let seen = *self.height_at();
+        if seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE) {
+            self.ask_height().await
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Creates a transaction whose expiry is based on the current height.
+    async fn transaction(
+        &self,
+        sequence: u64,
+        operation: &Bytes,
+    ) -> Result<Transaction, ClientError> {
+        self.refresh_height().await?;
+        Ok(Transaction {
+            sequence,
+            expiry: self.present().plus(self.expiry_blocks()),
+            operation: operation.clone(),
+        })
+    }
+
+    /// Sends the signed transactions in `group`, and returns one result for each. The timeout
+    /// counts from `start`.
+    async fn send(
+        &self,
+        group: &SignedGroup,
+        sequences: impl Iterator<Item = u64>,
+        wait: Wait,
+        start: Instant,
+    ) -> Vec<self::result_quorum::Told> {
+        let parcel = Parcel {
+            group: group.clone(),
+            bytes: Bytes::from(codec::encode(group)),
+            bounds: self.bounds,
+            wait,
+            limit: self.options.limit.saturating_sub(start.elapsed()),
+        };
+        let count = self.known.member_order().len();
+        let result_quorum = ResultQuorum::new(&self.rules, &parcel, sequences, count);
+        let told = route(&*self.transport, &self.known, &parcel, result_quorum).await;
+        let heights = told.iter().filter_map(|told| told.as_ref().ok());
+        if let Some(height) = heights.map(|submitted| submitted.height).max() {
+            self.saw(height);
+        }
+        told
+    }
+}

@@ -1,0 +1,78 @@
+//! The replica: one member's deterministic state machine, which combines the ordering protocols,
+//! the transaction pool and the ledger.
+//!
+//! [`Consortium`] does no I/O. Its *driver*, which is a real node or the simulator, feeds it
+//! verified messages, timers and [`Command`]s. The driver then executes the outputs: it sends
+//! messages, saves [`Record`]s and handles [`Event`]s, for example by running the application.
+//!
+//! Invariants:
+//! - Decided proposals are applied in height order.
+//! - Every header is a function of the decided prefix.
+
+mod blocks;
+mod catchup;
+mod checkpoints;
+mod compat;
+mod contract;
+mod faults;
+mod forks;
+#[doc(hidden)]
+pub mod gate;
+#[doc(hidden)]
+pub mod hosted;
+mod hosted_overlay;
+#[doc(hidden)]
+pub mod journal;
+mod lap_times;
+pub(crate) mod leaderless;
+pub mod ledger;
+#[doc(hidden)]
+pub mod log_records;
+#[doc(hidden)]
+pub mod log_replay;
+mod lookup;
+mod memory_bounds;
+mod message;
+#[doc(hidden)]
+pub mod newcomer_overlay;
+mod overview;
+pub mod pool;
+mod replica;
+mod views;
+mod wall_clock;
+
+#[cfg(test)]
+mod tests;
+
+pub use consortium_blocks::OUTCOME_BYTES_MAX;
+pub use contract::{
+    Answer, Applied, Change, Command, Denied, Event, Execute, Executed, Execution, Fault,
+    FaultKind, Outcome, Record, Standing, Timer, Verdict, Wanted,
+};
+pub use faults::{
+    EVIDENCE_ALL_BYTES_MAX, EVIDENCE_BYTES_MAX, FAULTS_MAX, FAULTS_PER_MEMBER_MAX, FIRST_BYTES_MAX,
+    FIRST_FAULTS_MAX, PROOF_BYTES_MAX,
+};
+pub use ledger::{Decided, Ledger};
+pub use lookup::Lookup;
+pub use message::{
+    Block, DIGESTS_MAX, EXTENT_BLOCKS_MAX, Extent, FrameChecker, HearError, Heard, Lane, Message,
+    Opened, VOTES_BYTES_MAX,
+};
+pub use overview::{Overview, PoolOverview};
+pub use pool::Pool;
+pub use replica::{Consortium, Options, Restored};
+
+pub use self::blocks::plugins::PlugError;
+pub use self::catchup::prefetched_blocks::{PREFETCHED_BYTES_MAX, PrefetchedBlocks};
+pub use self::catchup::serve;
+pub use self::checkpoints::snapshot;
+pub use self::compat::*;
+#[doc(hidden)]
+pub use self::memory_bounds::MemoryUse;
+pub use self::pool::GATHER;
+pub use self::views::lost_seats::LostSeats;
+pub use self::wall_clock::{SKEW_MAX, Untimely};
+
+#[cfg(test)]
+mod message_tests;

@@ -1,0 +1,580 @@
+//! Authenticated connections between members, which carry opaque payloads.
+//!
+//! Connections use TLS 1.3 (RFC 8446) with raw public keys (RFC 7250). The *host*, which is the
+//! code that owns the [`Net`], supplies the list of peers and their keys. It receives their
+//! payloads, and an event when a peer goes up or down.
+//!
+//! Traffic is divided into two [lanes](Lane), and each connection carries one lane in one
+//! direction. Every member dials every other member once per lane, and sends only on the
+//! connections that it dialed. Two members therefore never race to open the same connection, and a
+//! restarted member can send immediately. Only pongs and notices flow back to the dialer. When a
+//! peer connects to us, we dial it without waiting for our backoff.
+//!
+//! Every connection attempt resolves the peer's name again, and uses the first address that
+//! responds. An overlay's small messages can also be sent as UDP datagrams, which use the same port
+//! number. They are encrypted with a secret from the TLS connection that carries votes.
+//!
+//! Invariants:
+//! - A key that is not on the peer list gets no further than the handshake.
+//! - Every queue is bounded.
+//! - A vote never queues behind bulk data.
+
+mod accept;
+mod datagram;
+mod datagram_path;
+mod datagram_socket;
+mod dial;
+mod dial_turns;
+mod duplicate_identity;
+mod frame;
+mod happy_eyeballs;
+#[doc(hidden)]
+pub mod keyring;
+mod link;
+mod listener_notices;
+mod name_lookup;
+mod options;
+mod overlay;
+mod queue;
+mod stats;
+mod tls;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_crypto::{Digest, PublicKey};
+#[doc(hidden)]
+pub use datagram_socket::DatagramStats;
+use datagram_socket::Datagrams;
+pub use frame::{BULK_FRAME_BYTES_MAX, VOTES_FRAME_BYTES_MAX};
+use link::Link;
+pub use options::{Limits, Listen, NetError, Options};
+use options::{check, listen};
+#[doc(hidden)]
+pub use overlay::{OverlayOptions, PeerRoute, Route};
+use stats::Refusals;
+pub use stats::{LaneStats, PeerStats, Refusal, Stats};
+use tokio::runtime::Runtime;
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::task::AbortHandle;
+
+/// Identifies a peer by its member id.
+pub type PeerId = Digest;
+
+/// A class of traffic that has its own connections and queues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Lane {
+    /// Small, urgent messages. If the queue is full, the oldest is dropped, because the protocol
+    /// resends what it still needs.
+    Votes,
+    /// Large messages that can wait. If the queue is full, the newest is dropped.
+    Bulk,
+}
+
+impl Lane {
+    /// Both lanes (classes of traffic).
+    pub const ALL: [Lane; 2] = [Lane::Votes, Lane::Bulk];
+
+    /// Returns the maximum payload size on this lane.
+    pub const fn frame_bytes_max(self) -> usize {
+        match self {
+            Lane::Votes => VOTES_FRAME_BYTES_MAX,
+            Lane::Bulk => BULK_FRAME_BYTES_MAX,
+        }
+    }
+
+    const fn name(self) -> &'static str {
+        match self {
+            Lane::Votes => "votes",
+            Lane::Bulk => "bulk",
+        }
+    }
+
+    const fn index(self) -> usize {
+        match self {
+            Lane::Votes => 0,
+            Lane::Bulk => 1,
+        }
+    }
+}
+
+/// A member or observer that we connect to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Peer {
+    /// The peer's member id.
+    pub id: PeerId,
+    /// The identity key with which the peer must authenticate.
+    pub key: PublicKey,
+    /// The peer's address as `host:port`. A name is resolved again for every connection attempt.
+    pub address: String,
+}
+
+/// A received payload. It counts against its sender's [`Limits::inbound_bytes_max`] until it is
+/// dropped.
+#[derive(Debug)]
+pub struct Inbound {
+    /// The sender, as authenticated by the handshake.
+    pub from: PeerId,
+    /// The lane (class of traffic) on which the payload arrived.
+    pub lane: Lane,
+    /// The payload, which has at most [`Lane::frame_bytes_max`] bytes.
+    pub payload: Bytes,
+    _credit: OwnedSemaphorePermit,
+}
+
+/// A change in a peer's connection state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// The connections for [`Lane::Votes`] are now open in both directions.
+    Up(PeerId),
+    /// The peer is no longer connected in both directions, because one of its connections for
+    /// [`Lane::Votes`] has closed.
+    Down(PeerId),
+}
+
+/// The result of queueing a payload. No variant guarantees delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sent {
+    /// The payload was queued, whether or not the peer is up.
+    Queued,
+    /// The payload was queued, and older payloads were dropped to make room.
+    Displaced,
+    /// The payload was dropped because the send queue is full.
+    Full,
+    /// The payload was dropped because it exceeds the lane's maximum frame size.
+    TooLarge,
+    /// The payload was dropped because the recipient is not on the peer list.
+    Stranger,
+}
+
+/// How long [`Net::shutdown`] lets connections send their queued payloads.
+const SHUTDOWN_MAX: Duration = Duration::from_secs(1);
+
+/// The network, which runs its own threads to keep connections to all peers open.
+///
+/// Its methods are cheap and can be called from any thread.
+pub struct Net {
+    shared: Arc<Shared>,
+    runtime: Mutex<Option<Runtime>>,
+    handle: tokio::runtime::Handle,
+    local: SocketAddr,
+}
+
+impl Net {
+    /// Starts listening, and starts dialing every peer.
+    ///
+    /// `deliver` receives every payload, in order for each connection, and `notice` receives an
+    /// event when a peer goes up or down. Both run on the network's threads, so they must not
+    /// block. They may call any method except [`Net::shutdown`].
+    ///
+    /// # Errors
+    ///
+    /// Fails if the limits or the identity key are invalid, the address cannot be bound, or the
+    /// threads cannot be started.
+    pub fn start(
+        options: Options,
+        deliver: impl Fn(Inbound) + Send + Sync + 'static,
+        notice: impl Fn(Event) + Send + Sync + 'static,
+    ) -> Result<Net, NetError> {
+        Self::start_for(OverlayOptions::default(), options, deliver, notice)
+    }
+
+    /// Like [`Net::start`], but also offers `overlay` to the peers.
+    #[doc(hidden)]
+    pub fn start_for(
+        overlay: OverlayOptions,
+        options: Options,
+        deliver: impl Fn(Inbound) + Send + Sync + 'static,
+        notice: impl Fn(Event) + Send + Sync + 'static,
+    ) -> Result<Net, NetError> {
+        Self::start_on(System::default(), overlay, options, deliver, notice)
+    }
+
+    /// Like [`Net::start_for`], but uses the resolver and the clock of `system`.
+    fn start_on(
+        system: System,
+        overlay: OverlayOptions,
+        options: Options,
+        deliver: impl Fn(Inbound) + Send + Sync + 'static,
+        notice: impl Fn(Event) + Send + Sync + 'static,
+    ) -> Result<Net, NetError> {
+        check(&options.limits)?;
+        let identity = tls::Identity::new(&options.identity, options.chain)?;
+        let (listener, local) = listen(options.listen)?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(options.limits.threads)
+            .thread_name("net")
+            .enable_all()
+            .build()
+            .map_err(|source| NetError::Threads { source })?;
+        let inside = runtime.enter();
+        let (datagrams, reader) = datagram_socket::open(local, &overlay).unzip();
+        let listener = tokio::net::TcpListener::from_std(listener);
+        let listener = listener.map_err(|source| NetError::Listen {
+            address: local.to_string(),
+            source,
+        })?;
+        drop(inside);
+        let shared = Arc::new(Shared {
+            identity: identity.offering(overlay.name, datagrams.is_some()),
+            overlay: overlay.name,
+            datagrams,
+            life: self::duplicate_identity::number(options.seed, self::listener_notices::wall_us()),
+            system,
+            book: RwLock::default(),
+            changes: Mutex::default(),
+            inbound: Mutex::default(),
+            dial_turns: dial_turns::DialTurns::new(),
+            started: tokio::time::Instant::now(),
+            limits: options.limits,
+            seed: options.seed,
+            deliver: Box::new(deliver),
+            notice: Box::new(notice),
+            refused: Refusals::default(),
+            failed: Refusals::default(),
+            stop: watch::Sender::new(false),
+            changed: watch::Sender::new(()),
+        });
+        let net = Net {
+            shared,
+            handle: runtime.handle().clone(),
+            runtime: Mutex::new(Some(runtime)),
+            local,
+        };
+        net.set_peers(options.peers);
+        // Start accepting connections only after the peer list is set. Otherwise the first peers
+        // would be rejected as unknown.
+        net.handle
+            .spawn(accept::accept(net.shared.clone(), listener));
+        if let Some(reader) = reader {
+            let receive = datagram_socket::receive(net.shared.clone(), reader);
+            net.handle.spawn(receive);
+        }
+        Ok(net)
+    }
+
+    /// Queues `payload` for `to` without blocking.
+    pub fn send(&self, to: PeerId, lane: Lane, payload: Bytes) -> Sent {
+        self.shared.send(&self.shared.book(), to, lane, payload)
+    }
+
+    /// Queues `payload` for each peer in `to` without copying it, and returns how many queues
+    /// accepted it.
+    pub fn broadcast(&self, to: &[PeerId], lane: Lane, payload: Bytes) -> usize {
+        let book = self.shared.book();
+        let took = to.iter().filter(|id| {
+            let sent = self.shared.send(&book, **id, lane, payload.clone());
+            matches!(sent, Sent::Queued | Sent::Displaced)
+        });
+        took.count()
+    }
+
+    /// Replaces the peer list, dialing new peers and disconnecting removed ones.
+    ///
+    /// If a peer's address changed, the new address is used once the current connection ends. If
+    /// its key changed, it is treated as a new peer.
+    pub fn set_peers(&self, peers: Vec<Peer>) {
+        self.set_peers_and_restricted(peers, Vec::new());
+    }
+
+    /// Like [`Net::set_peers`], but also stays connected to the `restricted` peers, which are
+    /// removed members. Only [`Net::send_to_restricted`] sends to them, and they are left out of
+    /// peer lists and counters. Their frames and events are still delivered, so the caller must
+    /// filter those.
+    #[doc(hidden)]
+    pub fn set_peers_and_restricted(&self, peers: Vec<Peer>, restricted: Vec<Peer>) {
+        let _one_at_a_time = lock(&self.shared.changes);
+        let old = self.shared.book();
+        let mut book = Book::default();
+        let mut fresh = Vec::new();
+        let full_count = peers.len();
+        for (position, peer) in peers.into_iter().chain(restricted).enumerate() {
+            let is_restricted = position >= full_count;
+            if peer.key == self.shared.identity.public() || book.links.contains_key(&peer.id) {
+                continue;
+            }
+            let kept = old.links.get(&peer.id).filter(|link| link.key == peer.key);
+            // A removed peer that is admitted again gets a new link, so that an `Up` event is
+            // reported for it.
+            let kept = kept.filter(|link| is_restricted || !link.is_restricted());
+            let link = match kept {
+                Some(link) => {
+                    link.move_to(&peer.address);
+                    link.clone()
+                }
+                None => Arc::new(Link::new(&peer, &self.shared.limits)),
+            };
+            if is_restricted {
+                link.restrict();
+            }
+            if kept.is_none() {
+                fresh.push(link.clone());
+            }
+            book.keys.insert(link.key, link.id);
+            book.links.insert(link.id, link);
+        }
+        let gone: Vec<Arc<Link>> = old
+            .links
+            .values()
+            .filter(|link| {
+                book.links
+                    .get(&link.id)
+                    .is_none_or(|now| !Arc::ptr_eq(now, link))
+            })
+            .cloned()
+            .collect();
+        // Publish the new peer list before disconnecting the removed peers. A removed peer may be
+        // finishing a handshake right now. That handshake looks the peer up while holding the
+        // `inbound` lock, so either it sees the new list and fails, or its connection is aborted
+        // below.
+        *self
+            .shared
+            .book
+            .write()
+            .unwrap_or_else(PoisonError::into_inner) = Arc::new(book);
+        for link in gone {
+            self.shared.cut_off(&link);
+        }
+        // Only a few connection attempts run at once, so start the connections for votes before
+        // those for bulk data.
+        for lane in Lane::ALL {
+            for link in &fresh {
+                let task = dial::keep_open(self.shared.clone(), link.clone(), lane);
+                link.own(self.handle.spawn(task).abort_handle());
+            }
+        }
+    }
+
+    /// Queues `payload` for `to` even if that peer is restricted (a removed member).
+    #[doc(hidden)]
+    pub fn send_to_restricted(&self, to: PeerId, lane: Lane, payload: Bytes) {
+        let book = self.shared.book();
+        let link = book.links.get(&to);
+        if let Some(link) = link.filter(|_| payload.len() <= lane.frame_bytes_max()) {
+            link.lane(lane).push(lane, payload);
+        }
+    }
+
+    /// Returns whether `peer` is connected in both directions. This includes restricted peers
+    /// (removed members).
+    #[doc(hidden)]
+    pub fn is_up(&self, peer: &PeerId) -> bool {
+        let book = self.shared.book();
+        book.links.get(peer).is_some_and(|link| link.is_up())
+    }
+
+    /// Returns the peers whose connections for [`Lane::Votes`] are open in both directions.
+    pub fn connected(&self) -> Vec<PeerId> {
+        let book = self.shared.book();
+        let up = book.all().filter(|link| link.is_up());
+        up.map(|link| link.id).collect()
+    }
+
+    /// Returns how far each connected peer's clock is ahead of ours, in microseconds. Peers that
+    /// have not reported their clock are omitted.
+    pub fn clocks(&self) -> BTreeMap<PeerId, i64> {
+        let book = self.shared.book();
+        let up = book.all().filter(|link| link.is_up());
+        up.filter_map(|link| Some((link.id, lock(&link.told).ahead_us?)))
+            .collect()
+    }
+
+    /// Returns the peers that recently reported another process with our identity.
+    pub fn twins(&self) -> Vec<PeerId> {
+        let book = self.shared.book();
+        let warning = book.all().filter(|link| lock(&link.told).is_warning());
+        warning.map(|link| link.id).collect()
+    }
+
+    /// Returns the addresses whose last name lookup failed, each with the error.
+    pub fn unknown_names(&self) -> BTreeMap<String, String> {
+        let book = self.shared.book();
+        let links = book.all();
+        links
+            .filter_map(|link| Some((link.address(), lock(&link.told).unknown.clone()?)))
+            .collect()
+    }
+
+    /// Returns the counters. A peer's counters start when it is added to the list.
+    pub fn stats(&self) -> Stats {
+        let book = self.shared.book();
+        Stats {
+            peers: book.all().map(|link| (link.id, link.stats())).collect(),
+            refused: self.shared.refused.read(),
+            failed: self.shared.failed.read(),
+        }
+    }
+
+    /// Returns the address on which we listen.
+    pub fn local_addr(&self) -> SocketAddr {
+        self.local
+    }
+
+    /// Lets the connections send their queued payloads for up to a second, and then stops all
+    /// threads.
+    ///
+    /// This blocks, so `deliver` and `notice` must not call it. Later payloads are never sent.
+    /// Dropping a [`Net`] stops it without waiting.
+    pub fn shutdown(&self) {
+        self.shared.stop.send_replace(true);
+        let Some(runtime) = lock(&self.runtime).take() else {
+            return;
+        };
+        let shared = &self.shared;
+        // Use a separate thread, because Tokio forbids blocking on a runtime from within another.
+        std::thread::scope(|scope| {
+            scope.spawn(move || {
+                let ended =
+                    async { tokio::time::timeout(SHUTDOWN_MAX, shared.stop.closed()).await };
+                // The runtime is shut down whether or not all tasks ended in time.
+                let _late = runtime.block_on(ended);
+                runtime.shutdown_timeout(SHUTDOWN_MAX);
+            });
+        });
+    }
+}
+
+impl Drop for Net {
+    fn drop(&mut self) {
+        self.shared.stop.send_replace(true);
+        if let Some(runtime) = lock(&self.runtime).take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+impl std::fmt::Debug for Net {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "net at {}", self.local)
+    }
+}
+
+/// The peer list, indexed by id and by key.
+#[derive(Default)]
+struct Book {
+    links: BTreeMap<PeerId, Arc<Link>>,
+    keys: BTreeMap<PublicKey, PeerId>,
+}
+
+impl Book {
+    /// Returns the links of all peers except the restricted ones (removed members).
+    fn all(&self) -> impl Iterator<Item = &Arc<Link>> {
+        self.links.values().filter(|link| !link.is_restricted())
+    }
+
+    /// Returns the link of `peer`, unless it is restricted (a removed member).
+    fn get(&self, peer: &PeerId) -> Option<&Arc<Link>> {
+        self.links.get(peer).filter(|link| !link.is_restricted())
+    }
+
+    fn by_key(&self, key: &PublicKey) -> Option<&Arc<Link>> {
+        self.links.get(self.keys.get(key)?)
+    }
+}
+
+/// The resolver and the clock, which tests replace.
+struct System {
+    look_up: self::name_lookup::LookUp,
+    /// Returns the wall clock in microseconds since the Unix epoch.
+    wall_us: Box<dyn Fn() -> u64 + Send + Sync>,
+}
+
+impl Default for System {
+    fn default() -> Self {
+        Self {
+            look_up: self::name_lookup::by_system(),
+            wall_us: Box::new(self::listener_notices::wall_us),
+        }
+    }
+}
+
+/// The state that all network tasks share.
+struct Shared {
+    identity: tls::Identity,
+    /// See [`OverlayOptions::name`].
+    overlay: Option<&'static str>,
+    datagrams: Option<Datagrams>,
+    /// The number that distinguishes this process from others with the same identity.
+    life: u64,
+    system: System,
+    book: RwLock<Arc<Book>>,
+    /// Serialises changes to the peer list.
+    changes: Mutex<()>,
+    /// The task that reads each incoming connection, by peer and lane (class of traffic).
+    inbound: Mutex<BTreeMap<(PeerId, Lane), AbortHandle>>,
+    dial_turns: dial_turns::DialTurns,
+    /// The instant from which all connections time their pings, so that the pings coincide.
+    started: tokio::time::Instant,
+    limits: Limits,
+    seed: u64,
+    deliver: Box<dyn Fn(Inbound) + Send + Sync>,
+    notice: Box<dyn Fn(Event) + Send + Sync>,
+    /// The numbers of incoming connections that were rejected.
+    refused: Refusals,
+    /// The numbers of outgoing connection attempts that failed.
+    failed: Refusals,
+    /// Becomes true at shutdown. Every task holds a receiver.
+    stop: watch::Sender<bool>,
+    /// Is notified when counters or connections change, so that tests can wait for that.
+    changed: watch::Sender<()>,
+}
+
+impl Shared {
+    fn book(&self) -> Arc<Book> {
+        let book = self.book.read().unwrap_or_else(PoisonError::into_inner);
+        book.clone()
+    }
+
+    fn send(&self, book: &Book, to: PeerId, lane: Lane, payload: Bytes) -> Sent {
+        if payload.len() > lane.frame_bytes_max() {
+            return Sent::TooLarge;
+        }
+        match book.get(&to) {
+            Some(link) => link.lane(lane).push(lane, payload),
+            None => Sent::Stranger,
+        }
+    }
+
+    /// Returns whether one of our tasks is still reading from an incoming connection of this peer.
+    fn is_read(&self, link: &Link) -> bool {
+        let inbound = lock(&self.inbound);
+        let mut readers = Lane::ALL
+            .iter()
+            .filter_map(|lane| inbound.get(&(link.id, *lane)));
+        readers.any(|reader| !reader.is_finished())
+    }
+
+    fn refuse(&self, reason: Refusal) {
+        self.refused.count(reason);
+        self.changed.send_replace(());
+    }
+
+    fn cut_off(&self, link: &Link) {
+        link.abort();
+        let mut inbound = lock(&self.inbound);
+        if let Some(datagrams) = &self.datagrams {
+            datagrams.forget(link.id);
+        }
+        for lane in Lane::ALL {
+            if let Some(reader) = inbound.remove(&(link.id, lane)) {
+                reader.abort();
+            }
+        }
+    }
+}
+
+/// Waits until the network shuts down.
+async fn stopped(stop: &mut watch::Receiver<bool>) {
+    // An error means that the network was dropped, which also ends the task.
+    let _gone = stop.wait_for(|stop| *stop).await.is_ok();
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests;

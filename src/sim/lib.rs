@@ -1,0 +1,370 @@
+//! A deterministic simulator that runs a whole ledger in one thread, with virtual time and injected
+//! faults.
+//!
+//! The simulated members use the same state machines as a real member, but the simulator replaces
+//! their threads, sockets, disks and clocks. The code calls one run a `World`. A run has a phase
+//! with faults, followed by a calm phase in which the ledger must recover. *Oracles* check the
+//! safety and liveness properties throughout. The approach follows TigerBeetle's VOPR and
+//! FoundationDB's simulation testing.
+//!
+//! All randomness comes from the seed, so the same seed and source code produce the same history on
+//! every machine and in every build. A [`Report`] contains a digest of all events, which shows
+//! whether two runs were the same. It also gives the command that replays each violation.
+
+mod actors;
+mod audit;
+mod disks;
+mod event_queue;
+mod faults;
+mod links;
+#[cfg(any(test, feature = "plants"))]
+mod mutant_hunt;
+mod oracles;
+mod rng;
+#[doc(hidden)]
+pub mod scale;
+mod setting;
+mod shrink;
+mod transport;
+mod twins;
+mod villain;
+mod world;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use consortium_machine::mutants::{self, Mutant};
+use serde::Serialize;
+
+pub use self::faults::{Fault, Faults, ParseFaultsError};
+#[cfg(any(test, feature = "plants"))]
+pub use self::mutant_hunt::{Hunt, Prey, hunt};
+pub use self::shrink::shrink;
+pub use self::twins::{TWINS_ROUNDS_MAX, TwinsReport, run_twins};
+pub use self::villain::{UnknownVillain, VillainKind};
+use self::world::World;
+
+/// The parameters of a simulation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Options {
+    /// The seed from which all random choices are derived.
+    pub seed: u64,
+    /// The number of founding members.
+    pub members: usize,
+    /// The maximum number of events in the phase with faults. The calm phase follows in any case.
+    pub steps: u64,
+    /// The kinds of fault that may be injected.
+    pub faults: Faults,
+    /// The intensity of the faults in percent. A lower value makes them rarer and weaker.
+    pub strength: u64,
+    /// The number of blocks after which the next view begins, or 0 to disable rotation.
+    pub rotation_blocks: u32,
+    /// The number of membership changes to attempt, such as joins and exclusions. With `None` the
+    /// seed decides, and usually chooses 0.
+    pub membership: Option<u32>,
+    /// Whether the committee is a random sample of the members. This needs five or more members.
+    pub sample: bool,
+    /// The number of blocks between checkpoints, which also prune the log, or 0 for no checkpoints.
+    pub checkpoint_blocks: u32,
+    /// The number of new members that start together after the log is first pruned, and so must
+    /// fetch a snapshot. It only has an effect with checkpoints. With `None` the seed decides, and
+    /// usually chooses 0.
+    pub joiners: Option<u32>,
+    /// Makes exactly one founder Byzantine with this strategy, instead of letting the seed decide.
+    pub villain: Option<VillainKind>,
+    /// The protocol by which all members agree that a block is final. It is named as in a genesis
+    /// file, and `None` selects the default.
+    pub group_engine: Option<String>,
+    /// The protocol by which the committee orders blocks. It is named as in a genesis file, and
+    /// `None` selects the default.
+    pub committee_engine: Option<String>,
+    /// If true, the ledger uses format 2 and runs the `records` application, which has access
+    /// control and voting. If false, it uses format 1 and runs the `kv` application.
+    pub records: bool,
+    /// The gossip protocols (overlays), named as in a member's settings. They are assigned to the
+    /// machines in turn, and an empty list selects the default.
+    pub overlays: Vec<String>,
+    /// The number of machines that follow the ledger without being members. With `None` the seed
+    /// chooses 0 or 1.
+    pub observers: Option<u32>,
+    /// A bug to inject into the members, to test the oracles. It needs the feature `plants`.
+    pub plant: Option<Mutant>,
+}
+
+impl Options {
+    /// Returns the command that replays this run.
+    fn replay(&self) -> String {
+        let Self {
+            seed,
+            members,
+            steps,
+            faults,
+            strength,
+            rotation_blocks,
+            membership,
+            sample,
+            checkpoint_blocks,
+            joiners,
+            villain,
+            group_engine,
+            committee_engine,
+            records,
+            overlays,
+            observers,
+            plant,
+        } = self;
+        let mut replay = format!(
+            "consortium simulate --seed {seed} --members {members} --steps {steps} \
+             --faults {faults}"
+        );
+        if *strength != 100 {
+            replay += &format!(" --strength {strength}");
+        }
+        if *rotation_blocks > 0 {
+            replay += &format!(" --rotation-blocks {rotation_blocks}");
+        }
+        if let Some(acts) = membership {
+            replay += &format!(" --membership {acts}");
+        }
+        if *sample {
+            replay += " --sample";
+        }
+        if *checkpoint_blocks > 0 {
+            replay += &format!(" --checkpoint-blocks {checkpoint_blocks}");
+        }
+        if let Some(joiners) = joiners {
+            replay += &format!(" --joiners {joiners}");
+        }
+        if let Some(villain) = villain {
+            replay += &format!(" --villain {villain}");
+        }
+        if let Some(engine) = committee_engine {
+            replay += &format!(" --committee-engine {engine}");
+        }
+        if let Some(engine) = group_engine {
+            replay += &format!(" --group-engine {engine}");
+        }
+        for overlay in overlays {
+            replay += &format!(" --overlay {overlay}");
+        }
+        if let Some(observers) = observers {
+            replay += &format!(" --observers {observers}");
+        }
+        if *records {
+            replay += " --application records";
+        }
+        if let Some(plant) = plant {
+            replay += &format!(" --plant {}", plant.name());
+        }
+        replay
+    }
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            seed: 0,
+            members: 4,
+            steps: 400_000,
+            faults: Faults::all(),
+            strength: 100,
+            rotation_blocks: 0,
+            membership: None,
+            sample: false,
+            checkpoint_blocks: 0,
+            joiners: None,
+            villain: None,
+            group_engine: None,
+            committee_engine: None,
+            records: false,
+            overlays: Vec::new(),
+            observers: None,
+            plant: None,
+        }
+    }
+}
+
+/// A property that an oracle found to be violated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Violation {
+    /// The seed of the run in which the violation happened.
+    pub seed: u64,
+    /// The name of the oracle, for example `agreement` or `liveness`.
+    pub oracle: String,
+    /// A description of what happened.
+    pub what: String,
+    /// The command that reproduces the violation.
+    pub replay: String,
+}
+
+/// The result of one simulation run.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Report {
+    /// The seed of the simulation.
+    pub seed: u64,
+    /// The number of events that were processed.
+    pub steps: u64,
+    /// The virtual time that passed.
+    pub simulated_seconds: f64,
+    /// The real time that the run took.
+    pub wall_seconds: f64,
+    /// The processor time that the run took, or the real time if the system does not report it.
+    pub cpu_seconds: f64,
+    /// The number of injected faults, not counting lost, duplicated or reordered frames.
+    pub fault_events: u64,
+    /// The height of the last block.
+    pub blocks: u64,
+    /// The highest leader term (regency) that a correct member entered.
+    pub regencies: u64,
+    /// The number of views (committee epochs), including the first.
+    pub views: u64,
+    /// How often each kind of fault or other notable event occurred.
+    pub faults: BTreeMap<&'static str, u64>,
+    /// The violations that the oracles found, in order.
+    pub violations: Vec<Violation>,
+    /// A digest of all events. Two runs with the same digest had the same history.
+    pub audit: String,
+}
+
+/// The combined result of several simulation runs.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Summary {
+    /// The number of runs.
+    pub seeds: u64,
+    /// The seed of the first run. The other runs use consecutive seeds after it.
+    pub first: u64,
+    /// The total number of blocks.
+    pub blocks: u64,
+    /// The total virtual time that passed.
+    pub simulated_seconds: f64,
+    /// The real time that the runs took together.
+    pub wall_seconds: f64,
+    /// The number of threads that were used.
+    pub cores: usize,
+    /// How often each kind of fault or other notable event occurred in all runs.
+    pub faults: BTreeMap<&'static str, u64>,
+    /// The speed of the simulation, if any run was busy enough to be measured.
+    pub speed: Option<Speed>,
+    /// The violations of all runs, ordered by seed.
+    pub violations: Vec<Violation>,
+}
+
+/// The ratio of simulated time to processor time on one core. An idle run would inflate the figure,
+/// so a run counts only if it has at least [`Speed::BLOCKS_MIN`] blocks and [`Speed::FAULTS_MIN`]
+/// faults.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub struct Speed {
+    /// The number of runs that were measured.
+    pub seeds: u64,
+    /// Simulated seconds per second of processor time.
+    pub times: f64,
+}
+
+impl Speed {
+    /// The number of blocks that a simulation run needs in order to be measured.
+    pub const BLOCKS_MIN: u64 = 200;
+    /// The number of injected faults that a simulation run needs in order to be measured.
+    pub const FAULTS_MIN: u64 = 30;
+
+    fn of(reports: &[Report]) -> Option<Self> {
+        let counts = |report: &&Report| {
+            report.blocks >= Self::BLOCKS_MIN && report.fault_events >= Self::FAULTS_MIN
+        };
+        let counted: Vec<&Report> = reports.iter().filter(counts).collect();
+        let simulated: f64 = counted.iter().map(|report| report.simulated_seconds).sum();
+        let spent: f64 = counted.iter().map(|report| report.cpu_seconds).sum();
+        (spent > 0.0).then(|| Self {
+            seeds: counted.len() as u64,
+            times: simulated / spent,
+        })
+    }
+}
+
+/// Returns the processor time of this thread in seconds, if the system reports it.
+fn cpu_seconds() -> Option<f64> {
+    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    let nanoseconds: f64 = text.split(' ').next()?.parse().ok()?;
+    Some(nanoseconds / 1e9)
+}
+
+/// Performs one simulation run and returns its report.
+pub fn run(options: &Options) -> Report {
+    let (start, spent) = (Instant::now(), cpu_seconds());
+    mutants::plant(options.plant);
+    let mut world = World::new(options);
+    // A panic is reported as a violation. Catching it is safe, because afterwards we only read the
+    // simulation's state to build the report.
+    let outcome = catch_unwind(AssertUnwindSafe(|| world.run()));
+    if let Err(panic) = outcome {
+        let text = panic.downcast_ref::<String>().cloned();
+        let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
+        world.breaks("panic", text.unwrap_or_default());
+    }
+    mutants::plant(None);
+    let mut report = world.report();
+    report.wall_seconds = start.elapsed().as_secs_f64();
+    let spent = spent.and_then(|spent| Some(cpu_seconds()? - spent));
+    report.cpu_seconds = spent.unwrap_or(report.wall_seconds);
+    report
+}
+
+/// Performs `count` simulation runs with consecutive seeds from `options.seed`, on `threads`
+/// threads. Calls `progress` after each run.
+pub fn run_many(
+    options: &Options,
+    count: u64,
+    threads: usize,
+    progress: &(dyn Fn(&Report) + Sync),
+) -> Summary {
+    let start = Instant::now();
+    let next = AtomicU64::new(0);
+    let reports = Mutex::new(Vec::new());
+    let cores = threads.max(1);
+    std::thread::scope(|scope| {
+        for _ in 0..cores {
+            scope.spawn(|| {
+                loop {
+                    let turn = next.fetch_add(1, Ordering::Relaxed);
+                    if turn >= count {
+                        return;
+                    }
+                    let report = run(&Options {
+                        seed: options.seed.wrapping_add(turn),
+                        ..options.clone()
+                    });
+                    progress(&report);
+                    let held = reports.lock();
+                    held.unwrap_or_else(std::sync::PoisonError::into_inner)
+                        .push(report);
+                }
+            });
+        }
+    });
+    let reports = reports.into_inner();
+    let mut reports = reports.unwrap_or_else(std::sync::PoisonError::into_inner);
+    reports.sort_by_key(|report| report.seed);
+    let mut faults = BTreeMap::new();
+    for (kind, times) in reports.iter().flat_map(|report| &report.faults) {
+        *faults.entry(*kind).or_default() += times;
+    }
+    Summary {
+        speed: Speed::of(&reports),
+        faults,
+        seeds: count,
+        first: options.seed,
+        blocks: reports.iter().map(|report| report.blocks).sum(),
+        simulated_seconds: reports.iter().map(|report| report.simulated_seconds).sum(),
+        wall_seconds: start.elapsed().as_secs_f64(),
+        cores,
+        violations: reports
+            .into_iter()
+            .flat_map(|report| report.violations)
+            .collect(),
+    }
+}

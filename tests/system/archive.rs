@@ -1,0 +1,395 @@
+//! Archives of the built program: members that write to one place at once, what is found in it, and
+//! a ledger that goes on after every member is gone.
+//!
+//! Source: `docs/operate/archive.md`. In: folders, and stores of clouds on this machine.
+//! Out: what the program says. Holds: everything that was acknowledged is read from the successor.
+//! Elsewhere: the objects' bytes (`crate::node::archive`), successors from folders (`restore.rs`), the
+//! stores (`support/stores.rs`).
+
+use std::fs;
+use std::net::TcpListener;
+use std::process::{Output, Stdio};
+use std::thread;
+
+use crate::rotating::Ledger;
+use crate::stores::{Settings, Store};
+use crate::support::{code, err};
+use serde_json::Value;
+
+/// A ledger of four whose views last sixteen blocks, with values in it, and a height that every
+/// member can archive.
+fn written(count: u32) -> (Ledger, u64) {
+    let mut ledger = Ledger::start(16);
+    let height = write(&mut ledger, count);
+    (ledger, height)
+}
+
+/// Writes values; gives a height up to which every member holds a certificate.
+fn write(ledger: &mut Ledger, count: u32) -> u64 {
+    ledger.write(count);
+    ledger.settle();
+    let told = ledger.done(&["submit", "put", "last", "one"]);
+    let height = number(&told, "height");
+    for number_of in 0..4 {
+        let dir = format!("ledger/member-{number_of}");
+        let probe = format!("probe-{number_of}");
+        ledger.place.until("a member that can archive it", || {
+            let done = ledger.place.json(&["archive", &probe, "--dir", &dir]);
+            (number(&done, "height") >= height).then_some(())
+        });
+    }
+    height
+}
+
+/// Archives from several members at once; what each of them did.
+fn archive(ledger: &Ledger, url: &str, members: &[u32], settings: &Settings) -> Vec<Value> {
+    let outputs: Vec<Output> = thread::scope(|scope| {
+        let run = |number: &u32| {
+            let dir = format!("ledger/member-{number}");
+            scope.spawn(move || {
+                let words = ["archive", url, "--dir", &dir, "-o", "json"];
+                let mut program = ledger.place.program(&words);
+                let settings = settings.iter().cloned();
+                program.envs(settings).output().expect("the program runs")
+            })
+        };
+        let running: Vec<_> = members.iter().map(run).collect();
+        running
+            .into_iter()
+            .map(|run| run.join().expect("no panic"))
+            .collect()
+    });
+    let document = |output: &Output| {
+        assert_eq!(code(output), 0, "{}", err(output));
+        serde_json::from_slice(&output.stdout).expect("a document")
+    };
+    outputs.iter().map(document).collect()
+}
+
+fn number(document: &Value, name: &str) -> u64 {
+    document[name]
+        .as_u64()
+        .unwrap_or_else(|| panic!("{name} of {document}"))
+}
+
+/// Every extent once, whoever wrote it, and everything up to `height`; how many extents there are,
+/// the `before` that were there counted in.
+fn assert_once(done: &[Value], height: u64, before: u64) -> u64 {
+    let written: u64 = done.iter().map(|done| number(done, "written")).sum();
+    let written = before + written;
+    let seen = done
+        .iter()
+        .map(|done| number(done, "written") + number(done, "present"));
+    assert_eq!(seen.max(), Some(written), "{done:?}");
+    for done in done {
+        let (archived, held) = (number(done, "height"), number(done, "member_height"));
+        assert!(archived >= height && archived <= held, "{done}");
+    }
+    written
+}
+
+fn verify(ledger: &Ledger, url: &str, settings: &Settings) -> (i32, Value, String) {
+    let words = [
+        "verify",
+        "--genesis",
+        "ledger/genesis.json",
+        "--archive",
+        url,
+        "-o",
+        "json",
+    ];
+    let mut program = ledger.place.program(&words);
+    let output = program.envs(settings.iter().cloned()).output();
+    let output = output.expect("the program runs");
+    let report = serde_json::from_slice(&output.stdout);
+    let told = err(&output);
+    (code(&output), report.unwrap_or_default(), told)
+}
+
+/// Names of the objects in a folder that end so.
+fn objects(ledger: &Ledger, folder: &str, end: &str) -> Vec<String> {
+    let chain = fs::read_dir(ledger.place.path(folder))
+        .expect("a folder")
+        .next();
+    let chain = chain.expect("a chain").expect("readable").path();
+    let names = fs::read_dir(chain).expect("a folder").map(|entry| {
+        let path = entry.expect("readable").path();
+        path.to_str().expect("text").to_owned()
+    });
+    let mut names: Vec<String> = names.filter(|name| name.ends_with(end)).collect();
+    names.sort_unstable();
+    names
+}
+
+#[test]
+fn two_members_archive_at_once_and_the_ledger_goes_on_after_all_are_gone() {
+    let (mut ledger, height) = written(40);
+    let done = archive(&ledger, "kept", &[0, 1], &[]);
+    let extents = objects(&ledger, "kept", ".extent");
+    assert!(extents.len() >= 2, "views of sixteen blocks: {extents:?}");
+    assert_eq!(assert_once(&done, height, 0), extents.len() as u64);
+    // The others would write the same bytes.
+    archive(&ledger, "same", &[3], &[]);
+    let again = objects(&ledger, "same", ".extent");
+    let read = |names: &[String]| -> Vec<Vec<u8>> {
+        names
+            .iter()
+            .map(|name| fs::read(name).expect("there"))
+            .collect()
+    };
+    let (ours, theirs) = (read(&extents), read(&again));
+    assert!(theirs.len() >= ours.len());
+    assert_eq!(ours, theirs[..ours.len()]);
+    follow(&mut ledger);
+
+    let (exit, report, told) = verify(&ledger, "kept", &[]);
+    assert_eq!((exit, &report["ok"]), (0, &Value::Bool(true)), "{told}");
+    assert!(number(&report, "height") >= height, "{report}");
+    for end in [".extent", ".proof", "tail"] {
+        let name = objects(&ledger, "kept", end).pop().expect("one");
+        let flip = |bytes: &mut Vec<u8>| {
+            let middle = bytes.len() / 2;
+            bytes[middle] ^= 1;
+        };
+        crate::support::with_changed(name.as_ref(), flip, || {
+            let (exit, report, told) = verify(&ledger, "kept", &[]);
+            assert_eq!((exit, &report["ok"]), (4, &Value::Bool(false)), "{told}");
+            let fault = &report["faults"][0];
+            assert!(
+                name.ends_with(fault["file"].as_str().expect("a name")),
+                "{report}"
+            );
+            assert!(number(fault, "height") > 0, "{report}");
+            assert!(told.contains("archive again"), "{told}");
+        });
+    }
+    // What no member ever had is told from what this archive lacks.
+    let (exit, _, told) = verify(&ledger, "nothing-there", &[]);
+    assert_eq!(exit, 1, "{told}");
+    let words = ["archive", "s3:/bucket/x", "--dir", "ledger/member-0"];
+    let refused = ledger.place.run(&words);
+    assert_eq!(code(&refused), 2, "{}", err(&refused));
+    assert!(!ledger.place.path("s3:").exists(), "no folder is made");
+
+    for (_, member) in std::mem::take(&mut ledger.running) {
+        member.kill();
+    }
+    let genesis = fs::read(ledger.place.path("ledger/genesis.json")).expect("there");
+    fs::write(ledger.place.path("genesis.json"), genesis).expect("kept");
+    fs::remove_dir_all(ledger.place.path("ledger")).expect("lost for good");
+    successor(&mut ledger);
+}
+
+/// Who follows archives what is written meanwhile, and may be killed at any time.
+fn follow(ledger: &mut Ledger) {
+    let words = ["archive", "kept", "--dir", "ledger/member-2", "--follow"];
+    let mut program = ledger.place.program(&words);
+    let started = program.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
+    let mut follower = started.expect("it starts");
+    let height = write(ledger, 3);
+    ledger.place.until("an archive that has it", || {
+        let (exit, report, told) = verify(ledger, "kept", &[]);
+        assert_eq!(exit, 0, "{told}");
+        (number(&report, "height") >= height).then_some(())
+    });
+    follower.kill().expect("it still runs");
+    follower.wait().expect("it ends");
+}
+
+/// A successor of one founder, from the archive and the genesis document alone.
+fn successor(ledger: &mut Ledger) {
+    let restore = ["restore", "--archive", "kept", "--genesis", "genesis.json"];
+    let refused = ledger.place.run(&restore);
+    assert_eq!(code(&refused), 2, "{}", err(&refused));
+    let words = [&restore[..], &["--dir", "new"]].concat();
+    let name = objects(ledger, "kept", ".extent").pop().expect("one");
+    let flip = |bytes: &mut Vec<u8>| bytes[500] ^= 1;
+    crate::support::with_changed(name.as_ref(), flip, || {
+        let refused = ledger.place.run(&words);
+        assert_eq!(code(&refused), 4, "{}", err(&refused));
+    });
+    let named = ["key", "generate", "--dir", "new", "--name", "alice"];
+    ledger.place.done(&named);
+    let shown = ledger.place.json(&["key", "show", "--dir", "new"]);
+    assert_eq!(shown["name"], "alice");
+    let made = ledger.place.json(&words);
+    assert_eq!(made["members"].as_array().map(Vec::len), Some(1));
+    assert_eq!(made["members"][0]["name"], "alice");
+    let again = ledger.place.run(&words);
+    assert_eq!(code(&again), 1, "made once: {}", err(&again));
+    let started = ledger.place.start("new");
+    ledger.running.push(("new".into(), started));
+    ledger.settle();
+    ledger.write(3);
+    ledger.settle();
+    let certified = ["get", "k7", "--certified", "--dir", "new"];
+    assert_eq!(ledger.place.done(&certified), "value\n");
+    let link = [
+        "verify",
+        "--genesis",
+        "new/genesis.json",
+        "--predecessor",
+        "genesis.json",
+        "--predecessor-archive",
+        "kept",
+    ];
+    let report = ledger.place.json(&link);
+    assert_eq!(report["successor_of"]["followed"], "replayed", "{report}");
+    assert_eq!(
+        report["successor_of"]["chain"],
+        made["successor_of"]["chain"]
+    );
+    // The successor is archived beside the ledger before it.
+    let told = ledger.done(&["submit", "put", "last", "two"]);
+    let done = ledger.place.json(&["archive", "kept", "--dir", "new"]);
+    assert!(number(&done, "height") >= number(&told, "height"), "{done}");
+    let words = [
+        "verify",
+        "--genesis",
+        "new/genesis.json",
+        "--archive",
+        "kept",
+    ];
+    let report = ledger.place.json(&words);
+    assert_eq!(
+        (&report["ok"], &report["height"]),
+        (&Value::Bool(true), &done["height"])
+    );
+}
+
+#[test]
+fn every_kind_of_store_keeps_every_extent_once() {
+    let installed = [Store::s3(), Store::azure(), Some(Store::google())];
+    let stores: Vec<Store> = installed.into_iter().flatten().collect();
+    let (mut ledger, height) = written(40);
+    let all = [0, 1, 2, 3];
+    let first = |store: &Store| {
+        let done = archive(&ledger, store.url, &all, &store.settings);
+        let extents = assert_once(&done, height, 0);
+        assert!(extents >= 2, "{done:?}");
+        assert_whole(&ledger, store, &done);
+        store.show_folder(done[0]["chain"].as_str().expect("a chain"));
+        extents
+    };
+    let extents: Vec<u64> = stores.iter().map(first).collect();
+    // They go on behind what is there, from logs that stand still.
+    let height = write(&mut ledger, 20);
+    for (_, member) in std::mem::take(&mut ledger.running) {
+        member.kill();
+    }
+    let founders = founders(&ledger);
+    for (store, before) in stores.iter().zip(extents) {
+        let done = archive(&ledger, store.url, &all, &store.settings);
+        assert!(assert_once(&done, height, before) > before, "{done:?}");
+        assert_whole(&ledger, store, &done);
+        for again in archive(&ledger, store.url, &all, &store.settings) {
+            assert_eq!((number(&again, "written"), number(&again, "bytes")), (0, 0));
+        }
+        assert_refused(&ledger, store);
+        succeed(&ledger, store, &founders);
+    }
+}
+
+/// The archive holds, and ends where the archiver did that got furthest.
+fn assert_whole(ledger: &Ledger, store: &Store, done: &[Value]) {
+    let (exit, report, told) = verify(ledger, store.url, &store.settings);
+    assert_eq!((exit, &report["ok"]), (0, &Value::Bool(true)), "{told}");
+    let highest = done.iter().map(|done| number(done, "height")).max();
+    assert_eq!(Some(number(&report, "height")), highest, "{done:?}");
+    assert!(!told.contains(store.secret));
+    let (exit, again, told) = verify(ledger, store.url, &store.other_settings);
+    assert_eq!((exit, &again["digest"]), (0, &report["digest"]), "{told}");
+}
+
+/// Without leave no request goes over plain HTTP, and errors name no secret.
+fn assert_refused(ledger: &Ledger, store: &Store) {
+    let ((permission, _), others) = store.settings.split_last().expect("several");
+    let (exit, _, told) = verify(ledger, store.url, others);
+    assert_eq!(exit, 1, "{told}");
+    assert!(told.contains(permission), "{told}");
+    assert!(!told.contains(store.secret), "{told}");
+    let (place, what) = store.nowhere;
+    let (exit, _, told) = verify(ledger, place, &store.settings);
+    assert_eq!(exit, 1, "{told}");
+    assert!(told.contains(what), "{told}");
+    assert!(!told.contains(store.secret), "{told}");
+}
+
+/// The files of four who found a ledger.
+fn founders(ledger: &Ledger) -> [String; 4] {
+    ["new-0", "new-1", "new-2", "new-3"].map(|dir| {
+        let file = ledger.place.done(&["key", "generate", "--dir", dir]);
+        fs::write(ledger.place.path(&format!("{dir}.json")), file).expect("written");
+        format!("{dir}.json")
+    })
+}
+
+/// A successor of four founders, out of the store.
+fn succeed(ledger: &Ledger, store: &Store, founders: &[String; 4]) {
+    let genesis = "ledger/genesis.json";
+    let words = ["restore", "--archive", store.url, "--genesis", genesis];
+    let files = founders.each_ref().map(String::as_str);
+    let words = [&words[..], &["--founder"], &files].concat();
+    let settings = store.settings.iter().cloned();
+    let made = ledger.place.program(&words).envs(settings).output();
+    let made = made.expect("the program runs");
+    assert_eq!(code(&made), 0, "{}", err(&made));
+    for file in ["genesis.json", "genesis.state"] {
+        fs::remove_file(ledger.place.path(file)).expect("it was made");
+    }
+}
+
+#[test]
+fn where_a_cloud_gives_no_credentials_the_settings_are_named() {
+    let place = crate::support::Place::new();
+    place.done(&["init", "--members", "4", "--dir", "ledger"]);
+    // Connections open, and nobody answers.
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let service = silent.local_addr().expect("it is bound").to_string();
+    let home = place.path("home").to_str().expect("text").to_owned();
+    let cases = [
+        (
+            "gs://kept/ledger",
+            vec![
+                ("HOME", home),
+                ("GCE_METADATA_HOST", service.clone()),
+                ("GCE_METADATA_IP", service.clone()),
+            ],
+            "GOOGLE_SERVICE_ACCOUNT",
+        ),
+        (
+            "az://kept/ledger",
+            vec![
+                ("AZURE_STORAGE_ACCOUNT_NAME", "me".to_owned()),
+                ("IDENTITY_ENDPOINT", format!("http://{service}/token")),
+            ],
+            "AZURE_STORAGE_ACCOUNT_KEY",
+        ),
+    ];
+    let genesis = ["verify", "--genesis", "ledger/genesis.json", "--archive"];
+    let running = cases.map(|(url, settings, setting)| {
+        let mut program = place.program(&[&genesis[..], &[url]].concat());
+        let program = program.envs(settings).stderr(Stdio::piped());
+        (program.spawn().expect("the program runs"), setting)
+    });
+    // Nor does who follows wait for a profile that nobody made.
+    let words = [
+        "archive",
+        "s3://kept/ledger",
+        "--follow",
+        "--dir",
+        "ledger/member-0",
+    ];
+    let mut program = place.program(&words);
+    let refused = program.env("AWS_PROFILE", "nobody").output();
+    let refused = refused.expect("the program runs");
+    assert_eq!(code(&refused), 1, "{}", err(&refused));
+    assert!(err(&refused).contains("there is no profile 'nobody'"));
+    for (program, setting) in running {
+        let output = program.wait_with_output().expect("it ends");
+        let told = err(&output);
+        assert_eq!(code(&output), 1, "{told}");
+        assert!(told.contains("no credentials were found"), "{told}");
+        assert!(told.contains(setting), "{told}");
+    }
+}

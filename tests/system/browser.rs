@@ -1,0 +1,32 @@
+//! The page at `/`, in Chromium against real members.
+//!
+//! Source: `docs/use/page.md`. Holds: where the system allows it all runs in a network of its own,
+//! with the page at an address that is not loopback: there a browser has no `crypto.subtle`.
+//! Elsewhere: the tests themselves (`browser/page.mjs`), the checking of proofs (`javascript.rs`).
+
+use crate::node::{has, has_node, run};
+
+/// Runs what follows it in a new network, which has one address beside loopback (RFC 5737).
+const APART: &[&str] = &[
+    "unshare",
+    "--map-root-user",
+    "--net",
+    "sh",
+    "-c",
+    "export PATH=\"$PATH:/usr/sbin:/sbin\" BEYOND_LOOPBACK=192.0.2.1 && ip link set lo up && \
+     ip address add $BEYOND_LOOPBACK/32 dev lo && exec \"$@\"",
+    "sh",
+];
+
+#[test]
+fn the_page_shows_and_checks_the_ledger() {
+    let what = "the page in a browser";
+    let need = "chromedriver (apt-get install chromium chromium-driver)";
+    if !has_node(what) || !has(&["chromedriver", "--version"], what, need) {
+        return;
+    }
+    let need = "unshare, ip (apt-get install iproute2), and a system that allows user namespaces";
+    let probe = [APART, &["true"]].concat();
+    let is_apart = has(&probe, "the page beyond loopback", need);
+    run(if is_apart { APART } else { &[] }, "tests/browser/page.mjs");
+}

@@ -1,0 +1,102 @@
+//! The ledger that the table of behaviours runs on, and one client's view of it.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use super::drivers::Driver;
+use super::liar::fetch;
+use crate::support::Place;
+
+/// The timeout of a call that must succeed. It is far above what one takes on a busy machine.
+const PATIENCE_SECONDS: u64 = 60;
+
+/// One client in front of four running members.
+pub(crate) struct Scene<'a> {
+    pub(crate) place: &'a Place,
+    pub(crate) members: Vec<String>,
+    /// Starts the keys and ids of this client, so that the clients do not disturb each other.
+    name: &'a str,
+    driver: &'a mut dyn Driver,
+}
+
+impl<'a> Scene<'a> {
+    pub(crate) fn new(place: &'a Place, name: &'a str, driver: &'a mut dyn Driver) -> Self {
+        let cluster = fs::read_to_string(place.path("ledger/cluster.json")).expect("is there");
+        let cluster: Value = serde_json::from_str(&cluster).expect("JSON");
+        let members = cluster["members"].as_array().expect("a list").iter();
+        let members = members.map(|member| member["api"].as_str().expect("a URL").to_owned());
+        let mut scene = Self {
+            place,
+            members: members.collect(),
+            name,
+            driver,
+        };
+        scene.connect_to_all();
+        scene
+    }
+
+    pub(crate) fn key(&self, rest: &str) -> String {
+        format!("{}/{rest}", self.name)
+    }
+
+    /// Replaces the client with a new one that lists `members`.
+    pub(crate) fn connect_within(&mut self, members: &[String], seconds: u64) {
+        self.ok(&json!({ "call": "connect", "members": members, "seconds": seconds }));
+    }
+
+    pub(crate) fn connect_to_all(&mut self) {
+        self.connect_within(&self.members.clone(), PATIENCE_SECONDS);
+    }
+
+    pub(crate) fn connect_only_to(&mut self, member: String) {
+        self.connect_within(&[member], PATIENCE_SECONDS);
+    }
+
+    /// Lists `first` in place of the first member, followed by the three others.
+    pub(crate) fn connect_first_to(&mut self, first: String) {
+        let members = [&[first], &self.members[1..]].concat();
+        self.connect_within(&members, PATIENCE_SECONDS);
+    }
+
+    pub(crate) fn call(&mut self, call: &Value) -> Value {
+        self.driver.call(call)
+    }
+
+    /// Makes a call that must succeed, and returns its value.
+    #[track_caller]
+    pub(crate) fn ok(&mut self, call: &Value) -> Value {
+        let reply = self.call(call);
+        let value = reply.get("ok").cloned();
+        value.unwrap_or_else(|| panic!("{:.200}: {reply}", call.to_string()))
+    }
+
+    /// Makes a call that must fail with an error of this `kind`, and returns its message.
+    #[track_caller]
+    pub(crate) fn fails(&mut self, call: &Value, kind: &str) -> String {
+        let reply = self.call(call);
+        assert_eq!(reply["error"], kind, "{:.200}: {reply}", call.to_string());
+        reply["message"].as_str().expect("a message").to_owned()
+    }
+
+    /// Runs a command, and waits until every member can prove its effect.
+    pub(crate) fn run(&self, command: &str) {
+        let words: Vec<&str> = command.split(' ').collect();
+        self.place
+            .done(&[&["--dir", "ledger"], &words[..]].concat());
+        self.settle();
+    }
+
+    /// Waits until every member has certified all executed transactions, and returns their number.
+    pub(crate) fn settle(&self) -> u64 {
+        let executed = |member: &String| fetch(member, "/v1/status")["sequence"].as_u64();
+        let count = self.members.iter().map(executed).max().flatten();
+        for member in &self.members {
+            self.place.until("a certified state", || {
+                let told = fetch(member, "/v1/kv/any?certified=true");
+                (told["proof"]["header"]["receipts"]["size"].as_u64() >= count).then_some(())
+            });
+        }
+        count.expect("a number of transactions")
+    }
+}

@@ -1,0 +1,240 @@
+//! Runs the commands that the pages show, and checks that what the pages refer to exists.
+//!
+//! In: README.md, the pages below `docs`, the built program.
+//! Out: the command that failed, with what it said.
+//! Elsewhere: rules for the source (`tidy.rs`), how a page is run (`docs/typing.rs`).
+//!
+//! What follows the opening fence of a block says what becomes of it:
+//!
+//! | fence | the test |
+//! |---|---|
+//! | `sh` | runs it: a page from top to bottom, in a folder of its own, until a command fails |
+//! | `sh stays` | runs it beside what follows, as in another shell, once it is ready |
+//! | `sh ignore-REASON` | only parses it: it needs `root`, an `account`, `machines` or `minutes` |
+//! | `LANGUAGE FILE` | writes it to this file of the folder, for commands that follow |
+//! | anything else | leaves it alone |
+//!
+//! Every verb and flag of `consortium` that a page names, in a block or in a sentence, exists.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use typing::{flags, has_word, help, run, run_next_steps, run_page, text, verbs};
+
+mod typing;
+
+const NAME: &str = "consortium";
+const PROGRAM: &str = env!("CARGO_BIN_EXE_consortium");
+
+/// Typed by the tests of `examples/accounts`, whose program it is about.
+const APPLICATION: &str = "docs/use/write-an-application.md";
+/// Typed by the tests of `examples/engine`.
+const ENGINE: &str = "docs/use/write-an-engine.md";
+
+/// Declares a test for each page, and the list of all.
+macro_rules! pages {
+    ($($test:ident: $path:literal,)*) => {
+        const PAGES: &[&str] = &[APPLICATION, ENGINE, $($path),*];
+        $(
+            #[test]
+            fn $test() {
+                let text = read(Path::new($path));
+                run_page($path, &text);
+            }
+        )*
+    };
+}
+
+pages! {
+    readme: "README.md",
+    concepts: "docs/concepts.md",
+    tutorial: "docs/tutorial.md",
+    threat_model: "docs/threat-model.md",
+    use_http: "docs/use/http.md",
+    use_records: "docs/use/records.md",
+    use_postgres: "docs/use/postgres.md",
+    use_proofs: "docs/use/proofs.md",
+    use_forgetting: "docs/use/forgetting.md",
+    use_client: "docs/use/write-a-client.md",
+    use_python: "docs/use/python.md",
+    use_javascript: "docs/use/javascript.md",
+    use_page: "docs/use/page.md",
+    use_engines: "docs/use/choose-an-engine.md",
+    use_overlays: "docs/use/choose-an-overlay.md",
+    operate_install: "docs/operate/install.md",
+    operate_configure: "docs/operate/configure.md",
+    operate_members: "docs/operate/members.md",
+    operate_overlay: "docs/operate/overlay.md",
+    operate_checkpoints: "docs/operate/checkpoints.md",
+    operate_archive: "docs/operate/archive.md",
+    operate_backup: "docs/operate/backup.md",
+    operate_recover: "docs/operate/recover.md",
+    operate_monitor: "docs/operate/monitor.md",
+    operate_upgrade: "docs/operate/upgrade.md",
+    operate_keys: "docs/operate/keys-and-ports.md",
+    reference_command_line: "docs/reference/command-line.md",
+    reference_formats: "docs/reference/formats.md",
+    reference_records: "docs/reference/records.md",
+    reference_tables: "docs/reference/tables.md",
+    reference_glossary: "docs/reference/glossary.md",
+    internals_protocol: "docs/internals/protocol.md",
+    internals_committee: "docs/internals/committee.md",
+    internals_engines: "docs/internals/engines.md",
+    internals_gate: "docs/internals/gate.md",
+    internals_honeybadger: "docs/internals/honeybadger.md",
+    internals_trees: "docs/internals/trees.md",
+    internals_sampling: "docs/internals/sampling.md",
+    internals_simulator: "docs/internals/simulator.md",
+    internals_swim: "docs/internals/swim.md",
+    internals_figures: "docs/internals/figures.md",
+    internals_decisions: "docs/internals/decisions.md",
+}
+
+#[test]
+fn every_page_is_tested() {
+    let mut there = BTreeSet::from([PathBuf::from("README.md")]);
+    files(Path::new("docs"), "md", &mut there);
+    let listed: BTreeSet<PathBuf> = PAGES.iter().map(PathBuf::from).collect();
+    assert_eq!(there, listed, "pages that are there, and those listed here");
+}
+
+#[test]
+fn what_dev_says_to_type_next_works() {
+    let said = run_next_steps("kv");
+    assert!(said.contains("{\"put\":"), "{said}");
+}
+
+#[test]
+fn links_lead_somewhere() {
+    let mut wrong = String::new();
+    for page in PAGES.iter().chain(&["ARCHITECTURE.md", "CHANGELOG.md"]) {
+        let text = read(Path::new(page));
+        for link in text.split("](").skip(1) {
+            let link = link.split(')').next().unwrap_or_default();
+            if link.contains("://") || link.contains(char::is_whitespace) {
+                continue;
+            }
+            let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let folder = Path::new(page).parent().expect("a page is a file");
+            let to = if path.is_empty() {
+                PathBuf::from(page)
+            } else {
+                folder.join(path)
+            };
+            let is_there = root().join(&to).exists();
+            if !is_there || !anchor.is_empty() && !anchors(&read(&to)).contains(anchor) {
+                writeln!(wrong, "{page}: {link}").expect("text");
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "these links lead nowhere:\n{wrong}");
+}
+
+#[test]
+fn pages_that_the_source_names_are_there() {
+    let mut sources = BTreeSet::new();
+    for folder in ["src", "tests", "examples"] {
+        files(Path::new(folder), "rs", &mut sources);
+    }
+    let mut wrong = String::new();
+    for source in sources {
+        for rest in read(&source).split("docs/").skip(1) {
+            let is_name = |c: char| c.is_ascii_alphanumeric() || "-/.".contains(c);
+            let name = rest.split(|c| !is_name(c)).next().unwrap_or_default();
+            let name = name.split_inclusive(".md").next().unwrap_or_default();
+            let page = root().join("docs").join(name);
+            if name.ends_with(".md") && !page.exists() {
+                writeln!(wrong, "{}: docs/{name}", source.display()).expect("text");
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "these pages are not there:\n{wrong}");
+}
+
+#[test]
+fn every_verb_and_flag_has_its_place() {
+    let page = read(Path::new("docs/reference/command-line.md"));
+    let mut missing = String::new();
+    for verb in verbs(&[]) {
+        let mut commands = vec![vec![verb.clone()]];
+        let inner = verbs(&[&verb]).into_iter();
+        commands.extend(inner.map(|inner| vec![verb.clone(), inner]));
+        for command in commands {
+            let name = command.join(" ");
+            let words: Vec<&str> = command.iter().map(String::as_str).collect();
+            let flags = flags(&help(&words));
+            let lacking = flags.iter().filter(|flag| !has_word(&page, flag));
+            let lacking: Vec<&str> = lacking.map(String::as_str).collect();
+            if !page.contains(&format!("`{name}")) || !lacking.is_empty() {
+                writeln!(missing, "{name} {}", lacking.join(" ")).expect("text");
+            }
+        }
+    }
+    assert!(missing.is_empty(), "command-line.md lacks:\n{missing}");
+}
+
+#[test]
+fn every_setting_has_its_place() {
+    let page = read(Path::new("docs/operate/configure.md"));
+    let printed = text(run(Command::new(PROGRAM).args(["config", "print"])));
+    let keys = printed.lines().filter(|line| !line.starts_with('#'));
+    let keys = keys.filter_map(|line| line.split([' ', ']']).next());
+    let keys = keys.map(|key| key.trim_start_matches('['));
+    let missing: Vec<&str> = keys
+        .filter(|key| !key.is_empty() && !page.contains(&format!("`{key}`")))
+        .collect();
+    assert_eq!(missing, [""; 0], "settings that configure.md lacks");
+}
+
+#[test]
+fn every_metric_has_its_place() {
+    let page = root().join("docs/operate/monitor.md");
+    let script = format!(
+        "```sh stays\nconsortium dev --dir ledger\n```\n```sh\n\
+         curl -s \"$(grep -om1 'http://[0-9.:]*' ledger/cluster.json)/metrics\" >metrics\n\
+         for name in $(sed -n 's/^# HELP \\([a-z_]*\\) .*/\\1/p' metrics); do\n\
+         grep -q \"`$name\" '{}' || {{ echo \"monitor.md lacks $name\" >&2; exit 1; }}\n\
+         done\n```\n",
+        page.display()
+    )
+    .replace("\"`$name", "\"\\`$name");
+    run_page("metrics", &script);
+}
+
+/// What headings are called in links, as forges make it of them.
+fn anchors(page: &str) -> BTreeSet<String> {
+    let outside = page.split("```").step_by(2).collect::<String>();
+    let headings = outside.lines().filter(|line| line.starts_with('#'));
+    let anchor = |heading: &str| {
+        let text = heading.trim_start_matches('#').trim().to_lowercase();
+        let kept = text
+            .chars()
+            .filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+        kept.collect::<String>().replace(' ', "-")
+    };
+    headings.map(anchor).collect()
+}
+
+/// Adds the files below `folder` that end with `extension`.
+fn files(folder: &Path, extension: &str, to: &mut BTreeSet<PathBuf>) {
+    for entry in fs::read_dir(root().join(folder)).expect("a folder") {
+        let path = folder.join(entry.expect("an entry").file_name());
+        if root().join(&path).is_dir() {
+            files(&path, extension, to);
+        } else if path.extension().is_some_and(|there| there == extension) {
+            to.insert(path);
+        }
+    }
+}
+
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn read(path: &Path) -> String {
+    let text = fs::read_to_string(root().join(path));
+    text.unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}

@@ -1,0 +1,354 @@
+//! Forgettable values of the built program, with real processes: put, fetched, archived, erased.
+//!
+//! Source: `docs/use/forgetting.md`. In: words, requests. Out: what is read, and what files hold.
+//! Holds: erasure is judged by searching every file for the value and its salt.
+//! Elsewhere: one member's files and whom it asks (`crate::node::forgettable`).
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::rotating::Ledger;
+use crate::stores::Store;
+use crate::support::{Dev, Place, code, err, with_changed};
+use consortium::api::Wait;
+use consortium::application::kv::Operation;
+use consortium::application::records::{digest_in, stand_in};
+use consortium::blocks::Genesis;
+use consortium::client::{Api, Client, Doors, Forgettable, Keystore, Options, Rules};
+use consortium::node::keys;
+use serde_json::{Value, json};
+
+const SECRET: &str = "Ada Lovelace, 12 St James's Square";
+const OWNER: [&str; 4] = ["--dir", "ledger/member-0", "--as", "member-0"];
+
+/// The files below `path` that hold `bytes`.
+fn holding(path: &Path, bytes: &[u8]) -> Vec<PathBuf> {
+    match fs::read_dir(path) {
+        Ok(entries) => {
+            let below = entries.flatten().map(|entry| holding(&entry.path(), bytes));
+            below.flatten().collect()
+        }
+        Err(_) => {
+            let found = memchr::memmem::find(&fs::read(path).unwrap_or_default(), bytes);
+            found.map(|_| path.to_owned()).into_iter().collect()
+        }
+    }
+}
+
+fn create(place: &Place, prefix: &str, more: &[&str]) {
+    let words = ["space", "create", prefix, "--writers", "everybody"];
+    place.done(&[&words[..], &["--forgettable"], more, &OWNER].concat());
+}
+
+fn refused(place: &Place, words: &[&str], why: &str) {
+    let output = place.run(words);
+    assert_ne!(code(&output), 0, "{words:?}");
+    assert!(err(&output).contains(why), "{words:?}: {}", err(&output));
+}
+
+/// Waits until the member in `dir` gives `value` for `key`.
+fn gives(place: &Place, dir: &str, key: &str, value: &str) {
+    place.until(&format!("{key} at {dir}"), || {
+        let got = place.run(&["get", key, "--dir", dir]);
+        (got.stdout == format!("{value}\n").as_bytes()).then_some(())
+    });
+}
+
+/// Four members with frequent checkpoints and the forgettable space `people/`.
+fn four() -> Ledger {
+    let place = Place::new();
+    let words = ["init", "--members", "4", "--dir", "ledger"];
+    let more = ["--application", "records", "--checkpoint-blocks", "8"];
+    place.done(&[&words[..], &more].concat());
+    let names = (0..4).map(|number| format!("ledger/member-{number}"));
+    let running = names.map(|name| (name.clone(), place.start(&name)));
+    let running = running.collect();
+    create(&place, "people/", &[]);
+    Ledger {
+        place,
+        running,
+        written: 0,
+    }
+}
+
+#[test]
+fn a_value_reaches_every_member_and_the_archive_and_is_erased_from_all() {
+    let (mut ledger, away) = (four(), "ledger/member-3");
+    ledger.stop(away).kill();
+    ledger.done(&["submit", "put", "people/17", SECRET]);
+    let found = |place: &Place, below: &str| holding(&place.path(below), SECRET.as_bytes());
+    assert!(found(&ledger.place, "ledger").len() >= 2, "f + 1 hold it");
+    ledger.done(&["submit", "put", "people/18", "stays"]);
+    let back = ledger.place.start(away);
+    ledger.running.push((away.into(), back));
+    for (name, _) in &ledger.running {
+        gives(&ledger.place, name, "people/17", SECRET);
+    }
+    let get = ["get", "people/17", "--dir", "ledger/member-0"];
+    let proved = ledger.place.done(&[&get[..], &["--proof", "17"]].concat());
+    assert_eq!(proved, format!("{SECRET}\n"));
+    ledger.write(20);
+    ledger.place.until("a checkpoint", || {
+        let snapshots = ledger.place.path("ledger/member-0/data/snapshots");
+        holding(&snapshots, b"people/17").pop()
+    });
+
+    let archive = ["archive", "archive", "--dir", "ledger/member-0"];
+    let verify = ["verify", "--genesis", "ledger/genesis.json"];
+    let verify = |more: [&'static str; 2]| [&verify[..], &more].concat();
+    ledger.place.done(&archive);
+    assert_eq!(found(&ledger.place, "").len(), 5, "a file at each place");
+    let file = found(&ledger.place, "archive").remove(0);
+    let salt = fs::read(&file).expect("an object")[2 + "people/17".len()..][..32].to_vec();
+    for (below, flag) in [("archive", "--archive"), ("ledger/member-1", "--dir")] {
+        let (file, words) = (found(&ledger.place, below).remove(0), verify([flag, below]));
+        ledger.place.done(&words);
+        let flip = |bytes: &mut Vec<u8>| bytes[20] ^= 1;
+        let output = with_changed(&file, flip, || ledger.place.run(&words));
+        let said = String::from_utf8_lossy(&output.stdout).into_owned() + &err(&output);
+        assert_eq!(code(&output), 4, "{said}");
+        assert!(said.contains("forgettable/"), "{said}");
+    }
+
+    // One member is away while it is forgotten, too.
+    ledger.stop(away).kill();
+    let forget = ["forget", "people/17", "--dir", "ledger/member-0"];
+    refused(&ledger.place, &forget, "owner");
+    ledger.place.done(&[&forget[..2], &OWNER].concat());
+    let back = ledger.place.start(away);
+    ledger.running.push((away.into(), back));
+    let place = &ledger.place;
+    place.until("erasure", || {
+        found(place, "ledger").is_empty().then_some(())
+    });
+    refused(place, &get, "was forgotten");
+    place.done(&archive);
+    for (_, member) in std::mem::take(&mut ledger.running) {
+        assert_eq!(member.end("TERM"), Some(0));
+    }
+    let place = &ledger.place;
+    for bytes in [SECRET.as_bytes(), &salt, hex::encode(&salt).as_bytes()] {
+        assert_eq!(holding(&place.path(""), bytes), [] as [PathBuf; 0]);
+    }
+    place.done(&verify(["--proof", "17"]));
+    place.done(&verify(["--archive", "archive"]));
+    for member in ["ledger/member-0", away] {
+        place.done(&verify(["--dir", member]));
+    }
+
+    // What is not forgotten goes on to a successor, from the archive as from a member.
+    let restore = ["restore", "--genesis", "ledger/genesis.json"];
+    place.done(&[&restore[..], &["--archive", "archive", "--dir", "new"]].concat());
+    let _successor = place.start("new");
+    gives(place, "new", "people/18", "stays");
+    refused(place, &["get", "people/17", "--dir", "new"], "forgotten");
+    let carried = place.path("new/genesis.forgettable");
+    place.until("no copy", || (!carried.exists()).then_some(()));
+    let founder = place.done(&["key", "generate", "--dir", "other"]);
+    fs::write(place.path("other.json"), founder).expect("written");
+    let from = ["--dir", "ledger/member-0", "--founder", "other.json"];
+    place.done(&[&restore[..], &from, &["--out", "next.json"]].concat());
+    assert_eq!(holding(&place.path("next.forgettable"), b"stays").len(), 1);
+}
+
+#[test]
+fn every_kind_of_store_keeps_a_value_until_it_is_forgotten() {
+    let installed = [Store::s3(), Store::azure(), Some(Store::google())];
+    let (ledger, member) = (four(), "ledger/member-0");
+    let place = &ledger.place;
+    for key in ["people/17", "people/18"] {
+        place.done(&["submit", "--dir", member, "put", key, SECRET]);
+    }
+    // `archive` fails where an object that it removed is still there.
+    let restored = |round: &str| {
+        let stores = installed.iter().flatten().enumerate();
+        let counts = stores.map(|(number, store)| {
+            let dir = format!("{round}-{number}");
+            let restore = ["restore", "--genesis", "ledger/genesis.json", "--dir", &dir];
+            let restore = [&restore[..], &["--archive", store.url]].concat();
+            for words in [&["archive", store.url, "--dir", member][..], &restore] {
+                let output = place.program(words).envs(store.settings.clone()).output();
+                let output = output.expect("the program runs");
+                assert_eq!(code(&output), 0, "{words:?}: {}", err(&output));
+            }
+            holding(&place.path(&dir), SECRET.as_bytes()).len()
+        });
+        counts.collect::<BTreeSet<usize>>()
+    };
+    assert_eq!(restored("before"), [2].into());
+    place.done(&[&["forget", "people/17"], &OWNER[..]].concat());
+    let left = || holding(&place.path(member), SECRET.as_bytes()).len();
+    place.until("erasure", || (left() == 1).then_some(()));
+    assert_eq!(restored("after"), [1].into());
+}
+
+#[test]
+fn submit_signs_no_value_of_a_forgettable_space_in_any_form() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--application", "records"]);
+    let run = |words: &[&str]| place.run(&[&["submit", "--dir", "ledger"], words].concat());
+    assert_eq!(code(&run(&["put", "a", "b"])), 0);
+    let block = place.json(&["block", "1", "--dir", "ledger"]).to_string();
+    assert!(
+        block.contains("\"put\""),
+        "no block is made to look: {block}"
+    );
+    create(&place, "people/", &["--keep-versions", "2"]);
+    let cas = ["--id", "x", "cas", "people/1", "hush-1", "hush-2"];
+    for (words, exit) in [
+        (&["cas", "--absent", "people/1", "hush-1"][..], 0),
+        (&["cas", "people/1", "hush-0", "hush-9"], 1),
+        (&cas, 0),
+        (&cas, 0),
+        (&[r#"{"put": {"key": "people/2", "value": "hush-3"}}"#], 0),
+    ] {
+        let output = run(words);
+        assert_eq!(code(&output), exit, "{words:?}: {}", err(&output));
+    }
+    gives(&place, "ledger", "people/1", "hush-2");
+    let lines = "put people/3 hush-4\nput people/3 hush-5\nput people/3 hush-6\n\
+                 cas people/3 hush-6 hush-7\nput people/4 hush-8\nput open plain\n";
+    fs::write(place.path("lines"), lines).expect("written");
+    let mut submit = place.program(&["submit", "--dir", "ledger", "-"]);
+    let input = fs::File::open(place.path("lines")).expect("a file");
+    let output = submit.stdin(input).output().expect("it runs");
+    assert_eq!(code(&output), 0, "{}", err(&output));
+    for (key, value) in [("people/3", "hush-7"), ("open", "plain")] {
+        gives(&place, "ledger", key, value);
+    }
+    let height = place.agree(&["--dir", "ledger"], 4).0.to_string();
+    let then = ["get", "people/4", "--at", &height, "--dir", "ledger"];
+    assert_eq!(place.done(&then), "hush-8\n");
+
+    let put = json!({"operation": {"put": {"key": "people/5", "value": "hush-10"}}});
+    let (status, answer) = place.post("ledger/member-0", &put);
+    assert_eq!(status, 422, "{answer}");
+    let is_a_value = |file: &PathBuf| file.to_string_lossy().contains("data/forgettable/");
+    for below in ["ledger", "home"] {
+        let files = holding(&place.path(below), b"hush-");
+        assert!(files.iter().all(is_a_value), "{files:?}");
+    }
+    place.until("what history dropped is erased", || {
+        let files = holding(&place.path("ledger"), b"hush-4");
+        files.is_empty().then_some(())
+    });
+}
+
+#[test]
+fn programs_put_read_and_forget_and_mend_what_was_left_half_done() {
+    let ledger = four();
+    let place = &ledger.place;
+    create(place, "deeds/", &["--once"]);
+    let genesis = fs::read_to_string(place.path("ledger/genesis.json")).expect("a document");
+    let genesis = Genesis::from_json(&genesis).expect("a document");
+    let doors: Vec<String> = ledger.doors().split(',').map(str::to_owned).collect();
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let _inside = runtime.enter();
+    let client = Client::new(
+        Arc::new(Doors(doors.iter().flat_map(|it| Api::new(it)).collect())),
+        Rules::of(&genesis).expect("rules"),
+        &genesis.parameters,
+        keys::identity(&place.path("ledger/member-0")).expect("a key"),
+        Options::default(),
+    );
+    let (keystore, all) = (Keystore::at(place.path("ids")), place.path("ledger"));
+    let lose = |bytes: &[u8]| {
+        place.until("all hold it", || {
+            (holding(&all, bytes).len() == 4).then_some(())
+        });
+        for file in holding(&all, bytes) {
+            fs::remove_file(file).expect("as if it had never come");
+        }
+    };
+    // On a task of its own, as programs have it.
+    let (own, ids) = (client.clone(), keystore.clone());
+    let put = async move {
+        own.put_forgettable_named(&ids, "id", b"people/1", b"\0hush")
+            .await
+    };
+    let first = runtime.block_on(runtime.spawn(put)).expect("a task");
+    runtime.block_on(async {
+        let read = async |key: &[u8]| client.get_forgettable(key).await.expect("read");
+        lose(b"\0hush");
+        assert!(client.get_forgettable(b"people/1").await.is_err());
+        let again = client.put_forgettable_named(&keystore, "id", b"people/1", b"\0hush");
+        assert_eq!(again.await.expect("put").height, first.expect("put").height);
+        assert_eq!(read(b"people/1").await, Forgettable::Value("\0hush".into()));
+
+        let once = async || {
+            let put = client.put_forgettable(b"deeds/1", b"hush-deed").await;
+            put.expect("answered").result.expect("executed").code
+        };
+        assert_eq!(once().await, 0);
+        lose(b"hush-deed");
+        assert_ne!(once().await, 0);
+        assert_eq!(
+            read(b"deeds/1").await,
+            Forgettable::Value("hush-deed".into())
+        );
+        client.forget(b"deeds/1").await.expect("forgotten");
+        assert_ne!(once().await, 0);
+        assert_eq!(read(b"deeds/1").await, Forgettable::Forgotten);
+        assert_eq!(read(b"deeds/2").await, Forgettable::Absent);
+        assert!(client.put_forgettable(b"open", b"hush").await.is_err());
+        by_http(&client, &doors[0]).await;
+    });
+    // The client reached one member alone.
+    gives(place, "ledger/member-3", "people/9", "by hand");
+}
+
+/// What a program in another language does, and what it is told when it goes wrong.
+async fn by_http(client: &Client, door: &str) {
+    let http = reqwest::Client::builder().no_proxy().build().expect("HTTP");
+    let (key, salt, value) = (b"people/9", [7; 32], b"by hand");
+    let (url, held) = (
+        format!("{door}/v1/forgettable?key=people/9"),
+        stand_in(key, &salt, value),
+    );
+    let put = async |body: Vec<u8>| {
+        let request = http.put(&url).body(body);
+        let sent = request.header("content-type", "application/octet-stream");
+        sent.send().await.expect("an answer").status().as_u16()
+    };
+    let body = [&salt[..], value].concat();
+    assert_eq!(put(body.clone()).await, 404);
+    assert_eq!(put(vec![7; 31]).await, 400);
+    let operation = Operation::Put { key, value: &held }.to_bytes();
+    let submitted = client.submit(operation.expect("short").into(), Wait::Durable);
+    submitted.await.expect("durable");
+    let taken = async { while put(body.clone()).await != 200 {} };
+    let limit = std::time::Duration::from_secs(30);
+    tokio::time::timeout(limit, taken).await.expect("taken");
+    assert_eq!(put([&salt[..], b"other"].concat()).await, 404);
+    let digest = digest_in(&held).expect("a stand-in");
+    let answer = http.get(format!("{url}&digest={digest}")).send().await;
+    let answer: Value = answer.expect("an answer").json().await.expect("JSON");
+    let want = json!({"salt": hex::encode(salt), "value": "by hand", "encoding": "utf8"});
+    assert_eq!(answer, want);
+}
+
+#[test]
+fn a_pipe_of_lines_notices_a_space_that_became_forgettable() {
+    use std::io::{BufRead, BufReader, Write};
+    use std::process::Stdio;
+
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--members", "1", "--application", "records"]);
+    let mut submit = place.program(&["submit", "--dir", "ledger", "-", "-o", "json"]);
+    let submit = submit.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn();
+    let mut submit = crate::support::Running(submit.expect("it starts"));
+    let mut input = submit.0.stdin.take().expect("piped");
+    let mut answers = BufReader::new(submit.0.stdout.take().expect("piped")).lines();
+    let mut send = |line: &str| {
+        writeln!(input, "{line}").expect("it reads");
+        answers.next().expect("an answer").expect("text");
+    };
+    send("put open plain");
+    create(&place, "people/", &[]);
+    send("put people/1 hush-1");
+    gives(&place, "ledger", "people/1", "hush-1");
+    let events = place.done(&["tail", "--from", "0", "--dir", "ledger"]);
+    assert!(!events.contains("hush-1"), "{events}");
+}

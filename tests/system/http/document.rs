@@ -1,0 +1,545 @@
+//! Every answer of a running member is one that its document describes, and every code is met.
+
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+use boon::{Compiler, Schemas};
+use consortium::application::Application;
+use consortium::application::kv::{Code, Operation};
+use consortium::application::records::{self, Records};
+use consortium::blocks::{Genesis, SignedGroup, Transaction, codec};
+use consortium::committee::Height;
+use consortium::crypto::SecretKey;
+use consortium::membership::register::{ClientRefusal, Refusal};
+use reqwest::{Client, RequestBuilder};
+use serde_json::{Value, json};
+
+use super::*;
+
+const ADDRESS: &str = "https://door/openapi.json";
+
+/// What a healthy member with room never answers; `api::tests` brings these about.
+const BEYOND: [&str; 13] = [
+    "behind",
+    "bootstrapping",
+    "busy",
+    "closing",
+    "failed",
+    "not_listed",
+    "not_ready",
+    "pruned",
+    "slow_body",
+    "slow_reader",
+    "timed_out",
+    "too_many_connections",
+    "too_many_readers",
+];
+
+/// A member forgets a transaction thousands of blocks after it expired.
+const LATE: (&str, &str) = ("/v1/transactions/{client}/{sequence}", "expired");
+
+/// The document, and what was met of it.
+pub(super) struct Contract {
+    document: Value,
+    /// Path, status and code of every refusal that came.
+    met: BTreeSet<(String, String, String)>,
+}
+
+impl Contract {
+    /// The document as it is kept.
+    pub(super) fn of_source() -> Self {
+        let text = include_str!("../../../src/api/openapi.json");
+        Self {
+            document: serde_json::from_str(text).expect("JSON"),
+            met: BTreeSet::new(),
+        }
+    }
+
+    /// Whether `value` is all that the schema at `pointer` says, and nothing more.
+    pub(super) fn check(&self, pointer: &str, value: &Value, about: &str) {
+        let (mut compiler, mut schemas) = (Compiler::new(), Schemas::new());
+        // In a reference braces are escaped, in a pointer they are not.
+        let place = pointer.replace('{', "%7B").replace('}', "%7D");
+        let strict = json!({
+            "$ref": format!("{ADDRESS}#{place}"),
+            "unevaluatedProperties": false,
+        });
+        let documents = [
+            (ADDRESS, self.document.clone()),
+            ("https://door/strict.json", strict),
+        ];
+        for (address, document) in documents {
+            compiler
+                .add_resource(address, document)
+                .expect("an address");
+        }
+        let schema = compiler.compile("https://door/strict.json", &mut schemas);
+        let schema = schema.unwrap_or_else(|error| panic!("{pointer}: {error:#}"));
+        let fits = schemas.validate(value, schema);
+        let shown: String = value.to_string().chars().take(1_000).collect();
+        assert!(fits.is_ok(), "{about}: {shown}\n{fits:#?}");
+    }
+
+    /// Holds an answer to `method` of `path`, as the document writes it, against its description.
+    fn hold(&mut self, path: &str, method: &str, status: u16, media: &str, body: &str) -> Value {
+        let about = format!("{method} {path}: {status}");
+        let escaped = path.replace('/', "~1");
+        let response = format!("/paths/{escaped}/{method}/responses/{status}");
+        let described = self.document.pointer(&response);
+        let described = described.unwrap_or_else(|| panic!("{about} is not described: {body}"));
+        let media = media.split(';').next().expect("the text before").trim();
+        assert!(
+            described["content"].get(media).is_some(),
+            "{about}: {media}"
+        );
+        if media != "application/json" {
+            return Value::Null;
+        }
+        let body: Value = serde_json::from_str(body).expect("JSON");
+        if status != 200 {
+            let code = body["code"].as_str().expect("a word");
+            let codes = described["x-codes"].as_array().expect("a list");
+            assert!(codes.iter().any(|known| known == code), "{about}: {code}");
+            let met = (path.to_owned(), status.to_string(), code.to_owned());
+            self.met.insert(met);
+        }
+        let schema = format!("{response}/content/application~1json/schema");
+        self.check(&schema, &body, &about);
+        body
+    }
+
+    /// Refusals that are described, did not come, and could have.
+    fn unmet(&self) -> Vec<(String, String, String)> {
+        let mut unmet = Vec::new();
+        for (path, item) in self.document["paths"].as_object().expect("paths") {
+            for operation in item.as_object().expect("methods").values() {
+                for (status, response) in operation["responses"].as_object().expect("some") {
+                    for code in response["x-codes"].as_array().into_iter().flatten() {
+                        let code = code.as_str().expect("a word");
+                        unmet.push((path.clone(), status.clone(), code.to_owned()));
+                    }
+                }
+            }
+        }
+        unmet.retain(|one| !BEYOND.contains(&one.2.as_str()) && !self.met.contains(one));
+        unmet.retain(|(path, _, code)| (path.as_str(), code.as_str()) != LATE);
+        unmet
+    }
+}
+
+/// A member that is asked.
+struct Door {
+    runtime: tokio::runtime::Runtime,
+    client: Client,
+    base: String,
+    contract: Contract,
+}
+
+impl Door {
+    fn of(base: String) -> Self {
+        let (runtime, client) = (runtime(), Client::new());
+        let document = async {
+            let asked = client.get(format!("{base}/v1/openapi.json")).send().await;
+            asked.expect("it answers").json().await.expect("JSON")
+        };
+        let contract = Contract {
+            document: runtime.block_on(document),
+            met: BTreeSet::new(),
+        };
+        Self {
+            runtime,
+            client,
+            base,
+            contract,
+        }
+    }
+
+    /// Sends `request` and holds the answer against the description of `path`.
+    fn ask(&mut self, path: &str, method: &str, request: RequestBuilder) -> Value {
+        let (status, media, body) = self.runtime.block_on(async {
+            let answer = request.send().await.expect("it answers");
+            let media = answer.headers()["content-type"].to_str().expect("text");
+            let (status, media) = (answer.status().as_u16(), media.to_owned());
+            // A stream of events has no end.
+            let body = if media.starts_with("text/event-stream") {
+                String::new()
+            } else {
+                answer.text().await.expect("text")
+            };
+            (status, media, body)
+        });
+        self.contract.hold(path, method, status, &media, &body)
+    }
+
+    /// `GET` of `path` with `{…}` replaced by `parts`, and `query` behind it.
+    fn get(&mut self, path: &str, parts: &[&str], query: &str) -> Value {
+        let mut filled = path.to_owned();
+        for part in parts {
+            let (before, rest) = filled.split_once('{').expect("a part to fill");
+            let (_, behind) = rest.split_once('}').expect("its end");
+            filled = format!("{before}{part}{behind}");
+        }
+        let request = self.client.get(format!("{}{filled}{query}", self.base));
+        self.ask(path, "get", request)
+    }
+
+    fn post(&mut self, media: &str, body: impl Into<reqwest::Body>) -> Value {
+        let request = self.client.post(format!("{}/v1/transactions", self.base));
+        let request = request.header("content-type", media).body(body);
+        self.ask("/v1/transactions", "post", request)
+    }
+
+    fn operation(&mut self, id: &str, operation: &Value) -> Value {
+        let body = json!({"id": id, "operation": operation}).to_string();
+        self.post("application/json", body)
+    }
+}
+
+#[test]
+fn a_member_answers_as_its_document_says() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--application", "records"]);
+    let mut door = Door::of(doors(&place).swap_remove(0));
+    operations(&mut door);
+    let told = door.operation("sequence", &json!({"put": {"key": "a/b", "value": "1"}}));
+    let [client, sequence] = ["client", "sequence_text"].map(|name| told[name].clone());
+    let [client, sequence] = [&client, &sequence].map(|text| text.as_str().expect("text"));
+    assert_eq!(told["sequence"].to_string(), sequence, "the same digits");
+    let transaction = "/v1/transactions/{client}/{sequence}";
+    let found = door.get(transaction, &[client, sequence], "?proof=true");
+    assert_eq!(found["sequence_text"], sequence);
+    assert_eq!(
+        door.get("/v1/kv/{key}", &["a/b"], "?certified=true")["value"],
+        "1"
+    );
+    assert_eq!(door.get("/v1/kv", &[], "?key=a/b")["value"], "1");
+    let proof = door.get("/v1/receipts", &[], "?sequences=0-1");
+    assert_eq!(proof["receipts"].as_array().map(Vec::len), Some(2));
+    door.get("/v1/receipts", &[], "?sequences=2-1");
+    door.get("/v1/receipts", &[], "?sequences=1000000");
+    for path in [
+        "/v1/status",
+        "/v1/membership",
+        "/v1/signers",
+        "/v1/overlay",
+        "/v1/overlay/events",
+        "/v1/views",
+        "/v1/checkpoints",
+        "/v1/faults",
+    ] {
+        door.get(path, &[], "");
+        door.get(path, &[], "?nothing=1");
+    }
+    for path in ["/v1/openapi.json", "/livez", "/metrics", "/v1/events"] {
+        door.get(path, &[], "");
+    }
+    for query in ["", "?verbose", "?nothing=1"] {
+        door.get("/readyz", &[], query);
+    }
+    for height in ["1", "x", "1000000"] {
+        door.get("/v1/blocks/{height}", &[height], "");
+    }
+    // Blocks below it may go, and so may what proves their transactions.
+    let snapshot = place.json(&["checkpoint", "now", "--dir", "ledger"]);
+    let snapshot = snapshot["height"].to_string();
+    for height in [&snapshot, "x", "1000000"] {
+        door.get("/v1/checkpoints/{height}", &[height], "");
+    }
+    door.get("/v1/views", &[], "?from=1000000");
+    door.get("/v1/events", &[], "?from=x");
+    door.get(transaction, &[client, "x"], "");
+    door.get(transaction, &[client, "1"], "");
+    door.get("/v1/kv/{key}", &["absent"], "?certified=true");
+    door.get("/v1/kv/{key}", &["x"], "?encoding=hex");
+    door.get("/v1/kv", &[], "?key=absent");
+    door.get("/v1/kv", &[], "");
+    let proofs = door.get("/v1/proofs", &[], "?keys=6b,612f62");
+    assert_eq!(proofs["maps"].as_array().map(Vec::len), Some(2));
+    door.get("/v1/proofs", &[], "?keys=6b,,x");
+    refused(&place, &mut door);
+    operations_of_records(&mut door);
+    pages(&place, &mut door);
+    forgettable(&place, &mut door);
+    files(&mut door);
+    orders(&mut door);
+    other_application(&mut door);
+    assert_eq!(door.contract.unmet(), [], "described, and never answered");
+}
+
+/// Every form of operation with the code that it gives.
+fn operations(door: &mut Door) {
+    let forms = [
+        (json!({"put": {"key": "k", "value": "v"}}), Code::Done),
+        (
+            json!({"put": {"key": "00ff", "value": "", "encoding": "hex"}}),
+            Code::Done,
+        ),
+        (json!({"get": {"key": "k"}}), Code::Done),
+        (json!({"get": {"key": "absent"}}), Code::Absent),
+        (
+            json!({"cas": {"key": "k", "old": "v", "new": "w"}}),
+            Code::Done,
+        ),
+        (
+            json!({"cas": {"key": "k", "old": "v", "new": "x"}}),
+            Code::Mismatch,
+        ),
+        (
+            json!({"cas": {"key": "k", "old": null, "new": "x"}}),
+            Code::Mismatch,
+        ),
+        (json!({"del": {"key": "k"}}), Code::Done),
+        (json!({"del": {"key": "k"}}), Code::Absent),
+        (json!({"raw": {"bytes": "00"}}), Code::Raw),
+    ];
+    for (number, (operation, code)) in (0..).zip(forms) {
+        let form = "/components/schemas/KvOperation";
+        door.contract.check(form, &operation, "an operation");
+        let told = door.operation(&format!("form-{number}"), &operation);
+        assert_eq!(told["result"]["code"], code as u16, "{operation}: {told}");
+        assert_eq!(told["result"]["code_name"], code.name(), "{operation}");
+        let codes = "/components/schemas/KvCode";
+        door.contract
+            .check(codes, &told["result"]["code"], "a code");
+    }
+}
+
+/// Every form of an operation of `records` is written as it is read, and has a described result.
+fn operations_of_records(door: &mut Door) {
+    let forms = [
+        json!({"transact": {
+            "if": [
+                {"absent": {"key": "t"}},
+                {"value": {"key": "a/b", "value": "1"}},
+                {"version": {"key": "a/b", "version": 1}},
+            ],
+            "do": [{"put": {"key": "t", "value": "1"}}, {"del": {"key": "a/b"}}],
+        }}),
+        json!({"create_space": {
+            "prefix": "ff", "writers": ["member-0"], "mode": "grow", "keep_versions": 0,
+            "keep_seconds": 0, "forgettable": false, "encoding": "hex",
+        }}),
+        json!({"change_space": {
+            "prefix": "s/", "owner": "member-1", "add_writers": ["everybody"], "mode": "once",
+            "remove_writers": ["member-0/billing"], "keep_versions": 1, "keep_seconds": 2,
+        }}),
+        json!({"forget": {"key": "t"}}),
+    ];
+    let application = Records::new();
+    for (number, operation) in forms.iter().enumerate() {
+        let form = "/components/schemas/RecordsOperation";
+        door.contract.check(form, operation, "an operation");
+        let bytes = application.operation_from_json(operation).expect("one");
+        assert_eq!(application.operation_to_json(&bytes), *operation);
+        let told = door.operation(&format!("records-{number}"), operation);
+        let code = &told["result"]["code"];
+        match number {
+            0 => assert_eq!(code, 0, "{told}"),
+            _ => (door.contract).check("/components/schemas/RecordsCode", code, "a code"),
+        }
+    }
+}
+
+/// The reads of `records`, each with a query that gives something.
+const PAGES: [(&str, &str, &str); 5] = [
+    ("/v1/record", "?key=a/b", "entries"),
+    ("/v1/list", "?limit=1", "entries"),
+    ("/v1/history", "?key=k&limit=2", "entries"),
+    (
+        "/v1/diff",
+        "?since=1&until=9999-01-01&limit=2",
+        "differences",
+    ),
+    ("/v1/spaces", "?prefix=73&encoding=hex", "spaces"),
+];
+
+fn pages(place: &Place, door: &mut Door) {
+    let create = ["space", "create", "s/", "--writers", "member-0"];
+    place.done(&[&create[..], &["--as", "member-0", "--dir", "ledger"]].concat());
+    for (path, query, items) in PAGES {
+        let query = format!("{query}&certified=true");
+        let page = place.until("a page with items", || {
+            Some(door.get(path, &[], &query)).filter(|page| page[items] != json!([]))
+        });
+        assert!(
+            page[items].is_array() && page["proof"].is_object(),
+            "{page}"
+        );
+        let gone = door.get(path, &[], &format!("{query}&state=0"));
+        assert_eq!(gone["code"], "pruned");
+        door.get(path, &[], &format!("{query}&nothing=1"));
+    }
+    assert_eq!(door.get("/v1/list", &[], "?at=1000000")["code"], "invalid");
+}
+
+/// A forgettable value before its stand-in is put, before it is given, then, and once it is gone.
+fn forgettable(place: &Place, door: &mut Door) {
+    let path = "/v1/forgettable";
+    let put = |door: &mut Door, media: &str, body: &[u8]| {
+        let request = door.client.put(format!("{}{path}?key=f/1", door.base));
+        let request = request.header("content-type", media).body(body.to_vec());
+        door.ask(path, "put", request)
+    };
+    let (octets, body) = ("application/octet-stream", [7; 33]);
+    let stand_in = records::stand_in(b"f/1", &[7; 32], &[7]);
+    let digest = records::digest_in(&stand_in).expect("a stand-in");
+    let query = format!("?key=f/1&digest={digest}");
+    assert_eq!(put(door, octets, &body)["code"], "absent");
+    assert_eq!(door.get(path, &[], &query)["code"], "absent");
+    put(door, octets, &body[..31]);
+    put(door, "text/plain", &body);
+    door.get(path, &[], "?key=f/1&digest=x");
+    let (status, told) = declared(&door.base, "PUT /v1/forgettable?key=f/1", 1 << 40);
+    (door.contract).hold(path, "put", status, "application/json", &told);
+
+    let verb =
+        |words: &[&str]| place.done(&[words, &["--as", "member-0", "--dir", "ledger"]].concat());
+    let until = |door: &mut Door, code: &str| {
+        let is_it = |told: Value| (told["code"] == code).then_some(());
+        place.until(code, || is_it(door.get(path, &[], &query)));
+    };
+    verb(&[
+        "space",
+        "create",
+        "f/",
+        "--writers",
+        "everybody",
+        "--forgettable",
+    ]);
+    let value = str::from_utf8(&stand_in).expect("text");
+    door.operation("stand-in", &json!({"put": {"key": "f/1", "value": value}}));
+    until(door, "not_found");
+    assert_eq!(put(door, octets, &body)["digest"], digest.to_string());
+    assert_eq!(door.get(path, &[], &query)["value"], "07");
+    verb(&["forget", "f/1"]);
+    until(door, "forgotten");
+    assert_eq!(put(door, octets, &body)["code"], "forgotten");
+}
+
+/// The genesis document, the page, and its files.
+fn files(door: &mut Door) {
+    let genesis = door.get("/v1/genesis", &[], "").to_string();
+    let chain = Genesis::from_json(&genesis).expect("a document").chain();
+    assert_eq!(door.get("/v1/status", &[], "")["chain"], chain.to_string());
+    door.get("/v1/genesis", &[], "?nothing=1");
+    door.get("/", &[], "");
+    let page = async { door.client.get(&door.base).send().await?.text().await };
+    let page = door.runtime.block_on(page).expect("it answers");
+    assert!(page.contains("app.js"), "{page}");
+    for file in ["app.js", "page.css"] {
+        assert_eq!(door.get("/page/{file}", &[file], ""), Value::Null, "{file}");
+    }
+    door.get("/page/{file}", &["nothing"], "");
+}
+
+/// What a ledger of `kv` says to the reads of `records`.
+fn other_application(door: &mut Door) {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &["--application", "kv", "--members", "1"]);
+    door.base = doors(&place).swap_remove(0);
+    for (path, query, _) in PAGES {
+        assert_eq!(door.get(path, &[], query)["code"], "invalid");
+    }
+    let query = format!("?key=k&digest={}", "0".repeat(64));
+    assert_eq!(door.get("/v1/forgettable", &[], &query)["code"], "invalid");
+}
+
+/// Every refusal of a submission that a caller can bring about.
+fn refused(place: &Place, door: &mut Door) {
+    let octets = "application/octet-stream";
+    door.post(octets, "x");
+    door.post("text/plain", "x");
+    door.operation("sequence", &json!({"put": {"key": "a/b", "value": "2"}}));
+    door.operation(&"i".repeat(129), &json!({"get": {"key": "k"}}));
+    let request = door.client.post(format!("{}/v1/transactions", door.base));
+    let request = request.header("content-type", "application/json");
+    let request = request.header("origin", "http://page").body("{}");
+    door.ask("/v1/transactions", "post", request);
+    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("is there");
+    let genesis = Genesis::from_json(&text).expect("a document");
+    let operation = Operation::Get { key: b"k" }.to_bytes().expect("in bounds");
+    let transaction = Transaction {
+        sequence: 1,
+        expiry: Height(1),
+        operation: operation.into(),
+    };
+    let secret = SecretKey::from_seed([7; 32]);
+    let mut group = codec::encode(&SignedGroup::sign(
+        &genesis.chain(),
+        &secret,
+        &[transaction],
+    ));
+    door.post(octets, group.clone());
+    *group.last_mut().expect("a signature") ^= 1;
+    door.post(octets, group);
+    let (status, body) = declared(&door.base, "POST /v1/transactions", 1 << 40);
+    let contract = &mut door.contract;
+    contract.hold(
+        "/v1/transactions",
+        "post",
+        status,
+        "application/json",
+        &body,
+    );
+}
+
+/// The answer to a request of which the head alone comes.
+fn declared(base: &str, request: &str, bytes: u64) -> (u16, String) {
+    let address = base.trim_start_matches("http://");
+    let mut stream = TcpStream::connect(address).expect("a member listens");
+    let head = format!(
+        "{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\
+         content-type: application/octet-stream\r\ncontent-length: {bytes}\r\n\r\n"
+    );
+    stream.write_all(head.as_bytes()).expect("sent");
+    let mut text = String::new();
+    stream.read_to_string(&mut text).expect("answered");
+    let (head, body) = text.split_once("\r\n\r\n").expect("a head and a body");
+    let status = head.split(' ').nth(1).and_then(|word| word.parse().ok());
+    (status.expect("a status"), body.to_owned())
+}
+
+#[test]
+fn the_document_names_every_code_of_a_result() {
+    let document = Contract::of_source().document;
+    let described = |schema: &str| -> Vec<(Value, Value)> {
+        let codes = &document["components"]["schemas"][schema]["oneOf"];
+        let codes = codes.as_array().expect("a list").iter();
+        let codes = codes.map(|code| (code["const"].clone(), code["title"].clone()));
+        codes.collect()
+    };
+    let known = (0..=u8::MAX).filter_map(|code| Code::try_from(u16::from(code)).ok());
+    let known = known.map(|code| (json!(code as u16), json!(code.name())));
+    assert_eq!(described("KvCode"), known.collect::<Vec<_>>());
+    let known = (0..=255).filter(|code| records::Code::try_from(*code).is_ok());
+    let known = known.map(|code| (json!(code), json!(records::code_name(code))));
+    assert_eq!(described("RecordsCode"), known.collect::<Vec<_>>());
+    let mut known: Vec<Refusal> = Refusal::ALL.to_vec();
+    known.sort_by_key(|refusal| refusal.code());
+    let known = known
+        .iter()
+        .map(|refusal| (json!(refusal.code()), json!(refusal)));
+    let of_clients = ClientRefusal::ALL
+        .iter()
+        .map(|refusal| (json!(refusal.code()), json!(refusal)));
+    let known = known.chain(of_clients);
+    assert_eq!(described("LedgerCode"), known.collect::<Vec<_>>());
+}
+
+/// Orders to send a user event that no member takes.
+fn orders(door: &mut Door) {
+    let order = |name: &str| {
+        json!({"time_us": 1, "name": name, "text": "", "signature": "00".repeat(64)}).to_string()
+    };
+    for (body, code) in [
+        ("{".into(), "malformed"),
+        (order("deploy"), "bad_signature"),
+        (order("no name"), "invalid"),
+        (order(&"long".repeat(1_024)), "too_large"),
+    ] {
+        let path = "/v1/overlay/events";
+        let request = door.client.post(format!("{}{path}", door.base)).body(body);
+        assert_eq!(door.ask(path, "post", request)["code"], code);
+    }
+}

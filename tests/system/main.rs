@@ -1,0 +1,54 @@
+//! Tests that run the built program from outside, as an operator or a client would.
+//!
+//! They share one binary, because linking the library takes longer than most of them run. To run
+//! one module, name it: `cargo test --test system archive::`.
+
+mod archive;
+mod browser;
+mod chaos;
+mod checkpoints;
+mod cli;
+mod client;
+mod docs;
+mod engines;
+mod forgetting;
+mod frozen;
+mod http;
+mod javascript;
+mod ledger;
+mod observers;
+mod operations;
+mod overlay;
+mod proved;
+mod python;
+mod reading;
+mod records;
+mod recovery;
+mod refusals;
+mod restore;
+mod rights;
+mod signers;
+mod standing;
+mod verbs;
+mod views;
+
+#[path = "../support/history.rs"]
+mod history;
+#[path = "../support/judge.rs"]
+mod judge;
+#[expect(dead_code, reason = "the campaigns use the rest")]
+#[path = "../support/load.rs"]
+mod load;
+#[expect(dead_code, reason = "the campaigns use the rest")]
+#[path = "../support/members.rs"]
+mod members;
+#[path = "../support/node.rs"]
+mod node;
+#[path = "../support/proxy.rs"]
+mod proxy;
+#[path = "../support/rotating.rs"]
+mod rotating;
+#[path = "../support/stores.rs"]
+mod stores;
+#[path = "../support/mod.rs"]
+mod support;
