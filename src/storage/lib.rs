@@ -12,7 +12,6 @@
 //! makes no protocol decisions.
 
 mod commit;
-mod durable_file;
 mod error;
 mod follow;
 mod frame;
@@ -31,7 +30,7 @@ mod verify;
 
 pub use commit::{GroupCommit, GroupOptions, Rejected};
 #[doc(hidden)]
-pub use durable_file::{create_file, replace_file};
+pub use consortium_util::fs::{create_file, replace_file};
 pub use error::LogError;
 pub use follow::Follower;
 #[doc(hidden)]

@@ -10,7 +10,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::durable_file::{draft_path, replace_file};
+use consortium_util::fs::{draft_path, replace_file};
 
 const STORE_FILE: &str = "STORE";
 const LOCK_FILE: &str = "LOCK";

@@ -1,5 +1,12 @@
-//! Small utilities that the adapters and the client share. None of them knows about the ledger.
+//! Small utilities that several crates share. None of them knows about the ledger.
+//!
+//! Only [`fs`] performs I/O, so the protocol crates may use everything else.
 
+mod backoff;
+pub mod fs;
+mod reader;
 mod secrets;
 
+pub use self::backoff::Backoff;
+pub use self::reader::{Malformed, Reader};
 pub use self::secrets::without_secrets;

@@ -1,0 +1,123 @@
+//! Writes small files so that a crash leaves either the old contents or the new ones.
+//!
+//! The bytes go to a temporary file (the draft), which is synced and then renamed. The directory is
+//! synced last, because a rename is not durable before that.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+/// The permissions of a file that [`write_then_rename`] writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileMode {
+    /// The permissions of the file that is replaced, or the default ones if there is no such file.
+    Inherit,
+    /// Mode 0600, which is set when the draft is created so that no other user can ever open it.
+    OwnerOnly,
+}
+
+/// Writes `bytes` to `draft`, renames it to `path`, and returns when the change is durable.
+///
+/// Both paths must be in the same directory. A failed write leaves the draft behind, and the next
+/// write overwrites it. Writers that can run at the same time must use different drafts.
+pub fn write_then_rename(
+    draft: &Path,
+    path: &Path,
+    bytes: &[u8],
+    mode: FileMode,
+) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    if mode == FileMode::OwnerOnly {
+        options.mode(0o600);
+    }
+    options.write(true).create(true).truncate(true);
+    let mut file = options.open(draft)?;
+    if mode == FileMode::Inherit
+        && let Ok(existing) = fs::metadata(path)
+    {
+        file.set_permissions(existing.permissions())?;
+    }
+    file.write_all(bytes)?;
+    file.sync_all()?;
+    fs::rename(draft, path)?;
+    sync_parent(path)
+}
+
+/// Creates or replaces the file at `path`, and returns when the change is durable.
+///
+/// An existing file keeps its permissions. If `path` is a symbolic link, the link is kept and its
+/// target is replaced.
+pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let path = &fs::canonicalize(path).unwrap_or_else(|_| path.into());
+    write_then_rename(&draft_path(path), path, bytes, FileMode::Inherit)
+}
+
+/// Like [`replace_file`], but fails with [`io::ErrorKind::AlreadyExists`] if `path` exists.
+pub fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    if fs::symlink_metadata(path).is_ok() {
+        return Err(io::ErrorKind::AlreadyExists.into());
+    }
+    replace_file(path, bytes)
+}
+
+/// Returns the path of the draft that [`replace_file`] uses to write `path`.
+pub fn draft_path(path: &Path) -> PathBuf {
+    path.with_added_extension("tmp")
+}
+
+/// Makes all creations, renames and removals in `dir` durable.
+pub fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
+
+/// Calls [`sync_dir`] on the directory that contains `path`.
+pub fn sync_parent(path: &Path) -> io::Result<()> {
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    sync_dir(dir.unwrap_or(Path::new(".")))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn a_failed_write_leaves_the_old_contents() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("member.toml");
+        create_file(&path, b"old").expect("it is new");
+        let again = create_file(&path, b"new").expect_err("it exists");
+        assert_eq!(again.kind(), io::ErrorKind::AlreadyExists);
+        fs::create_dir(draft_path(&path)).expect("the name is free");
+        replace_file(&path, b"new").expect_err("the temporary file cannot be created");
+        assert_eq!(fs::read(&path).expect("it is readable"), b"old");
+    }
+
+    #[test]
+    fn an_owner_only_file_does_not_inherit_wider_permissions() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let (path, draft) = (dir.path().join("key"), dir.path().join("key.new"));
+        create_file(&path, b"old").expect("it is new");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).expect("it is ours");
+        write_then_rename(&draft, &path, b"new", FileMode::OwnerOnly).expect("it is writable");
+        assert_eq!(fs::read(&path).expect("it is readable"), b"new");
+        let mode = fs::metadata(&path).expect("it exists").permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        assert!(!draft.exists());
+    }
+
+    #[test]
+    fn a_replaced_file_keeps_its_permissions_and_its_link() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let (path, link) = (dir.path().join("real"), dir.path().join("link"));
+        create_file(&path, b"old").expect("it is new");
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("it is ours");
+        symlink(&path, &link).expect("the name is free");
+        replace_file(&link, b"new").expect("it is writable");
+        assert_eq!(fs::read(&path).expect("it is readable"), b"new");
+        let mode = fs::metadata(&path).expect("it exists").permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+    }
+}
