@@ -3,8 +3,8 @@
 //!
 //! Most campaigns print one JSON report, and exit with status 1 if it lists violations, such as a
 //! lost transaction that a client was told is durable. The fault campaigns keep the directory of a
-//! failed run and print its path. `tests/system/chaos.rs` has short versions of them, and `tests/support`
-//! has the history check.
+//! failed run and print its path. `tests/system/chaos.rs` has short versions of them, and
+//! `tests/support` has the history check.
 //!
 //! ```text
 //! cargo build --release --bin consortium

@@ -5,8 +5,8 @@
 //! ledger, and the simulator must detect it. Production code marks the place with
 //! `mutants::is(...)`.
 //!
-//! Mutants exist only with the `plants` feature, which the simulator's tests enable. In any other build,
-//! `is` returns a constant `false` and the bugs are compiled out.
+//! Mutants exist only with the `plants` feature, which the simulator's tests enable. In any other
+//! build, `is` returns a constant `false` and the bugs are compiled out.
 
 /// Declares the [`Mutant`] enum from a list of variants and their command-line names.
 macro_rules! plants {

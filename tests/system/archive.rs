@@ -3,7 +3,7 @@
 //!
 //! Source: `docs/operate/archive.md`. In: folders, and stores of clouds on this machine.
 //! Out: what the program says. Holds: everything that was acknowledged is read from the successor.
-//! Elsewhere: the objects' bytes (`crate::node::archive`), successors from folders (`restore.rs`), the
+//! Elsewhere: the objects' bytes (`node::archive`), successors from folders (`restore.rs`), the
 //! stores (`support/stores.rs`).
 
 use std::fs;

@@ -2,7 +2,7 @@
 //!
 //! Source: `docs/use/forgetting.md`. In: words, requests. Out: what is read, and what files hold.
 //! Holds: erasure is judged by searching every file for the value and its salt.
-//! Elsewhere: one member's files and whom it asks (`crate::node::forgettable`).
+//! Elsewhere: one member's files and whom it asks (`node::forgettable`).
 
 use std::collections::BTreeSet;
 use std::fs;

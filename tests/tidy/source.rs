@@ -1,8 +1,7 @@
-//! Reads Rust files as tokens and paths: enough to check what they import, not a compiler.
+//! Reads a Rust file as tokens and paths, which is enough to check what it imports.
 //!
-//! Source: the Rust reference, paths and use declarations. In: a path and its text.
-//! Out: [`Source`]. Holds: comments, strings and characters give no token; lines stay where they
-//! are. Elsewhere: the rules (`tidy.rs`). Not seen: what a macro makes, `#[path]`, `include!`.
+//! Comments, strings and characters produce no tokens. Code that a macro generates, and files that
+//! are included with `#[path]` or `include!`, are not seen.
 
 /// One file: as written, and as tokens without comments and strings.
 pub(crate) struct Source {
@@ -25,14 +24,11 @@ pub(crate) struct Named {
     pub(crate) line: usize,
 }
 
-/// Stands for a path that names the crate as a stranger would.
-pub(crate) const CRATE_BY_NAME: &str = "consortium::";
-
 impl Source {
     pub(crate) fn new(path: &str, text: &str) -> Self {
         let tokens = tokens(&code_of(text));
         let name = path.rsplit('/').next().unwrap_or(path);
-        let whole = path.starts_with("tests/") || path.starts_with("benches/");
+        let whole = path.starts_with("tests/") || path.contains("/testing");
         let whole = whole || path.contains("/tests/") || name.ends_with("tests.rs");
         let tests = if whole {
             vec![(1, usize::MAX)]
@@ -53,10 +49,9 @@ impl Source {
             .any(|(first, last)| (*first..=*last).contains(&line))
     }
 
-    /// The module on a floor that this file is part of.
-    pub(crate) fn home(&self) -> Option<String> {
-        let below = self.path.starts_with("src/") && !is_root(&self.path);
-        below.then(|| module_of(&self.path).swap_remove(0))
+    /// Returns the directory in `src` that contains this file.
+    pub(crate) fn home(&self) -> Option<&str> {
+        Some(self.path.strip_prefix("src/")?.split_once('/')?.0)
     }
 
     /// Lines on which these tokens follow each other.
@@ -102,13 +97,6 @@ impl Source {
                     let mut here = module_of(&self.path);
                     here.extend(inline.iter().map(|(name, _)| name.clone()));
                     i = expand(&self.tokens, start, &mut found, &here);
-                }
-                "consortium" if at(i) == "::" && !continues(&self.tokens, start) => {
-                    let names = vec![CRATE_BY_NAME.to_owned()];
-                    found.push(Named {
-                        names,
-                        line: self.tokens[start].line,
-                    });
                 }
                 _ => {}
             }
@@ -298,16 +286,9 @@ fn tokens(code: &str) -> Vec<Token> {
     found
 }
 
-pub(crate) fn is_root(path: &str) -> bool {
-    ["src/lib.rs", "src/main.rs"].contains(&path)
-}
-
-/// The module that a file is: `src/fsm/normal/tests.rs` is `fsm::normal::tests`.
+/// Returns a file's module in its crate. For example, `src/fsm/normal/tests.rs` is `normal::tests`.
 pub(crate) fn module_of(path: &str) -> Vec<String> {
-    let inner = path.trim_start_matches("src/").trim_end_matches(".rs");
-    let mut names: Vec<_> = inner.split('/').map(str::to_owned).collect();
-    if is_root(path) || names.last().is_some_and(|name| name == "mod") {
-        names.pop();
-    }
-    names
+    let parts = path.trim_end_matches(".rs").split('/').skip(2);
+    let parts = parts.filter(|name| !["lib", "mod"].contains(name));
+    parts.map(str::to_owned).collect()
 }

@@ -1,58 +1,38 @@
-//! Every rule about the text of this repository that a compiler does not check.
+//! Checks the rules about this repository's text that the compiler and Clippy cannot check.
 //!
-//! Source: `ARCHITECTURE.md`, 'The picture'. In: every Rust file below `src`, `tests` and
-//! `examples`, as text. Out: `file:line: what` for each line that breaks a rule.
-//! Holds: comments and strings never trip a rule about code; each rule is shown to bite.
-//! Elsewhere: wildcard arms, lints by type (`clippy.toml`), licences and advisories (`deny.toml`).
+//! Each rule reads the Rust files as tokens, so comments and strings never break a rule about code,
+//! and reports `file:line: problem`. `examples.rs` shows that each rule finds what it should.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use source::{CRATE_BY_NAME, Source, is_root, module_of};
+use source::{Source, module_of};
 
-mod bites;
+mod examples;
 mod source;
 
-/// Which module stands on which floor.
-const FLOORS: [&[&str]; 5] = [
-    &["machine", "mutants", "crypto", "committee", "blocks"],
-    &["fsm", "consensus", "membership", "checkpoint", "bootstrap"],
-    &["consortium"],
-    &["storage", "net", "api", "application"],
-    &["node", "client", "tables", "postgres", "sim", "lab", "cli"],
+/// The crates that must be deterministic, because the simulator replays them from a seed. Cargo
+/// controls their dependencies, but not what they use from the standard library.
+const DETERMINISTIC: &[&str] = &[
+    "machine",
+    "crypto",
+    "committee",
+    "blocks",
+    "fsm",
+    "consensus",
+    "membership",
+    "checkpoint",
+    "bootstrap",
+    "consortium",
+    "host",
 ];
 
-/// The arrows allowed on one floor.
-const SAME_FLOOR: &[(&str, &str)] = &[
-    ("committee", "crypto"),
-    ("committee", "mutants"),
-    ("blocks", "crypto"),
-    ("blocks", "committee"),
-    ("bootstrap", "checkpoint"),
-    ("membership", "consensus"),
-    ("sim", "client"),
-    ("tables", "client"),
-    ("postgres", "client"),
-    ("postgres", "tables"),
-    ("cli", "postgres"),
-    ("cli", "tables"),
-    ("cli", "node"),
-    ("cli", "client"),
-    ("cli", "sim"),
-    ("cli", "lab"),
-];
-
-/// Shows every public name that changed under its old one, so all may name it, and it them.
-const RENAMED: &str = "renamed";
-
-/// The highest floor that is pure.
-const PURE: usize = 2;
 const COLUMNS_MAX: usize = 100;
-/// Never in floors 0 to 2, tests included: runtimes, clocks and entropy of their own.
+
+/// Clocks and system randomness, which deterministic crates may not use even in their tests.
 const IMPURE: &[&str] = &[
-    "tokio",
     "Instant",
     "SystemTime",
     "UNIX_EPOCH",
@@ -68,7 +48,7 @@ const IMPURE: &[&str] = &[
     "rand::make_rng",
 ];
 
-/// Never in floors 0 to 2, tests aside: the world outside, locks, order that is not fixed.
+/// I/O, locks and unordered maps, which deterministic crates may use only in their tests.
 const IMPURE_OUTSIDE_TESTS: &[&str] = &[
     "std::net",
     "std::fs",
@@ -82,23 +62,26 @@ const IMPURE_OUTSIDE_TESTS: &[&str] = &[
     "RandomState",
 ];
 
-/// Who may name one of them all the same: file, word, and why.
+/// The exceptions, each with its file, the name that it may use, and the reason.
 const IMPURE_ALLOWED: &[(&str, &str, &str)] = &[(
     "src/consortium/lookup.rs",
     "HashMap",
     "its hash is fixed and it offers no iteration",
 )];
 
-/// The one caller of bincode.
+/// The only file that a program writes. The rules do not apply to it.
+const GENERATED: &str = "tests/compatibility/public_api/f9668fb.rs";
+
+/// The only file that calls bincode.
 const CODEC: &str = "src/blocks/codec.rs";
 
-/// The one file that signs votes.
+/// The only file that signs votes.
 const VOTER: &str = "src/committee/voter.rs";
 
-/// Tests whose clock is virtual: tokio's, paused.
+/// Tests that may sleep, because they pause tokio's clock.
 const VIRTUAL_CLOCKS: &[&str] = &["src/client/tests.rs"];
 
-/// Who else signs, tests aside, and what. None of them names a ballot or a vote's tag.
+/// The other files that sign, and what they sign. None may name a ballot or the tag of a vote.
 const SIGNERS: &[(&str, &str)] = &[
     ("src/crypto/keys.rs", "the schemes themselves"),
     ("src/crypto/threshold/pairing.rs", "the scheme of shares"),
@@ -137,6 +120,30 @@ const SIGNERS: &[(&str, &str)] = &[
     ),
 ];
 
+/// The files that may mark a value as verified, because they have verified or signed it, or read it
+/// back from the member's own log.
+const VOUCHERS: &[&str] = &[
+    "src/blocks/proof.rs",
+    "src/blocks/transaction.rs",
+    "src/committee/ballot.rs",
+    "src/committee/certificate.rs",
+    "src/committee/voter.rs",
+    "src/consortium/blocks/apply.rs",
+    "src/consortium/blocks/spread.rs",
+    "src/consortium/catchup/adapter.rs",
+    "src/consortium/gate/finality.rs",
+    "src/consortium/message.rs",
+    "src/consortium/pool/admission.rs",
+    "src/consortium/pool/open_batch.rs",
+    "src/consortium/replica.rs",
+    "src/consortium/views/mod.rs",
+    "src/fsm/normal.rs",
+    "src/fsm/repair.rs",
+    "src/node/intake/verifier.rs",
+    "src/node/recovery/replay.rs",
+    "src/node/replica/single_member.rs",
+];
+
 /// Tags of votes, which only the voter signs.
 const VOTE_TAGS: &[&str] = &[
     "Propose",
@@ -151,22 +158,17 @@ const VOTE_TAGS: &[&str] = &[
 // The rules
 
 #[test]
-fn every_file_below_src_stands_on_a_floor() {
-    check(|s| on_a_floor(&s.path));
+fn the_modules_of_node_do_not_import_each_other_in_a_circle() {
+    fail(import_cycle("node", &sources()).into_iter());
 }
 
 #[test]
-fn imports_point_down() {
-    check(imports);
-}
-
-#[test]
-fn floors_0_to_2_touch_no_clock_runtime_disk_socket_lock_or_entropy() {
+fn deterministic_crates_use_no_clock_disk_socket_lock_or_system_randomness() {
     check(purity);
 }
 
 #[test]
-fn every_file_opens_with_a_module_head() {
+fn every_file_opens_with_a_module_comment() {
     check(head);
 }
 
@@ -206,6 +208,11 @@ fn the_simulated_scheme_stays_in_the_simulator() {
 }
 
 #[test]
+fn only_the_listed_files_mark_values_as_verified() {
+    check(vouching);
+}
+
+#[test]
 fn every_folder_that_the_architecture_names_exists() {
     let text = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("it is there");
     let missing = folders_named(&text).into_iter().filter(|(_, folder)| {
@@ -223,48 +230,36 @@ fn nothing_names_a_workplace_or_a_registry_host() {
     fail(found);
 }
 
-fn on_a_floor(path: &str) -> Vec<String> {
-    let known = !path.starts_with("src/")
-        || is_root(path)
-        || module_of(path)
-            .first()
-            .is_some_and(|m| m == RENAMED || floor(m).is_some());
-    complain(
-        !known,
-        path,
-        1,
-        "stands on no floor: name its folder in FLOORS of tests/tidy",
-    )
-}
-
-fn imports(s: &Source) -> Vec<String> {
-    let Some(home) = s.home() else {
-        return Vec::new();
-    };
-    let mut found = Vec::new();
-    for path in s.crate_paths() {
-        let what = match path.names.first().map(String::as_str) {
-            Some(CRATE_BY_NAME) => "names the crate from inside; write `crate::`".into(),
-            Some(top) if top == RENAMED || floor(top).is_some() => {
-                if may_import(&home, top) {
-                    continue;
-                } else {
-                    format!("{home} may not import {top}: imports point down")
-                }
-            }
-            top => format!(
-                "imports `{}` of the crate root; name its module",
-                top.unwrap_or("")
-            ),
+/// Returns the imports that lie on or between cycles among the top-level modules of a crate.
+fn import_cycle(home: &str, sources: &[Source]) -> Vec<String> {
+    let mut imports = BTreeMap::new();
+    for s in sources.iter().filter(|s| s.home() == Some(home)) {
+        let Some(from) = module_of(&s.path).into_iter().next() else {
+            continue;
         };
-        found.push(format!("{}:{}: {what}", s.path, path.line));
+        for path in s.crate_paths() {
+            let to = path.names.first().filter(|to| **to != from);
+            if let Some(to) = to.filter(|_| !s.is_test(path.line)) {
+                let place = format!("{}:{}", s.path, path.line);
+                imports.entry((from.clone(), to.clone())).or_insert(place);
+            }
+        }
     }
-    found
+    // An import of a module that imports nothing, or by one that nothing imports, is on no cycle.
+    loop {
+        let (importers, imported): (BTreeSet<_>, BTreeSet<_>) = imports.keys().cloned().unzip();
+        let before = imports.len();
+        imports.retain(|(from, to), _| importers.contains(to) && imported.contains(from));
+        if imports.len() == before {
+            break;
+        }
+    }
+    let line = |((from, to), place)| format!("{place}: {from} imports {to}, which is on a cycle");
+    imports.into_iter().map(line).collect()
 }
 
 fn purity(s: &Source) -> Vec<String> {
-    let floor = s.home().and_then(|home| floor(&home));
-    if floor.is_none_or(|floor| floor > PURE) {
+    if !s.home().is_some_and(|home| DETERMINISTIC.contains(&home)) {
         return Vec::new();
     }
     let mut found = BTreeSet::new();
@@ -287,7 +282,7 @@ fn purity(s: &Source) -> Vec<String> {
         IMPURE_ALLOWED.iter().any(allowed)
     };
     found.retain(|(_, word)| !is_allowed(word));
-    let line = |(line, word)| format!("{}:{line}: `{word}` in a pure floor", s.path);
+    let line = |(line, word)| format!("{}:{line}: `{word}` in a deterministic crate", s.path);
     found.into_iter().map(line).collect()
 }
 
@@ -296,7 +291,7 @@ fn head(s: &Source) -> Vec<String> {
         !s.text.starts_with("//! "),
         &s.path,
         1,
-        "no module head (`//! ...`) on line 1",
+        "no module comment (`//! ...`) on line 1",
     )
 }
 
@@ -318,7 +313,7 @@ fn leftovers(s: &Source) -> Vec<String> {
 
 fn unwraps(s: &Source) -> Vec<String> {
     let lines = s.sequences_outside_tests(&[".", "unwrap", "(", ")"]);
-    at(s, lines, "unwrap(); say the invariant with expect")
+    at(s, lines, "unwrap(); state the invariant with expect")
 }
 
 fn columns(s: &Source) -> Vec<String> {
@@ -377,16 +372,23 @@ fn signing(s: &Source) -> Vec<String> {
 }
 
 fn simulated(s: &Source) -> Vec<String> {
-    let homes = ["src/crypto/", "src/sim/", "src/lab/"];
-    if homes.iter().any(|home| s.path.starts_with(home)) {
+    if matches!(s.home(), Some("crypto" | "sim" | "lab")) {
         return Vec::new();
     }
-    let name = |of: &str| s.sequences_outside_tests(&[of, "::", "simulated"]);
-    let named = ["SecretKey", "Verifier"]
-        .into_iter()
-        .flat_map(name)
-        .collect();
-    at(s, named, "the simulated scheme outside the simulator")
+    let uses = ["simulated_key", "simulated_verifier"].map(|f| s.sequences_outside_tests(&[f]));
+    at(
+        s,
+        uses.concat(),
+        "the simulated scheme outside the simulator",
+    )
+}
+
+fn vouching(s: &Source) -> Vec<String> {
+    if matches!(s.home(), Some("crypto" | "sim")) || VOUCHERS.contains(&s.path.as_str()) {
+        return Vec::new();
+    }
+    let what = "creates a Verified value, and is not in VOUCHERS of tests/tidy";
+    at(s, s.sequences_outside_tests(&["vouch"]), what)
 }
 
 /// Folders in back-quotes, with their lines: `` `src/fsm/` ``, `` `fsm/` ``.
@@ -443,41 +445,24 @@ fn foreign(path: &str, text: &str) -> Vec<String> {
 }
 
 // ---------------------------------------------------------------------------------------------
-// Floors
-
-fn floor(module: &str) -> Option<usize> {
-    FLOORS.iter().position(|modules| modules.contains(&module))
-}
-
-fn may_import(from: &str, to: &str) -> bool {
-    if from == RENAMED || to == RENAMED {
-        return true;
-    }
-    let (Some(above), Some(below)) = (floor(from), floor(to)) else {
-        return false;
-    };
-    // Adapters see the vocabulary only; the processes join them with the protocols.
-    let reach = if above == 3 {
-        below == 0
-    } else {
-        below < above
-    };
-    reach || from == to || SAME_FLOOR.contains(&(from, to))
-}
-
-// ---------------------------------------------------------------------------------------------
 // Files
 
 fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    let package = Path::new(env!("CARGO_MANIFEST_DIR"));
+    package
+        .ancestors()
+        .nth(2)
+        .expect("this package is in tests/tidy")
 }
 
 fn sources() -> Vec<Source> {
     let mut files = Vec::new();
-    for folder in ["src", "tests", "examples", "benches"] {
+    for folder in ["src", "tests", "examples"] {
         walk(&root().join(folder), &mut files);
     }
-    let rust = files.into_iter().filter(|path| path.ends_with(".rs"));
+    let rust = files
+        .into_iter()
+        .filter(|path| path.ends_with(".rs") && path != GENERATED);
     let read = |path: String| {
         let text = fs::read_to_string(root().join(&path)).expect("Rust files are readable text");
         Source::new(&path, &text)
@@ -485,7 +470,7 @@ fn sources() -> Vec<Source> {
     rust.map(read).collect()
 }
 
-/// What git holds; without git, every file but what is built.
+/// Returns the files that Git tracks or, without Git, every file outside the build directories.
 fn repository_files() -> Vec<String> {
     let git = Command::new("git")
         .arg("ls-files")

@@ -1,10 +1,7 @@
 //! Shows that each rule finds what it is for, and nothing else.
-//!
-//! Elsewhere: the repository itself (`tidy.rs`).
 
 use super::*;
 
-/// A planted text: which file it is said to be, and what it says.
 fn source(path: &str, text: &str) -> Source {
     Source::new(path, text)
 }
@@ -18,7 +15,7 @@ fn paths(path: &str, text: &str) -> Vec<String> {
         .collect()
 }
 
-fn bites(rule: impl Fn(&Source) -> Vec<String>, path: &str, text: &str) -> bool {
+fn breaks(rule: impl Fn(&Source) -> Vec<String>, path: &str, text: &str) -> bool {
     !rule(&source(path, text)).is_empty()
 }
 
@@ -26,7 +23,7 @@ fn bites(rule: impl Fn(&Source) -> Vec<String>, path: &str, text: &str) -> bool 
 fn a_use_tree_is_read_whole() {
     let text =
         "use crate::{\n    blocks::{Header, codec::{self, read}},\n    crypto::*, fsm as f,\n};";
-    let found = paths("src/node/mod.rs", text);
+    let found = paths("src/node/lib.rs", text);
     let expected = [
         "blocks::Header",
         "blocks::codec",
@@ -40,7 +37,7 @@ fn a_use_tree_is_read_whole() {
 #[test]
 fn a_tree_that_starts_before_the_crate_is_read() {
     let text = "use {std::fmt, crate::{crypto::Digest, blocks}, super::driver};";
-    let found = paths("src/node/mod.rs", text);
+    let found = paths("src/node/lib.rs", text);
     assert_eq!(found, ["crypto::Digest", "blocks", "driver"]);
 }
 
@@ -49,7 +46,7 @@ fn a_path_in_an_expression_is_read() {
     let text =
         "fn f() -> crate::crypto::Digest { let x = crate::net::<u8>(); g(crate::api::A { x }) }";
     assert_eq!(
-        paths("src/node/mod.rs", text),
+        paths("src/node/lib.rs", text),
         ["crypto::Digest", "net", "api::A"]
     );
 }
@@ -57,7 +54,7 @@ fn a_path_in_an_expression_is_read() {
 #[test]
 fn each_line_of_a_tree_is_named() {
     let found = source(
-        "src/node/mod.rs",
+        "src/node/lib.rs",
         "use crate::{\n    crypto::Digest,\n    blocks,\n};",
     );
     let lines: Vec<_> = found
@@ -71,27 +68,18 @@ fn each_line_of_a_tree_is_named() {
 #[test]
 fn super_is_counted_from_the_module_of_the_file() {
     for (path, text, expected) in [
+        ("src/fsm/normal/tests.rs", "use super::super::Fsm;", "Fsm"),
         (
-            "src/fsm/normal/tests.rs",
-            "use super::super::Fsm;",
-            "fsm::Fsm",
+            "src/fsm/normal/mod.rs",
+            "use super::view::Step;",
+            "view::Step",
         ),
-        ("src/fsm/mod.rs", "use super::net::Link;", "net::Link"),
+        ("src/fsm/view.rs", "use self::super::normal;", "normal"),
+        ("src/fsm/view.rs", "mod tests { use super::*; }", "view::*"),
         (
             "src/fsm/view.rs",
-            "use super::super::net::Link;",
-            "net::Link",
-        ),
-        ("src/fsm/view.rs", "use self::super::normal;", "fsm::normal"),
-        (
-            "src/machine.rs",
-            "mod tests { use super::*; }",
-            "machine::*",
-        ),
-        (
-            "src/machine.rs",
-            "mod a { fn f() {} } use super::net;",
-            "net",
+            "mod a { fn f() {} } use super::sync;",
+            "sync",
         ),
     ] {
         assert_eq!(paths(path, text), [expected], "{path}: {text}");
@@ -111,9 +99,9 @@ fn comments_strings_and_visibility_name_nothing() {
         "pub(crate) fn f<'a>(x: &'a str) {}",
         "pub(super) struct A;",
     ] {
-        assert_eq!(paths("src/fsm/mod.rs", text), [""; 0], "{text}");
-        let foreign = text.replace("crate::", "tokio::");
-        assert!(!bites(purity, "src/fsm/mod.rs", &foreign), "{foreign}");
+        assert_eq!(paths("src/fsm/lib.rs", text), [""; 0], "{text}");
+        let foreign = text.replace("crate::", "std::fs::");
+        assert!(!breaks(purity, "src/fsm/lib.rs", &foreign), "{foreign}");
     }
 }
 
@@ -126,67 +114,33 @@ fn code_behind_a_string_is_still_read() {
         "use r#crate; fn r#fn() {} use crate::net;",
     ] {
         assert!(
-            paths("src/fsm/mod.rs", text).contains(&"net".to_owned()),
+            paths("src/fsm/lib.rs", text).contains(&"net".to_owned()),
             "{text}"
         );
     }
 }
 
 #[test]
-fn arrows_up_and_sideways_are_refused() {
-    for (path, text) in [
-        ("src/crypto/mod.rs", "use crate::committee::View;"),
-        ("src/machine.rs", "use crate::crypto::Digest;"),
-        ("src/fsm/mod.rs", "use crate::{crypto::Digest, consensus};"),
-        ("src/fsm/mod.rs", "use super::consortium::Replica;"),
-        ("src/storage/mod.rs", "use crate::fsm;"),
-        ("src/storage/mod.rs", "use crate::net;"),
-        ("src/client/mod.rs", "use crate::node;"),
-        ("src/fsm/mod.rs", "use consortium::net;"),
-        ("src/fsm/mod.rs", "use ::consortium::net;"),
-        ("src/fsm/mod.rs", "use crate::Digest;"),
-        ("src/fsm/mod.rs", "use crate::*;"),
-        ("src/fsm/mod.rs", "use crate as all;"),
-        ("src/fsm/mod.rs", "use super::*;"),
-        ("src/fsm/tests.rs", "use crate::sim;"),
-    ] {
-        assert!(bites(imports, path, text), "{path}: {text}");
-    }
+fn only_the_imports_of_a_cycle_are_reported() {
+    let mut sources = vec![
+        source("src/node/start.rs", "use crate::{http, store};"),
+        source("src/node/http/reads.rs", "use super::super::store::Index;"),
+        source("src/node/store/mod.rs", "use crate::error::Error;"),
+        source("src/node/store/tests.rs", "use crate::start;"),
+        source("src/sim/store.rs", "use crate::start;"),
+    ];
+    assert_eq!(import_cycle("node", &sources), [""; 0]);
+    sources.push(source("src/node/store/index.rs", "use crate::http::Page;"));
+    let expected = [
+        "src/node/http/reads.rs:1: http imports store, which is on a cycle",
+        "src/node/store/index.rs:1: store imports http, which is on a cycle",
+    ];
+    assert_eq!(import_cycle("node", &sources), expected);
 }
 
 #[test]
-fn arrows_down_and_the_named_ones_are_allowed() {
-    for (path, text) in [
-        (
-            "src/crypto/keys.rs",
-            "use super::Digest; use crate::crypto::Tag;",
-        ),
-        (
-            "src/blocks/mod.rs",
-            "use crate::{crypto::Digest, committee::View};",
-        ),
-        ("src/fsm/mod.rs", "use crate::machine::Time; use std::fmt;"),
-        ("src/storage/mod.rs", "use crate::blocks::Header;"),
-        (
-            "src/sim/mod.rs",
-            "use crate::{client, consortium::Replica, storage};",
-        ),
-        ("src/cli/mod.rs", "use crate::{node, client, sim, crypto};"),
-        (
-            "src/lib.rs",
-            "pub use consortium::Replica; pub use crate::net::Link;",
-        ),
-        ("src/main.rs", "fn main() { consortium::cli::run() }"),
-        ("tests/cluster.rs", "use consortium::net;"),
-    ] {
-        assert!(!bites(imports, path, text), "{path}: {text}");
-    }
-}
-
-#[test]
-fn the_world_outside_is_refused_in_pure_floors_alone() {
+fn clocks_and_io_are_rejected_only_in_deterministic_crates() {
     for text in [
-        "use tokio::time;",
         "use std::{fmt, time::{Duration, Instant}};",
         "fn f() { std::time::SystemTime::now(); }",
         "use std::fs;",
@@ -197,78 +151,74 @@ fn the_world_outside_is_refused_in_pure_floors_alone() {
         "fn f() { rand::rng() }",
         "use rand::rngs::OsRng;",
     ] {
-        assert!(bites(purity, "src/fsm/mod.rs", text), "{text}");
-        assert!(!bites(purity, "src/node/mod.rs", text), "{text}");
+        assert!(breaks(purity, "src/fsm/lib.rs", text), "{text}");
+        assert!(!breaks(purity, "src/node/lib.rs", text), "{text}");
     }
     let fine = "use std::time::Duration; use std::collections::BTreeMap; fn fs(net: u8) {}";
-    assert!(!bites(purity, "src/fsm/mod.rs", fine));
+    assert!(!breaks(purity, "src/fsm/lib.rs", fine));
 }
 
 #[test]
-fn tests_of_pure_floors_may_read_files_but_no_clock() {
+fn tests_of_deterministic_crates_may_read_files_but_no_clock() {
     let path = "src/fsm/tests.rs";
-    assert!(!bites(
+    assert!(!breaks(
         purity,
         path,
         "use std::collections::HashSet; use std::fs;"
     ));
-    assert!(bites(purity, path, "use std::time::Instant;"));
-    assert!(bites(purity, path, "#[tokio::test] fn f() {}"));
+    assert!(breaks(purity, path, "use std::time::Instant;"));
     let inline = "use a::B;\n#[cfg(test)]\nmod tests {\n use std::fs;\n}\n";
-    assert!(!bites(purity, "src/fsm/mod.rs", inline));
-    assert!(bites(
+    assert!(!breaks(purity, "src/fsm/lib.rs", inline));
+    assert!(breaks(
         purity,
-        "src/fsm/mod.rs",
+        "src/fsm/lib.rs",
         &format!("{inline}use std::fs;")
     ));
 }
 
 #[test]
-fn small_rules_bite() {
+fn the_small_rules_find_their_faults() {
     let mark = concat!("// TO", "DO: later");
     let long_line = format!("//! {}", "x".repeat(97));
-    let own = "src/node/mod.rs";
-    assert!(bites(head, own, "fn f() {}"));
-    assert!(bites(leftovers, own, mark));
-    assert!(bites(leftovers, own, "fn f() { dbg!(1) }"));
-    assert!(bites(leftovers, own, "fn f() { todo!() }"));
-    assert!(bites(columns, own, &long_line));
-    assert!(!bites(columns, own, &long_line[1..]));
-    assert!(bites(unwraps, own, "fn f() { x\n.unwrap() }"));
-    assert!(!bites(
+    let own = "src/node/lib.rs";
+    assert!(breaks(head, own, "fn f() {}"));
+    assert!(breaks(leftovers, own, mark));
+    assert!(breaks(leftovers, own, "fn f() { dbg!(1) }"));
+    assert!(breaks(leftovers, own, "fn f() { todo!() }"));
+    assert!(breaks(columns, own, &long_line));
+    assert!(!breaks(columns, own, &long_line[1..]));
+    assert!(breaks(unwraps, own, "fn f() { x\n.unwrap() }"));
+    assert!(!breaks(
         unwraps,
         own,
         "fn f() { x.unwrap_or(1) } // .unwrap()"
     ));
-    assert!(!bites(
+    assert!(!breaks(
         unwraps,
         "src/node/tests.rs",
         "fn f() { x.unwrap() }"
     ));
-    assert!(!on_a_floor("src/telemetry/mod.rs").is_empty());
-    assert!(!on_a_floor("src/telemetry.rs").is_empty());
-    assert!(on_a_floor("src/machine.rs").is_empty());
 }
 
 #[test]
 fn sleeping_tests_are_found() {
-    assert!(bites(
+    assert!(breaks(
         sleeps,
         "tests/cluster.rs",
         "fn f() { std::thread::sleep(d); }"
     ));
-    assert!(bites(
+    assert!(breaks(
         sleeps,
         "src/node/tests.rs",
         "use tokio::time::{sleep};"
     ));
-    assert!(bites(
+    assert!(breaks(
         sleeps,
-        "src/node/mod.rs",
+        "src/node/lib.rs",
         "#[cfg(test)] mod t { fn f() { sleep(d) } }"
     ));
-    assert!(!bites(sleeps, "src/node/mod.rs", "fn f() { sleep(d) }"));
-    assert!(!bites(
+    assert!(!breaks(sleeps, "src/node/lib.rs", "fn f() { sleep(d) }"));
+    assert!(!breaks(
         sleeps,
         "src/sim/tests.rs",
         "fn f() { world.sleep(d) }"
@@ -279,25 +229,31 @@ fn sleeping_tests_are_found() {
 fn bincode_signing_and_the_simulated_scheme_keep_to_their_files() {
     let sign = "fn f() { key.sign(&bytes) }";
     let vote = "fn f() { key.sign(&SignBytes::new(Tag::Write, c)) }";
-    let fake = "fn f() { Verifier::simulated(w) }";
+    let fake = "fn f() { simulated_verifier(w) }";
     let encode = "fn f() { bincode::encode(x) }";
-    assert!(bites(bincode, "src/net/frame.rs", encode));
-    assert!(!bites(bincode, CODEC, encode));
-    assert!(bites(signing, "src/fsm/normal/mod.rs", sign));
-    assert!(bites(
+    assert!(breaks(bincode, "src/net/frame.rs", encode));
+    assert!(!breaks(bincode, CODEC, encode));
+    assert!(breaks(signing, "src/fsm/normal/mod.rs", sign));
+    assert!(breaks(
         signing,
-        "src/node/mod.rs",
+        "src/node/lib.rs",
         "fn f() { map(SecretKey::sign) }"
     ));
-    assert!(!bites(signing, "src/fsm/tests.rs", sign));
-    assert!(!bites(signing, VOTER, vote));
-    assert!(!bites(signing, SIGNERS[0].0, sign));
-    assert!(bites(signing, SIGNERS[0].0, vote));
+    assert!(!breaks(signing, "src/fsm/tests.rs", sign));
+    assert!(!breaks(signing, VOTER, vote));
+    assert!(!breaks(signing, SIGNERS[0].0, sign));
+    assert!(breaks(signing, SIGNERS[0].0, vote));
     let ballot = "fn f(b: Ballot) { key.sign(&b.statement()) }";
-    assert!(bites(signing, SIGNERS[0].0, ballot));
-    assert!(bites(simulated, "src/node/mod.rs", fake));
-    assert!(!bites(simulated, "src/sim/world.rs", fake));
-    assert!(!bites(simulated, "src/fsm/tests.rs", fake));
+    assert!(breaks(signing, SIGNERS[0].0, ballot));
+    assert!(breaks(
+        vouching,
+        "src/net/link.rs",
+        "fn f() { vouch(vote) }"
+    ));
+    assert!(!breaks(vouching, VOTER, "fn f() { vouch(vote) }"));
+    assert!(breaks(simulated, "src/node/lib.rs", fake));
+    assert!(!breaks(simulated, "src/sim/world.rs", fake));
+    assert!(!breaks(simulated, "src/fsm/tests.rs", fake));
 }
 
 #[test]
