@@ -1,5 +1,7 @@
 //! Checks that the programs and the stored data of earlier releases keep working.
 
+#[cfg(feature = "hbbft")]
+mod public_api;
 mod renamed;
 mod stores;
 #[expect(dead_code, reason = "the system tests use the rest")]
