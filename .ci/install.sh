@@ -1,4 +1,4 @@
-# Functions that ./quickstart and ./test use to install missing tools. Source this file.
+# Functions that install missing tools. Source this file in the repository's root.
 
 need() { command -v "$1" >/dev/null 2>&1; }
 
@@ -23,4 +23,22 @@ install_toolchain() {
         . "$HOME/.cargo/env"
     fi
     cargo --version
+}
+
+# Test servers and linters are installed here, so that they do not affect the rest of the machine.
+servers=$PWD/target/servers
+
+# Creates the virtual environment $1 with the listed packages, unless it has the program $2.
+python_with() {
+    [ -x "$servers/$1/bin/$2" ] && return
+    python3 -c 'import ensurepip' 2>/dev/null || as_root apt-get install -y python3-venv
+    python3 -m venv "$servers/$1"
+    "$servers/$1/bin/pip" install --quiet --disable-pip-version-check "${@:3}"
+}
+
+# Installs the dependencies of the Python client, its linter and its type checker.
+install_python_tools() {
+    install python3 python3
+    python_with python mypy blake3==1.0.12 cryptography==51.0.1 ruff==0.17.8 mypy==2.5.0 \
+        build==1.6.1 'setuptools>=77'
 }
