@@ -4,6 +4,7 @@
 use consortium_blocks::Chance;
 use consortium_committee::MemberId;
 use consortium_crypto::{Digest, Domain, PublicKey, Verifier};
+use consortium_util::{choice_name, choice_parameters};
 
 use super::{
     Engine, EnginePlugin, EngineRegistryError, EngineSetup, Finality, MakeError, Mark, Participant,
@@ -28,24 +29,14 @@ impl<'a> EngineChoice<'a> {
     /// was left out of this build, and [`ChoiceError::Parameter`] if a parameter is malformed or
     /// repeated.
     pub fn parse(text: &'a str) -> Result<Self, ChoiceError> {
-        let mut parts = text.splitn(2, ':');
-        let name = parts.next().unwrap_or_default();
+        let name = choice_name(text);
         let (engine, feature) = ("honeybadger", "hbbft");
         if name == engine && !cfg!(feature = "hbbft") {
             return Err(ChoiceError::Feature { engine, feature });
         }
-        let mut choice = Self {
-            plugin: engines()?.get(name)?,
-            parameters: Vec::new(),
-        };
-        for pair in parts.flat_map(|list| list.split(',')) {
-            let is_new = |name: &str| choice.parameters.iter().all(|(other, _)| *other != name);
-            match pair.split_once('=') {
-                Some((name, value)) if is_new(name) => choice.parameters.push((name, value)),
-                _ => return Err(choice.refusal("write each parameter once, as NAME=VALUE".into())),
-            }
-        }
-        Ok(choice)
+        let plugin = engines()?.get(name)?;
+        let parameters = choice_parameters(text).map_err(|reason| invalid(plugin, reason))?;
+        Ok(Self { plugin, parameters })
     }
 
     /// Creates and configures the engine without starting it.
@@ -57,7 +48,7 @@ impl<'a> EngineChoice<'a> {
     pub fn make(&self, setup: EngineSetup) -> Result<Box<dyn Engine>, ChoiceError> {
         let mut engine = (self.plugin.make)(setup)?;
         let configured = engine.configure(&self.parameters);
-        configured.map_err(|reason| self.refusal(reason))?;
+        configured.map_err(|reason| invalid(self.plugin, reason))?;
         Ok(engine)
     }
 
@@ -104,11 +95,11 @@ impl<'a> EngineChoice<'a> {
             made => Ok(made?.finality()),
         }
     }
+}
 
-    fn refusal(&self, reason: String) -> ChoiceError {
-        let engine = self.plugin.name;
-        ChoiceError::Parameter { engine, reason }
-    }
+fn invalid(plugin: &EnginePlugin, reason: String) -> ChoiceError {
+    let engine = plugin.name;
+    ChoiceError::Parameter { engine, reason }
 }
 
 impl Finality {

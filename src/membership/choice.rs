@@ -4,6 +4,7 @@
 //! A parameter is rejected if it is repeated, unknown to the overlay, or out of range.
 
 use consortium_crypto::{Digest, SecretKey, Verifier};
+use consortium_util::{choice_name, choice_parameters};
 
 use super::{Overlay, OverlayPlugin, OverlayRegistryError, OverlaySetup, overlays};
 
@@ -24,19 +25,9 @@ impl<'a> OverlayChoice<'a> {
     /// Returns [`OverlayChoiceError::Registry`] if the overlay is unknown, and
     /// [`OverlayChoiceError::Parameter`] if a parameter is malformed or repeated.
     pub fn parse(text: &'a str) -> Result<Self, OverlayChoiceError> {
-        let mut parts = text.splitn(2, ':');
-        let mut choice = Self {
-            plugin: overlays()?.get(parts.next().unwrap_or_default())?,
-            parameters: Vec::new(),
-        };
-        for pair in parts.flat_map(|list| list.split(',')) {
-            let is_new = |name: &str| choice.parameters.iter().all(|(other, _)| *other != name);
-            match pair.split_once('=') {
-                Some((name, value)) if is_new(name) => choice.parameters.push((name, value)),
-                _ => return Err(choice.refusal("write each parameter once, as NAME=VALUE".into())),
-            }
-        }
-        Ok(choice)
+        let plugin = overlays()?.get(choice_name(text))?;
+        let parameters = choice_parameters(text).map_err(|reason| invalid(plugin, reason))?;
+        Ok(Self { plugin, parameters })
     }
 
     /// Creates the overlay and sets its parameters. It has not yet received any input or notice.
@@ -50,17 +41,18 @@ impl<'a> OverlayChoice<'a> {
         for (name, value) in &self.parameters {
             let Some(parameter) = known.iter().find(|parameter| parameter.name == *name) else {
                 let names: Vec<_> = known.iter().map(|parameter| parameter.name).collect();
-                return Err(self.refusal(if names.is_empty() {
+                let reason = if names.is_empty() {
                     format!("it has no parameters, so remove {name:?}")
                 } else {
                     format!("unknown parameter {name:?}; known: {}", names.join(", "))
-                }));
+                };
+                return Err(invalid(self.plugin, reason));
             };
             let range = &parameter.range;
             let Some(number) = value.parse().ok().filter(|number| range.contains(number)) else {
                 let (least, most) = (range.start(), range.end());
                 let reason = format!("{name} must be from {least} to {most}, not {value:?}");
-                return Err(self.refusal(reason));
+                return Err(invalid(self.plugin, reason));
             };
             overlay.set(name, number);
         }
@@ -82,11 +74,11 @@ impl<'a> OverlayChoice<'a> {
             first_counter: 0,
         })
     }
+}
 
-    fn refusal(&self, reason: String) -> OverlayChoiceError {
-        let overlay = self.plugin.name;
-        OverlayChoiceError::Parameter { overlay, reason }
-    }
+fn invalid(plugin: &OverlayPlugin, reason: String) -> OverlayChoiceError {
+    let overlay = plugin.name;
+    OverlayChoiceError::Parameter { overlay, reason }
 }
 
 /// An invalid `overlay` setting.
