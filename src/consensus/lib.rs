@@ -27,6 +27,7 @@
 
 mod certified;
 mod choice;
+#[cfg(any(test, feature = "lab"))]
 pub mod conformance;
 #[cfg(feature = "hbbft")]
 pub mod honeybadger;

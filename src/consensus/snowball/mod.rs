@@ -11,6 +11,7 @@
 mod ball;
 mod bound;
 mod census;
+#[cfg(any(test, feature = "lab"))]
 mod experiment;
 mod sampling;
 
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use self::ball::Parameters;
 use self::census::Census;
+#[cfg(any(test, feature = "lab"))]
 pub use self::experiment::{Experiment, Outcome, experiment};
 use self::sampling::Sampling;
 use super::voting::{ItemId, Out, Voting};
