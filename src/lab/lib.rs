@@ -9,6 +9,8 @@ pub mod basalt;
 pub mod brahms;
 mod chart;
 mod figure;
+#[cfg(test)]
+mod full_gossip_tests;
 mod group;
 pub mod hyparview;
 pub mod plumtree;

@@ -9,11 +9,12 @@
 //! - A timer that is armed again fires only once.
 //! - Timers that were armed before a crash never fire after a restart.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_machine::simulation::{Due, Timeline};
 use consortium_machine::{Span, Time};
 use consortium_membership::directory::{Directory, Place};
 use consortium_membership::{DATAGRAM_BYTES_MAX, Overlay, OverlayInput, OverlayOutput};
@@ -23,11 +24,11 @@ use rand::{RngExt as _, SeedableRng as _};
 use super::Group;
 
 /// The network's delay and loss.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Links {
     /// The minimum and maximum message delay. Each datagram gets its own random delay. All messages
     /// on one link get the same delay, so that they arrive in order.
-    pub(crate) delay: (Span, Span),
+    pub(crate) delay_us: RangeInclusive<u64>,
     /// The fraction of datagrams that are lost.
     pub(crate) datagram_loss: f64,
     /// The fraction of other messages that are lost.
@@ -39,7 +40,7 @@ pub(crate) struct Links {
 impl Links {
     /// A local network without loss.
     pub(crate) const LOCAL: Self = Self {
-        delay: (Span(400), Span(600)),
+        delay_us: 400..=600,
         datagram_loss: 0.0,
         link_loss: 0.0,
         is_cut: |_, _| false,
@@ -65,11 +66,10 @@ pub(crate) struct World<O> {
     pub(crate) links: Links,
     directory: Arc<Directory>,
     members: Vec<Member<O>>,
-    now: Time,
-    agenda: Agenda,
+    timeline: Timeline<u64, Message>,
     /// For each stalled member, the time until which its incoming and outgoing messages are
     /// delayed.
-    held: BTreeMap<usize, Time>,
+    stalled: BTreeMap<usize, Time>,
     outputs: Vec<OverlayOutput>,
     seed: u64,
     rng: Xoshiro256PlusPlus,
@@ -78,33 +78,12 @@ pub(crate) struct World<O> {
 struct Member<O> {
     machine: O,
     is_up: bool,
-    timers: Timers,
 }
 
-/// For each timer, the serial number of its pending event, or 0 if it is not running.
-#[derive(Default)]
-struct Timers {
-    /// Low timer ids are stored inline, because large simulations are dominated by cache misses.
-    low: [u64; 4],
-    high: BTreeMap<u64, u64>,
-}
-
-impl Timers {
-    fn serial(&self, timer: u64) -> u64 {
-        let low = usize::try_from(timer).ok().and_then(|i| self.low.get(i));
-        *low.or_else(|| self.high.get(&timer)).unwrap_or(&0)
-    }
-
-    fn set(&mut self, timer: u64, serial: u64) {
-        match usize::try_from(timer)
-            .ok()
-            .and_then(|i| self.low.get_mut(i))
-        {
-            Some(low) => *low = serial,
-            None if serial == 0 => _ = self.high.remove(&timer),
-            None => _ = self.high.insert(timer, serial),
-        }
-    }
+/// A message in transit.
+struct Message {
+    from: Place,
+    bytes: Bytes,
 }
 
 impl<O: Overlay> World<O> {
@@ -114,15 +93,13 @@ impl<O: Overlay> World<O> {
         let member = |i| Member {
             machine: make(i),
             is_up: true,
-            timers: Timers::default(),
         };
         Self {
             links,
             members: (0..directory.len()).map(member).collect(),
+            timeline: Timeline::new(directory.len()),
             directory,
-            now: Time(0),
-            agenda: Agenda::default(),
-            held: BTreeMap::new(),
+            stalled: BTreeMap::new(),
             outputs: Vec::new(),
             seed,
             rng: Xoshiro256PlusPlus::seed_from_u64(seed),
@@ -131,7 +108,7 @@ impl<O: Overlay> World<O> {
 
     /// Returns the simulated time.
     pub(crate) fn now(&self) -> Time {
-        self.now
+        self.timeline.now()
     }
 
     /// Returns a member's overlay.
@@ -152,7 +129,11 @@ impl<O: Overlay> World<O> {
     ) -> &[OverlayOutput] {
         let mut outputs = std::mem::take(&mut self.outputs);
         outputs.clear();
-        act(&mut self.members[member].machine, self.now, &mut outputs);
+        act(
+            &mut self.members[member].machine,
+            self.timeline.now(),
+            &mut outputs,
+        );
         for output in &outputs {
             self.carry_out(member, output);
         }
@@ -168,65 +149,54 @@ impl<O: Overlay> World<O> {
     /// Crashes a member. Its timers stop, and messages to it are lost.
     pub(crate) fn crash(&mut self, member: usize) {
         self.members[member].is_up = false;
-        self.members[member].timers = Timers::default();
+        self.timeline.cancel_all(member);
     }
 
     /// Restarts a member with a new overlay.
     #[cfg(test)]
     pub(crate) fn restart(&mut self, member: usize, machine: O) {
+        self.timeline.cancel_all(member);
         self.members[member] = Member {
             machine,
             is_up: true,
-            timers: Timers::default(),
         };
     }
 
     /// Delays a member's incoming and outgoing messages until `until`. Its timers keep running.
     pub(crate) fn hold(&mut self, member: usize, until: Time) {
-        self.held.insert(member, until);
+        self.stalled.insert(member, until);
     }
 
     /// Processes all events up to `until`, and calls `watch` after each step.
     pub(crate) fn run_until(&mut self, until: Time, mut watch: impl FnMut(Step<'_, O>)) {
-        while let Some((at, serial, member, event)) = self.agenda.pop(until) {
-            self.now = at;
-            if let Some(input) = self.input(member, serial, event) {
-                self.tell(member, input);
-                watch(Step {
-                    now: at,
-                    member,
-                    machine: &self.members[member].machine,
-                    outputs: &self.outputs,
-                });
-            }
+        while let Some((member, due)) = self.timeline.pop_until(until) {
+            let input = match due {
+                Due::Timer(timer) => OverlayInput::Timer(timer),
+                Due::Event(_) if !self.members[member].is_up => continue,
+                Due::Event(message) if self.stall(member) > Span(0) => {
+                    self.timeline.schedule(member, self.stall(member), message);
+                    continue;
+                }
+                Due::Event(Message { from, bytes }) => {
+                    let from = self.directory.id(from);
+                    OverlayInput::Message { from, bytes }
+                }
+            };
+            self.tell(member, input);
+            watch(Step {
+                now: self.now(),
+                member,
+                machine: &self.members[member].machine,
+                outputs: &self.outputs,
+            });
         }
-        self.now = self.now.max(until);
+        self.timeline.advance_to(until);
     }
 
-    /// Converts an event whose time has come into an overlay input. Returns `None` if the event is
-    /// stale, lost or postponed.
-    fn input(&mut self, member: usize, serial: u64, event: Event) -> Option<OverlayInput> {
-        match event {
-            Event::Timer(timer) => {
-                let timers = &mut self.members[member].timers;
-                (timers.serial(timer) == serial).then(|| timers.set(timer, 0))?;
-                Some(OverlayInput::Timer(timer))
-            }
-            Event::Message(..) if !self.members[member].is_up => None,
-            Event::Message(..) if self.free_at(member) > self.now => {
-                self.agenda.push(self.free_at(member), member, event);
-                None
-            }
-            Event::Message(from, bytes) => {
-                let from = self.directory.id(from);
-                Some(OverlayInput::Message { from, bytes })
-            }
-        }
-    }
-
-    fn free_at(&self, member: usize) -> Time {
-        let until = self.held.get(&member).copied();
-        until.map_or(self.now, |until| until.max(self.now))
+    /// Returns how much longer the messages of `member` are delayed.
+    fn stall(&self, member: usize) -> Span {
+        let until = self.stalled.get(&member);
+        until.map_or(Span(0), |until| *until - self.now())
     }
 
     fn carry_out(&mut self, member: usize, output: &OverlayOutput) {
@@ -236,12 +206,8 @@ impl<O: Overlay> World<O> {
                 let to = to.expect("an overlay must send only to members in the member list");
                 self.send(member, to as usize, bytes);
             }
-            OverlayOutput::Arm { timer, after } => {
-                let event = Event::Timer(*timer);
-                let serial = self.agenda.push(self.now + *after, member, event);
-                self.members[member].timers.set(*timer, serial);
-            }
-            OverlayOutput::Cancel(timer) => self.members[member].timers.set(*timer, 0),
+            OverlayOutput::Arm { timer, after } => self.timeline.arm(member, *timer, *after),
+            OverlayOutput::Cancel(timer) => self.timeline.cancel(member, timer),
             OverlayOutput::Deliver { .. }
             | OverlayOutput::Suspect(_)
             | OverlayOutput::Trust(_)
@@ -261,75 +227,18 @@ impl<O: Overlay> World<O> {
         if (links.is_cut)(from, to) || (loss > 0.0 && self.rng.random_bool(loss)) {
             return;
         }
-        let (delays, pair) = (links.delay.0.0..=links.delay.1.0, from.min(to) as u64);
-        let pair = self.seed ^ (pair << 32 | from.max(to) as u64);
-        let delay = Span(if is_datagram {
+        let delays = links.delay_us.clone();
+        let delay_us = if is_datagram {
             self.rng.random_range(delays)
         } else {
-            Xoshiro256PlusPlus::seed_from_u64(pair).random_range(delays)
-        });
-        let event = Event::Message(from as Place, bytes.clone());
-        self.agenda.push(self.free_at(from) + delay, to, event);
-    }
-}
-
-enum Event {
-    Message(Place, Bytes),
-    Timer(u64),
-}
-
-/// The event queue, ordered by time and then by insertion.
-///
-/// Only the current time slice is kept in a heap, so that the heap stays small however many timers
-/// are running.
-#[derive(Default)]
-struct Agenda {
-    /// The events that are due in or before the current time slice.
-    soon: BinaryHeap<Due>,
-    later: BTreeMap<u64, Vec<Due>>,
-    slice: u64,
-    events: Vec<Option<(usize, Event)>>,
-    free: Vec<usize>,
-    serial: u64,
-}
-
-/// An event's time, serial number and index in `events`.
-type Due = Reverse<(Time, u64, usize)>;
-
-/// The length of a time slice.
-const SLICE_US: u64 = 1 << 14;
-
-impl Agenda {
-    /// Schedules an event and returns its serial number.
-    fn push(&mut self, at: Time, member: usize, event: Event) -> u64 {
-        let index = self.free.pop().unwrap_or_else(|| {
-            self.events.push(None);
-            self.events.len() - 1
-        });
-        self.events[index] = Some((member, event));
-        self.serial += 1;
-        let entry = Reverse((at, self.serial, index));
-        match at.0 / SLICE_US {
-            slice if slice <= self.slice => self.soon.push(entry),
-            slice => self.later.entry(slice).or_default().push(entry),
-        }
-        self.serial
-    }
-
-    /// Removes the next event unless it is scheduled after `until`, and returns it with its time,
-    /// serial number and member.
-    fn pop(&mut self, until: Time) -> Option<(Time, u64, usize, Event)> {
-        if self.soon.is_empty() {
-            let (slice, entries) = self.later.pop_first()?;
-            self.slice = slice;
-            self.soon.extend(entries);
-        }
-        let Reverse((at, serial, index)) = *self.soon.peek().filter(|next| next.0.0 <= until)?;
-        self.soon.pop();
-        self.free.push(index);
-        let (member, event) = self.events[index]
-            .take()
-            .expect("a queued event must be taken only once");
-        Some((at, serial, member, event))
+            let pair = (from.min(to) as u64) << 32 | from.max(to) as u64;
+            Xoshiro256PlusPlus::seed_from_u64(self.seed ^ pair).random_range(delays)
+        };
+        let after = Span(self.stall(from).0 + delay_us);
+        let message = Message {
+            from: from as Place,
+            bytes: bytes.clone(),
+        };
+        self.timeline.schedule(to, after, message);
     }
 }

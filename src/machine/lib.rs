@@ -17,6 +17,8 @@
 
 #[doc(hidden)]
 pub mod mutants;
+#[doc(hidden)]
+pub mod simulation;
 
 use std::fmt;
 use std::ops::{Add, Sub};

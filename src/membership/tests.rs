@@ -1,11 +1,13 @@
-//! Overlays in a small world of links that come up, fall and lose; the list and its changes.
+//! Tests of one member of `full-gossip`, and of the member list and its changes.
+//!
+//! The tests of whole groups are in `lab/full_gossip_tests.rs`.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
     reason = "a test picks the outputs it is about"
 )]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use consortium_blocks::{Founder, Genesis, Parameters, codec};
 use consortium_committee::Height;
@@ -13,8 +15,6 @@ use consortium_crypto::Domain;
 use consortium_crypto::internal::simulated_key;
 use consortium_crypto::internal::simulated_verifier;
 use proptest::prelude::*;
-use rand::SeedableRng as _;
-use rand::rngs::ChaCha12Rng;
 
 use super::envelope::{Envelope, Kind, Seal};
 use super::*;
@@ -93,217 +93,6 @@ fn listening(i: usize, n: usize) -> Box<dyn Overlay> {
         tell(&mut *overlay, Time(0), up);
     }
     overlay
-}
-
-enum Due {
-    Bytes(usize, Bytes),
-    Timer(u64),
-}
-
-struct World {
-    nodes: Vec<Box<dyn Overlay>>,
-    ids: BTreeMap<MemberId, usize>,
-    due: BTreeMap<(Time, u64), (usize, Due)>,
-    serial: u64,
-    now: Time,
-    /// Links that are known to be down, low number first.
-    down: BTreeSet<(usize, usize)>,
-    /// Links that take bytes and deliver none.
-    mute: BTreeSet<(usize, usize)>,
-    heard: Vec<Vec<(MemberId, Bytes)>>,
-    payloads: u64,
-    others: u64,
-    rng: ChaCha12Rng,
-}
-
-impl World {
-    fn new(n: usize, seed: u64) -> Self {
-        let mut world = Self {
-            nodes: (0..n).map(make).collect(),
-            ids: (0..n).map(|i| (member(i), i)).collect(),
-            due: BTreeMap::new(),
-            serial: 0,
-            now: Time(0),
-            down: BTreeSet::new(),
-            mute: BTreeSet::new(),
-            heard: vec![Vec::new(); n],
-            payloads: 0,
-            others: 0,
-            rng: ChaCha12Rng::seed_from_u64(seed),
-        };
-        for i in 0..n {
-            world.input(i, OverlayInput::Members(members(n)));
-        }
-        for (a, b) in pairs(n) {
-            world.link(a, b, true);
-        }
-        world
-    }
-
-    fn link(&mut self, a: usize, b: usize, is_up: bool) {
-        let pair = (a.min(b), a.max(b));
-        if is_up {
-            self.down.remove(&pair);
-        } else {
-            self.down.insert(pair);
-        }
-        self.input(a, OverlayInput::Reachable(member(b), is_up));
-        self.input(b, OverlayInput::Reachable(member(a), is_up));
-    }
-
-    fn broadcast(&mut self, i: usize, content: u64) {
-        let content = Bytes::copy_from_slice(&content.to_le_bytes());
-        self.input(i, OverlayInput::Broadcast(content));
-    }
-
-    fn input(&mut self, i: usize, input: OverlayInput) {
-        let mut out = Vec::new();
-        self.nodes[i].handle(self.now, input, &mut out);
-        for output in out {
-            match output {
-                OverlayOutput::Send { to, bytes } => self.send(i, self.ids[&to], bytes),
-                OverlayOutput::Arm { timer, after } => {
-                    self.push(self.now + after, i, Due::Timer(timer));
-                }
-                OverlayOutput::Deliver { origin, bytes } => self.heard[i].push((origin, bytes)),
-                OverlayOutput::Fault(fault) => panic!("nobody is faulty, yet {fault:?}"),
-                OverlayOutput::Cancel(_) | OverlayOutput::Suspect(_) | OverlayOutput::Trust(_) => {}
-            }
-        }
-    }
-
-    fn send(&mut self, from: usize, to: usize, bytes: Bytes) {
-        match Envelope::from_bytes(&bytes).map(|envelope| envelope.kind) {
-            Some(Kind::Payload) => self.payloads += 1,
-            Some(Kind::Have | Kind::Want) => self.others += 1,
-            None => panic!("what is sent reads back"),
-        }
-        let pair = (from.min(to), from.max(to));
-        if !self.down.contains(&pair) && !self.mute.contains(&pair) {
-            let late = Span(self.rng.random_range(200..30_000));
-            self.push(self.now + late, to, Due::Bytes(from, bytes));
-        }
-    }
-
-    fn push(&mut self, at: Time, i: usize, due: Due) {
-        self.serial += 1;
-        self.due.insert((at, self.serial), (i, due));
-    }
-
-    /// Runs until nothing is due.
-    fn settle(&mut self) {
-        for _ in 0..1_000_000 {
-            let Some(((at, _), (i, due))) = self.due.pop_first() else {
-                return;
-            };
-            self.now = at;
-            let input = match due {
-                Due::Timer(timer) => OverlayInput::Timer(timer),
-                Due::Bytes(from, bytes) => OverlayInput::Message {
-                    from: member(from),
-                    bytes,
-                },
-            };
-            self.input(i, input);
-        }
-        panic!("it never becomes quiet");
-    }
-
-    /// Every member heard each of `contents` of `origin` once.
-    fn all_heard(&self, origin: usize, contents: std::ops::Range<u64>, seed: u64) {
-        for i in (0..self.nodes.len()).filter(|i| *i != origin) {
-            let of_origin = |(from, _): &&(MemberId, Bytes)| *from == member(origin);
-            let mut heard: Vec<_> = self.heard[i].iter().filter(of_origin).collect();
-            let all = heard.len();
-            heard.sort();
-            heard.dedup();
-            assert_eq!(all, heard.len(), "seed {seed}: {i} heard something twice");
-            let count = usize::try_from(contents.end - contents.start).expect("few");
-            assert_eq!(all, count, "seed {seed}: {i} of {origin}");
-        }
-    }
-}
-
-fn pairs(n: usize) -> Vec<(usize, usize)> {
-    (0..n)
-        .flat_map(|a| (a + 1..n).map(move |b| (a, b)))
-        .collect()
-}
-
-#[test]
-fn where_all_links_stand_each_member_gets_the_bytes_once() {
-    for (n, offers_of_one, offers_of_a_burst) in [(4, 6, 12), (10, 72, 216)] {
-        let mut world = World::new(n, 1);
-        world.broadcast(0, 7);
-        world.settle();
-        world.all_heard(0, 0..1, 1);
-        assert_eq!(world.payloads, n as u64 - 1, "no byte goes twice");
-        println!(
-            "n {n}: 1 broadcast, {} copies, {} offers",
-            world.payloads, world.others
-        );
-        assert!(world.others <= offers_of_one, "{} offers", world.others);
-
-        let mut world = World::new(n, 1);
-        (0..100).for_each(|content| world.broadcast(0, content));
-        world.settle();
-        world.all_heard(0, 0..100, 1);
-        assert_eq!(world.payloads, 100 * (n as u64 - 1));
-        println!(
-            "n {n}: 100 broadcasts, {} copies, {} offers",
-            world.payloads, world.others
-        );
-        assert!(world.others <= offers_of_a_burst, "{} offers", world.others);
-    }
-}
-
-#[test]
-fn a_broadcast_reaches_everybody_that_standing_links_join() {
-    for seed in 0..30 {
-        let n = 4 + usize::try_from(seed % 7).expect("small");
-        let mut world = World::new(n, seed);
-        // A random tree of links stays; of the others two in three fall, known or unknown.
-        let mut rng = ChaCha12Rng::seed_from_u64(seed);
-        let tree: BTreeSet<_> = (1..n).map(|b| (rng.random_range(0..b), b)).collect();
-        for (a, b) in pairs(n) {
-            match rng.random_range(0..3) {
-                _ if tree.contains(&(a, b)) => {}
-                0 => world.link(a, b, false),
-                1 => drop(world.mute.insert((a, b))),
-                _ => {}
-            }
-        }
-        for origin in 0..n {
-            (0..5).for_each(|content| world.broadcast(origin, content));
-        }
-        world.settle();
-        (0..n).for_each(|origin| world.all_heard(origin, 0..5, seed));
-    }
-}
-
-#[test]
-fn what_was_missed_comes_when_a_link_comes_back() {
-    let mut world = World::new(2, 3);
-    world.mute.insert((0, 1));
-    world.broadcast(0, 1); // lost on a link that seems to stand
-    world.link(0, 1, false);
-    world.broadcast(0, 2);
-    world.settle();
-    world.all_heard(0, 0..0, 3);
-    world.mute.clear();
-    world.link(0, 1, true);
-    world.settle();
-    world.all_heard(0, 0..2, 3);
-}
-
-#[test]
-fn an_origin_that_sends_to_one_member_only_is_heard_by_all() {
-    let mut world = World::new(7, 4);
-    let bytes = pushed(0, 1, b"for one");
-    let from = member(0);
-    world.input(3, OverlayInput::Message { from, bytes });
-    world.settle();
-    world.all_heard(0, 0..1, 4);
 }
 
 #[test]

@@ -1,13 +1,9 @@
-//! The queue of future events, ordered by virtual time.
-//!
-//! Events with the same time keep the order in which they were scheduled, so runs are
-//! deterministic. The events are stored outside the heap, which keeps the heap's entries small.
+//! The events of a simulation run, which wait in a [`Queue`] until their virtual time has come.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::rc::Rc;
 
 use consortium_committee::Taken;
+pub(crate) use consortium_machine::simulation::Queue;
 use consortium_replica::{Command, Execution, Timer};
 
 use super::actors::clients::Submission;
@@ -98,44 +94,5 @@ impl Happening {
             Self::Return(_) | Self::NewcomerCrash(..) | Self::NewcomerGroup => None,
             Self::Fast(..) | Self::FastDisk(_) | Self::Resume(_) | Self::CrashLoop(..) => None,
         }
-    }
-}
-
-/// A priority queue of events.
-pub(crate) struct Queue<T> {
-    heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
-    happenings: Vec<Option<T>>,
-    free: Vec<usize>,
-    number: u64,
-}
-
-impl<T> Default for Queue<T> {
-    fn default() -> Self {
-        Self {
-            heap: BinaryHeap::new(),
-            happenings: Vec::new(),
-            free: Vec::new(),
-            number: 0,
-        }
-    }
-}
-
-impl<T> Queue<T> {
-    /// Schedules `what` for the time `at`.
-    pub(crate) fn push(&mut self, at: u64, what: T) {
-        let slot = self.free.pop().unwrap_or_else(|| {
-            self.happenings.push(None);
-            self.happenings.len() - 1
-        });
-        self.happenings[slot] = Some(what);
-        self.number += 1;
-        self.heap.push(Reverse((at, self.number, slot)));
-    }
-
-    /// Removes the earliest event and returns it with its time.
-    pub(crate) fn pop(&mut self) -> Option<(u64, T)> {
-        let Reverse((at, _, slot)) = self.heap.pop()?;
-        self.free.push(slot);
-        Some((at, self.happenings[slot].take()?))
     }
 }

@@ -159,7 +159,8 @@ impl Net {
     pub(crate) fn send(
         &mut self,
         now: u64,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         lane: Lane,
         bytes: usize,
     ) -> [Option<u64>; 2] {
@@ -167,18 +168,15 @@ impl Net {
             self.lost += 1;
             return [None, None];
         }
-        let first = self.arrival(now, (from, to), lane, bytes);
+        let first = self.arrival(now, from, to, lane, bytes);
         if !self.rng.chance(self.weather.duplicate) {
             return [Some(first), None];
         }
         self.duplicated += 1;
-        [
-            Some(first),
-            Some(self.arrival(now, (from, to), lane, bytes)),
-        ]
+        [Some(first), Some(self.arrival(now, from, to, lane, bytes))]
     }
 
-    fn arrival(&mut self, now: u64, (from, to): (usize, usize), lane: Lane, bytes: usize) -> u64 {
+    fn arrival(&mut self, now: u64, from: usize, to: usize, lane: Lane, bytes: usize) -> u64 {
         let Weather {
             delay_us,
             spread,

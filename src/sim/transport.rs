@@ -164,7 +164,7 @@ impl World {
             To::Members => (0..self.newcomer_group.present).collect(),
         };
         for receiver in receivers.into_iter().filter(|receiver| *receiver != from) {
-            let copies = self.net.send(self.now, (from, receiver), lane, length);
+            let copies = self.net.send(self.now, from, receiver, lane, length);
             let life = self.members[receiver].life;
             for at in copies.into_iter().flatten() {
                 let frame = Rc::clone(&frame);

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_committee::{MemberId, Sizes};
 use consortium_crypto::{Digest, Domain, SecretKey, Verifier};
+use consortium_machine::simulation::{Due, Timeline};
 use consortium_machine::{Span, Time, To};
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -50,7 +51,7 @@ pub(super) struct World<'a> {
     /// The simulated nodes, sorted by member. A silent member has none, and a twin (a Byzantine
     /// member that runs twice) has two.
     pub(super) hosts: Vec<Host>,
-    agenda: Agenda,
+    timeline: Timeline<u64, Event>,
     /// For each item, the number of correct simulated nodes that have finalized it.
     emitters: BTreeMap<Digest, usize>,
     pub(super) oracle: Oracle,
@@ -74,14 +75,15 @@ impl<'a> World<'a> {
             rng,
             members,
             hosts: Vec::new(),
-            agenda: Agenda::default(),
+            timeline: Timeline::new(0),
             emitters: BTreeMap::new(),
             oracle: Oracle::new(scenario),
             cost: Cost::default(),
         };
         let probe = world.make(&Host::new(0, false, true), [0; 32])?;
         world.agrees = probe.agrees();
-        world.cast(probe.finality());
+        world.assign_roles(probe.finality());
+        world.timeline = Timeline::new(world.hosts.len());
         (0..world.hosts.len()).try_for_each(|i| world.boot(i))?;
         world.plan_crashes();
         Ok(world)
@@ -93,18 +95,24 @@ impl<'a> World<'a> {
         let is_forked = self.scenario.fork.is_some();
         let deadline = self.now() + if is_forked { FORK_DEADLINE } else { DEADLINE };
         let mut steps = 0..STEPS_MAX * (self.subject.members.max(4) as u64).pow(3);
-        while (self.now() < deadline || !self.agrees)
-            && let Some((i, event)) = self.agenda.pop()
-        {
+        let deadline = if self.agrees {
+            deadline
+        } else {
+            Time(u64::MAX)
+        };
+        while let Some((i, due)) = self.timeline.pop_until(deadline) {
             steps.next().ok_or("does not terminate")?;
-            self.step(i, event)?;
+            match due {
+                Due::Timer(timer) => self.drive(i, EngineInput::Timer(timer))?,
+                Due::Event(event) => self.step(i, event)?,
+            }
         }
         let lags =
             |host: &&Host| host.is_correct && host.engine.is_some() && host.mark.place != place;
         match self.hosts.iter().find(lags) {
             _ if is_forked => Ok(()),
             Some(host) => Err(format!("node {} stuck at {}", host.member, host.mark.place)),
-            None if self.agenda.events.is_empty() => Ok(()),
+            None if self.timeline.pop().is_none() => Ok(()),
             None => Err(
                 "the engine is still active after all items are agreed, but it should be idle"
                     .to_owned(),
@@ -123,19 +131,19 @@ impl<'a> World<'a> {
     }
 
     pub(super) fn now(&self) -> Time {
-        self.agenda.now
+        self.timeline.now()
     }
 
     /// Chooses the faulty members and assigns simulated nodes to sides.
-    fn cast(&mut self, finality: Finality) {
+    fn assign_roles(&mut self, finality: Finality) {
         let (count, scenario) = (self.subject.members, self.scenario);
         // A probabilistic engine tolerates fewer Byzantine members than a deterministic one.
         // Byzantine members can cause a wrong decision only when the chain forks, so reduce their
         // number only in fork scenarios.
-        let bears_few = finality != Finality::Certificate && scenario.fork.is_some();
+        let tolerates_few = finality != Finality::Certificate && scenario.fork.is_some();
         let correct = match scenario.faulty {
             Faulty::None => count,
-            Faulty::Twins if bears_few => count - count / 10,
+            Faulty::Twins if tolerates_few => count - count / 10,
             Faulty::Twins | Faulty::Silent => count - Sizes::of(count).f,
         };
         let shift = self.rng.random_range(0..count);
@@ -165,12 +173,12 @@ impl<'a> World<'a> {
         let busy = PACE.0 * self.scenario.places;
         for _ in 0..singles {
             let i = self.rng.random_range(0..self.hosts.len());
-            self.agenda
-                .push(Span(self.rng.random_range(0..busy)), i, Event::Doom);
+            let after = Span(self.rng.random_range(0..busy));
+            self.timeline.schedule(i, after, Event::CrashSoon);
         }
         for cut in 0..cuts {
             let after = Span(self.rng.random_range(0..busy << cut));
-            (0..self.hosts.len()).for_each(|i| self.agenda.push(after, i, Event::PowerCut));
+            (0..self.hosts.len()).for_each(|i| self.timeline.schedule(i, after, Event::PowerCut));
         }
     }
 
@@ -179,11 +187,11 @@ impl<'a> World<'a> {
     fn boot(&mut self, i: usize) -> Result<(), String> {
         let host = &mut self.hosts[i];
         host.journal.retain(|record| record.place > host.mark.place);
-        host.timers.clear();
+        self.timeline.cancel_all(i);
         host.life += 1;
         host.engine = None;
         let (member, view) = (host.member, host.view);
-        if self.roster(view).contains(&member) {
+        if self.members_of(view).contains(&member) {
             let seed = if self.agrees {
                 self.rng.random()
             } else {
@@ -197,17 +205,15 @@ impl<'a> World<'a> {
     }
 
     fn make(&self, host: &Host, seed: [u8; 32]) -> Result<Box<dyn Engine>, String> {
-        let (
-            Subject {
-                plugin, parameters, ..
-            },
-            scenario,
-        ) = (self.subject, self.scenario);
+        let (plugin, scenario) = (self.subject.plugin, self.scenario);
         let (me, secret) = &self.members[host.member];
-        let roster = &self.members[self.roster(host.view)];
+        let participants = &self.members[self.members_of(host.view)];
         let setup = EngineSetup {
             chain: Digest::of(Domain::Chain, &[host.view]),
-            participants: roster.iter().map(|(participant, _)| *participant).collect(),
+            participants: participants
+                .iter()
+                .map(|(participant, _)| *participant)
+                .collect(),
             me: Some(me.id),
             secret: Some(secret.clone()),
             verifier: Verifier::ed25519(),
@@ -217,22 +223,23 @@ impl<'a> World<'a> {
         };
         let mut engine = (plugin.make)(setup).map_err(|error| error.to_string())?;
         if host.member == 0
-            && (engine.name(), engine.finality()) != (plugin.name, (plugin.finality)(roster.len()))
+            && (engine.name(), engine.finality())
+                != (plugin.name, (plugin.finality)(participants.len()))
         {
             return Err(
                 "the engine reports another name or finality than its registered plug-in"
                     .to_owned(),
             );
         }
-        engine.configure(parameters)?;
-        let is_lax = !host.is_correct;
+        engine.configure(self.subject.parameters)?;
+        let accepts_all = !host.is_correct;
         engine.judge_by(Arc::new(move |item| {
-            is_lax || scenario.branch_of(item).is_some()
+            accepts_all || scenario.branch_of(item).is_some()
         }));
         Ok(engine)
     }
 
-    fn roster(&self, view: u8) -> Range<usize> {
+    fn members_of(&self, view: u8) -> Range<usize> {
         usize::from(view)..self.subject.members + 2 * usize::from(view)
     }
 
@@ -289,8 +296,8 @@ impl<'a> World<'a> {
 
     fn post(&mut self, i: usize, after: Span, input: EngineInput, depth: u32) {
         let life = self.hosts[i].life;
-        self.agenda
-            .push(after, i, Event::Input { life, depth, input });
+        self.timeline
+            .schedule(i, after, Event::Input { life, depth, input });
     }
 
     fn step(&mut self, i: usize, event: Event) -> Result<(), String> {
@@ -300,22 +307,18 @@ impl<'a> World<'a> {
                 host.depth = host.depth.max(depth);
                 self.drive(i, input)?;
             }
-            Event::Timer(timer) if host.timers.get(&timer) == Some(&now) => {
-                host.timers.remove(&timer);
-                self.drive(i, EngineInput::Timer(timer))?;
-            }
-            Event::Doom => host.is_doomed = true,
+            Event::CrashSoon => host.crashes_soon = true,
             Event::PowerCut => self.boot(i)?,
-            Event::Word(mark) if Some(mark.place) == self.scenario.view_end => {
+            Event::Finalized(mark) if Some(mark.place) == self.scenario.view_end => {
                 (host.mark, host.view, host.began) = (mark, 1, now);
                 host.journal.clear();
                 self.boot(i)?;
             }
-            Event::Word(mark) if self.agrees && mark.place > host.mark.place => {
+            Event::Finalized(mark) if self.agrees && mark.place > host.mark.place => {
                 self.reach(i, mark);
                 self.boot(i)?;
             }
-            Event::Input { .. } | Event::Timer(_) | Event::Word(_) => {} // stale
+            Event::Input { .. } | Event::Finalized(_) => {} // stale
         }
         Ok(())
     }
@@ -335,18 +338,18 @@ impl<'a> World<'a> {
         if !is_message && host.is_correct {
             Oracle::memory(engine.held_bytes(), self.subject.members)?;
         }
-        let falls = !out.is_empty() && std::mem::take(&mut host.is_doomed);
-        if falls {
+        let crashes = !out.is_empty() && std::mem::take(&mut host.crashes_soon);
+        if crashes {
             // The simulated node crashes between two outputs, and the remaining outputs are lost.
             out.truncate(self.rng.random_range(0..=out.len()));
         }
         out.into_iter()
             .try_for_each(|output| self.carry_out(i, output))?;
-        if falls { self.boot(i) } else { Ok(()) }
+        if crashes { self.boot(i) } else { Ok(()) }
     }
 
     fn carry_out(&mut self, i: usize, output: EngineOutput) -> Result<(), String> {
-        let (now, host) = (self.now(), &mut self.hosts[i]);
+        let host = &mut self.hosts[i];
         let me = self.members[host.member].0.id;
         match output {
             EngineOutput::Save(record) if self.agrees && host.journal.contains(&record) => {}
@@ -365,11 +368,8 @@ impl<'a> World<'a> {
                 };
                 peers.for_each(|peer| self.send(i, peer, &bytes));
             }
-            EngineOutput::Arm { timer, after } => {
-                host.timers.insert(timer, now + after);
-                self.agenda.push(after, i, Event::Timer(timer));
-            }
-            EngineOutput::Cancel(timer) => drop(host.timers.remove(&timer)),
+            EngineOutput::Arm { timer, after } => self.timeline.arm(i, timer, after),
+            EngineOutput::Cancel(timer) => self.timeline.cancel(i, &timer),
             EngineOutput::Emit(_) | EngineOutput::Fault(_) if !host.is_correct => {}
             EngineOutput::Emit(agreed) => {
                 self.oracle.emission(me, host.mark, &agreed)?;
@@ -393,13 +393,13 @@ impl<'a> World<'a> {
         self.cost.messages += 1;
         self.cost.bytes += bytes.len() as u64;
         let (from, depth) = (self.members[sender.member].0.id, sender.depth + 1);
-        let (is_stormy, roll) = (self.now() < SETTLED, self.rng.random_range(0..100));
+        let (is_unreliable, roll) = (self.now() < SETTLED, self.rng.random_range(0..100));
         let (copies, delays) = match self.scenario.links {
             Links::Even { loss_percent } if roll < loss_percent => return,
             Links::Even { .. } => (1, DELAY.0..=DELAY.0),
-            Links::Parted if is_stormy && crosses => return,
-            Links::Lossy if is_stormy && roll < 33 => return,
-            Links::Lossy if is_stormy && roll < 43 => (2, 1..=100 * DELAY.0),
+            Links::Parted if is_unreliable && crosses => return,
+            Links::Lossy if is_unreliable && roll < 33 => return,
+            Links::Lossy if is_unreliable && roll < 43 => (2, 1..=100 * DELAY.0),
             Links::Sound | Links::Parted | Links::Lossy => (1, 1..=2 * DELAY.0),
         };
         for _ in 0..copies {
@@ -411,14 +411,14 @@ impl<'a> World<'a> {
     fn emitted(&mut self, i: usize, agreed: &Agreed) {
         let (place, digest) = (agreed.item.place, agreed.item.digest);
         self.reach(i, Mark { place, digest });
-        let faulty_max = Sizes::of(self.roster(self.hosts[i].view).len()).f;
+        let faulty_max = Sizes::of(self.members_of(self.hosts[i].view).len()).f;
         let emitters = self.emitters.entry(digest).or_default();
         *emitters += 1;
         if *emitters == faulty_max + 1 {
             for peer in 0..self.hosts.len() {
                 let after = Span(LAG.0 + self.rng.random_range(0..10 * PACE.0));
-                self.agenda
-                    .push(after, peer, Event::Word(Mark { place, digest }));
+                self.timeline
+                    .schedule(peer, after, Event::Finalized(Mark { place, digest }));
             }
         }
     }
@@ -428,7 +428,7 @@ impl<'a> World<'a> {
         host.mark = mark;
         host.journal.retain(|record| record.place > mark.place);
         self.cost.depth = self.cost.depth.max(host.depth);
-        self.cost.reached = self.agenda.now;
+        self.cost.reached = self.timeline.now();
     }
 }
 
@@ -450,12 +450,11 @@ pub(super) struct Host {
     engine: Option<Box<dyn Engine>>,
     journal: Vec<JournalRecord>,
     pub(super) mark: Mark,
-    timers: BTreeMap<u64, Time>,
     /// The number of times that the simulated node has started.
     life: u32,
     /// Whether the simulated node will crash after performing only some of its engine's next
     /// outputs.
-    is_doomed: bool,
+    crashes_soon: bool,
     /// The longest causal chain of messages that has reached this simulated node.
     depth: u32,
 }
@@ -472,9 +471,8 @@ impl Host {
             engine: None,
             journal: Vec::new(),
             mark: Mark { place: 0, digest },
-            timers: BTreeMap::new(),
             life: 0,
-            is_doomed: false,
+            crashes_soon: false,
             depth: 0,
         }
     }
@@ -487,33 +485,11 @@ enum Event {
         depth: u32,
         input: EngineInput,
     },
-    Timer(u64),
-    Doom,
+    /// The node crashes in the middle of its next outputs.
+    CrashSoon,
     PowerCut,
     /// More than f members report that they have finalized this block.
-    Word(Mark),
-}
-
-/// The event queue, ordered by time and then by insertion.
-#[derive(Default)]
-struct Agenda {
-    now: Time,
-    planned: u64,
-    events: BTreeMap<(Time, u64), (usize, Event)>,
-}
-
-impl Agenda {
-    fn push(&mut self, after: Span, host: usize, event: Event) {
-        self.planned += 1;
-        self.events
-            .insert((self.now + after, self.planned), (host, event));
-    }
-
-    fn pop(&mut self) -> Option<(usize, Event)> {
-        let ((at, _), next) = self.events.pop_first()?;
-        self.now = at;
-        Some(next)
-    }
+    Finalized(Mark),
 }
 
 /// The combined costs of all simulated nodes.

@@ -91,8 +91,8 @@ fn crashes(bench: &mut Bench<'_>) {
 fn graph(bench: &mut Bench<'_>) {
     let (n, cycles) = (bench.members(10_000), bench.trials(50).max(FORMING));
     // Use a constant delay, as the paper does.
-    let delay = (Span::from_ms(20), Span::from_ms(20));
-    let mut network = Network::formed(n, Links { delay, ..WIDE }, bench.seed(0), 0);
+    let delay_us = 20_000..=20_000;
+    let mut network = Network::formed(n, Links { delay_us, ..WIDE }, bench.seed(0), 0);
     for cycle in 0..cycles {
         if cycle + 3 >= cycles {
             let sender = network.anybody();

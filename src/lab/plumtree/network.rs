@@ -15,7 +15,7 @@ use crate::{Group, Links, Scheme, World};
 
 /// The link delays of iroh-gossip's simulations.
 pub(crate) const WIDE: Links = Links {
-    delay: (Span::from_ms(10), Span::from_ms(50)),
+    delay_us: 10_000..=50_000,
     ..Links::LOCAL
 };
 

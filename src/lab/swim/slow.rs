@@ -138,7 +138,7 @@ pub(super) fn network(bench: &mut Bench<'_>) {
         } else {
             1_000
         };
-        world.links.delay = (Span(trip_us / 2), Span(trip_us / 2));
+        world.links.delay_us = trip_us / 2..=trip_us / 2;
         world.run_until(after(period + 1), |_| {});
         timeouts.push(number(world.machine(0), "probe_timeout_us") as f64 / 1e3);
         if period >= 20 && period % 4 == 0 {

@@ -234,7 +234,7 @@ fn foca_34_nobody_probes_itself_and_no_broadcast_is_glued_to_a_probe() {
 fn memberlist_wishes_the_timeout_follows_the_round_trips() {
     let mut run = Run::new(8, 7, &[]);
     for (delay_ms, timeout_us) in [(40, 88_000), (100, 220_000), (1, 20_000), (300, 500_000)] {
-        run.world.links.delay = (Span::from_ms(delay_ms), Span::from_ms(delay_ms));
+        run.world.links.delay_us = delay_ms * 1_000..=delay_ms * 1_000;
         run.run(120);
         assert_eq!(run.total("probe_timeout_us"), 8 * timeout_us);
     }

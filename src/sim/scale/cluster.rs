@@ -2,6 +2,7 @@
 //!
 //! All links have the same delay, lose nothing and preserve order, and nothing is random.
 
+use consortium_machine::simulation::Queue;
 use consortium_replica::Command;
 
 use super::costs::{Costs, Counts, nanoseconds};
@@ -9,7 +10,6 @@ use super::load::{Clients, Request};
 use super::server::{Server, Task};
 use super::{Experiment, Stalled};
 use crate::Options;
-use crate::event_queue::Queue;
 use crate::faults::Faults;
 use crate::setting::Setting;
 use crate::world::Ground;
@@ -68,7 +68,7 @@ impl Cluster {
         let goal = self.around.tally.latencies_ns.len() + self.groups;
         let deadline_ns = self.now_ns + ROUND_SECONDS_MAX * 1_000_000_000;
         while self.around.tally.latencies_ns.len() < goal {
-            let next = self.around.queue.pop().filter(|(at, _)| *at <= deadline_ns);
+            let next = self.around.queue.pop_until(deadline_ns);
             let leader_changes = self.around.regency;
             let (at, happening) = next.ok_or(Stalled { leader_changes })?;
             self.now_ns = at;

@@ -4,6 +4,7 @@
 //! immediately.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
 
 use bytes::Bytes;
 use consortium_committee::{Height, Kind, MemberId, Regency, Seat, SeatKey, View, ViewId, Voter};
@@ -13,6 +14,7 @@ use consortium_crypto::{Digest, Domain, SecretKey};
 use consortium_fsm::{
     Command, Event, Message, Options, Ordering, PaceOptions, Payload, Resumed, Timer, Work,
 };
+use consortium_machine::simulation::{Due, Timeline};
 use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
 
 use super::{NODES, Partition};
@@ -34,11 +36,10 @@ struct Wire {
     message: Message,
 }
 
-/// One machine with its timers and decisions.
+/// One machine with its decisions.
 struct Node {
     seat: Seat,
     machine: Ordering,
-    timers: BTreeMap<Timer, Time>,
     decided: BTreeMap<Height, Digest>,
 }
 
@@ -50,7 +51,8 @@ pub(super) struct Stage {
     wires: VecDeque<Wire>,
     /// The ACCEPTs that are held back for the next round.
     accepts: VecDeque<Wire>,
-    now: Time,
+    /// Only timers take time. Messages wait in `wires` instead.
+    timeline: Timeline<Timer, Infallible>,
     may_lead: bool,
     broken: Option<String>,
 }
@@ -66,7 +68,6 @@ impl Stage {
         let node = |seat: Seat| Node {
             machine: machine(&view, seat),
             seat,
-            timers: BTreeMap::new(),
             decided: BTreeMap::new(),
         };
         let mut stage = Self {
@@ -74,10 +75,11 @@ impl Stage {
             nodes: seats.map(node).collect(),
             wires: VecDeque::new(),
             accepts: VecDeque::new(),
-            now: Time(1),
+            timeline: Timeline::new(NODES),
             may_lead: false,
             broken: None,
         };
+        stage.timeline.advance_to(Time(1));
         for node in 0..NODES {
             stage.input(node, Input::Command(Command::Start));
             stage.input(node, Input::Command(Command::Work(work(Height(0)))));
@@ -95,10 +97,10 @@ impl Stage {
             // The progress timer must expire twice to start a leader change. The first expiry only
             // asks the other members for their status.
             for _half in 0..2 {
-                let timers = self.nodes[node].timers.keys();
-                let progress = timers.copied().find(|t| matches!(t, Timer::Progress(_)));
+                let is_progress = |timer: &Timer| matches!(timer, Timer::Progress(_));
+                let progress = self.timeline.timers(node).copied().find(is_progress);
                 match progress.filter(|_| round > 0) {
-                    Some(timer) => self.run_out(node, timer),
+                    Some(timer) => self.fire(node, timer),
                     None => self.lead(node),
                 }
             }
@@ -163,20 +165,15 @@ impl Stage {
     }
 
     fn next_timer(&mut self) -> Result<(), String> {
-        let timers = self.nodes.iter().enumerate().flat_map(|(index, node)| {
-            let timers = node.timers.iter();
-            timers.map(move |(timer, at)| (*at, index, *timer))
-        });
-        let (at, node, timer) = timers
-            .min()
-            .ok_or("no message is in transit and no timer is armed")?;
-        self.now = self.now.max(at);
-        self.run_out(node, timer);
+        let next = self.timeline.pop();
+        let (node, Due::Timer(timer)) =
+            next.ok_or("no message is in transit and no timer is armed")?;
+        self.fire(node, timer);
         Ok(())
     }
 
-    fn run_out(&mut self, node: usize, timer: Timer) {
-        self.nodes[node].timers.remove(&timer);
+    fn fire(&mut self, node: usize, timer: Timer) {
+        self.timeline.cancel(node, &timer);
         self.input(node, Input::Timer(timer));
     }
 
@@ -186,16 +183,15 @@ impl Stage {
         let mut inputs = VecDeque::from([input]);
         while let Some(input) = inputs.pop_front() {
             let mut out = Outbox::new();
-            self.nodes[node].machine.handle(self.now, input, &mut out);
+            self.nodes[node]
+                .machine
+                .handle(self.timeline.now(), input, &mut out);
             for output in out.drain() {
                 match output {
                     Output::Save(_) => {}
                     Output::Send { to, message } => self.send(node, to, &message),
-                    Output::Arm { timer, after } => {
-                        let at = self.now + after;
-                        self.nodes[node].timers.insert(timer, at);
-                    }
-                    Output::Cancel(timer) => drop(self.nodes[node].timers.remove(&timer)),
+                    Output::Arm { timer, after } => self.timeline.arm(node, timer, after),
+                    Output::Cancel(timer) => self.timeline.cancel(node, &timer),
                     Output::Emit(event) => inputs.extend(self.on_event(node, event)),
                 }
             }
