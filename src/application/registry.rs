@@ -55,7 +55,7 @@ fn submitted() -> impl Iterator<Item = &'static Plugin> {
 /// 0 gets a name, because that application may give the other codes its own meanings.
 #[doc(hidden)]
 pub fn code_name(code: u16) -> Option<&'static str> {
-    let is_built_in = |plugin| BUILT_IN.iter().any(|ours| std::ptr::eq(plugin, *ours));
+    let is_built_in = |plugin: &Plugin| BUILT_IN.iter().any(|ours| std::ptr::eq(plugin, *ours));
     // Code 0 means success in every application.
     records::code_name(code).filter(|_| code == 0 || submitted().all(is_built_in))
 }

@@ -144,11 +144,11 @@ impl Certified {
             place: u64::MAX,
             bytes,
         }));
-        self.tell(out);
+        self.report_conflict(out);
     }
 
     /// Reports the conflict, if there is one.
-    fn tell(&self, out: &mut Vec<EngineOutput>) {
+    fn report_conflict(&self, out: &mut Vec<EngineOutput>) {
         let fault = self.conflict.clone().map(|evidence| EngineFault {
             who: None,
             what: EngineFaultKind::DeadView,
@@ -169,7 +169,7 @@ impl Engine for Certified {
 
     fn handle(&mut self, _: Time, input: EngineInput, out: &mut Vec<EngineOutput>) {
         match input {
-            EngineInput::Start => self.tell(out),
+            EngineInput::Start => self.report_conflict(out),
             EngineInput::Submit(item) => self.submit(item, out),
             EngineInput::Message { from, .. } => {
                 self.ignored += 1;

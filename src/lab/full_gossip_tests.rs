@@ -85,7 +85,7 @@ impl Run {
         });
         let entry = |i| (group.id(i), group.setup(i, 0).identity.public());
         for i in 0..n {
-            world.tell(i, OverlayInput::Members((0..n).map(entry).collect()));
+            world.input(i, OverlayInput::Members((0..n).map(entry).collect()));
         }
         let mut run = Self {
             world,
@@ -112,13 +112,13 @@ impl Run {
         self.mute(a, b, !is_up);
         for (member, peer) in [(a, self.group.id(b)), (b, self.group.id(a))] {
             let input = OverlayInput::Reachable(peer, is_up);
-            self.world.tell(member, input);
+            self.world.input(member, input);
         }
     }
 
     fn broadcast(&mut self, origin: usize, number: u64) {
         let content = [MARKER, &number.to_le_bytes()].concat().into();
-        self.world.tell(origin, OverlayInput::Broadcast(content));
+        self.world.input(origin, OverlayInput::Broadcast(content));
     }
 
     /// Runs for ten minutes, and checks that nothing happens afterwards.

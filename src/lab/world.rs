@@ -142,7 +142,7 @@ impl<O: Overlay> World<O> {
     }
 
     /// Passes an input to a member, performs the resulting actions and returns them.
-    pub(crate) fn tell(&mut self, member: usize, input: OverlayInput) -> &[OverlayOutput] {
+    pub(crate) fn input(&mut self, member: usize, input: OverlayInput) -> &[OverlayOutput] {
         self.act(member, |machine, now, out| machine.handle(now, input, out))
     }
 
@@ -163,7 +163,7 @@ impl<O: Overlay> World<O> {
     }
 
     /// Delays a member's incoming and outgoing messages until `until`. Its timers keep running.
-    pub(crate) fn hold(&mut self, member: usize, until: Time) {
+    pub(crate) fn stall_until(&mut self, member: usize, until: Time) {
         self.stalled.insert(member, until);
     }
 
@@ -182,7 +182,7 @@ impl<O: Overlay> World<O> {
                     OverlayInput::Message { from, bytes }
                 }
             };
-            self.tell(member, input);
+            self.input(member, input);
             watch(Step {
                 now: self.now(),
                 member,

@@ -22,8 +22,12 @@ pub const CONTENT_BYTES_MAX: usize = 512 << 10;
 /// The maximum size of an encoded overlay message.
 pub const ENVELOPE_BYTES_MAX: usize = CONTENT_BYTES_MAX + 256;
 
-/// Identifies a broadcast by the member that created it and that member's message counter.
-pub(super) type Name = (MemberId, u64);
+/// Identifies a broadcast.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct BroadcastId {
+    pub(super) origin: MemberId,
+    pub(super) counter: u64,
+}
 
 /// The kind of an envelope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -177,8 +181,8 @@ impl Seal {
 
     /// Signs a statement whose format the overlay defines. If the overlay has several kinds of
     /// statement, it must encode `words` so that they cannot be confused.
-    pub(super) fn say(&self, words: &[u8]) -> Signature {
-        self.identity.sign(&self.saying(&self.me, words))
+    pub(super) fn sign_statement(&self, words: &[u8]) -> Signature {
+        self.identity.sign(&self.statement_bytes(&self.me, words))
     }
 
     /// Verifies a signature that member `who`, whose key is `key`, made with [`Seal::say`].
@@ -189,11 +193,11 @@ impl Seal {
         words: &[u8],
         signature: &Signature,
     ) -> bool {
-        let statement = self.saying(who, words);
+        let statement = self.statement_bytes(who, words);
         self.verifier.is_valid(key, &statement, signature)
     }
 
-    fn saying(&self, who: &MemberId, words: &[u8]) -> SignBytes {
+    fn statement_bytes(&self, who: &MemberId, words: &[u8]) -> SignBytes {
         SignBytes::new(Tag::Overlay, &self.chain)
             .digest(&who.0)
             .u8(SAYS)
@@ -222,6 +226,11 @@ impl Seal {
 }
 
 impl Envelope {
+    pub(super) fn id(&self) -> BroadcastId {
+        let (origin, counter) = (self.origin, self.counter);
+        BroadcastId { origin, counter }
+    }
+
     /// Encodes the envelope for sending.
     pub(super) fn to_bytes(&self) -> Bytes {
         Bytes::from(codec::encode(self))
@@ -235,7 +244,7 @@ impl Envelope {
 
 /// Decodes the broadcast ids in an offer or request. Returns `None` unless there are between 1 and
 /// `most` ids.
-pub(super) fn names_of(content: &[u8], most: usize) -> Option<Vec<Name>> {
-    let names: Vec<Name> = codec::decode(content, 8 + 40 * most).ok()?;
+pub(super) fn names_of(content: &[u8], most: usize) -> Option<Vec<BroadcastId>> {
+    let names: Vec<BroadcastId> = codec::decode(content, 8 + 40 * most).ok()?;
     (!names.is_empty()).then_some(names)
 }

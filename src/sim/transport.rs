@@ -43,36 +43,36 @@ enum Content {
 impl Frame {
     /// Checks and decodes the frame. As in a real member, signatures in `known` are not verified
     /// again.
-    fn hear(
+    fn check(
         &self,
-        frame_checkers: &FrameChecker,
+        checker: &FrameChecker,
         from: &MemberId,
         known: &mut HashSet<Digest>,
     ) -> Result<Heard, HearError> {
-        let view = frame_checkers.view.id();
+        let view = checker.view.id();
         let (first, heard) = self
             .heard
-            .get_or_init(|| (view, self.judge(frame_checkers, from, known)));
+            .get_or_init(|| (view, self.check_uncached(checker, from, known)));
         if *first == view {
             heard.clone()
         } else {
-            self.judge(frame_checkers, from, known)
+            self.check_uncached(checker, from, known)
         }
     }
 
-    fn judge(
+    fn check_uncached(
         &self,
-        frame_checkers: &FrameChecker,
+        checker: &FrameChecker,
         from: &MemberId,
         known: &mut HashSet<Digest>,
     ) -> Result<Heard, HearError> {
         match &self.content {
-            Content::Message(message) => frame_checkers.hear_message(from, message.clone()),
+            Content::Message(message) => checker.hear_message(from, message.clone()),
             Content::Bytes(bytes) => {
-                let mut opened = frame_checkers.open(from, bytes)?;
+                let mut opened = checker.open(from, bytes)?;
                 opened.skip(|check| known.contains(&check.name()));
                 let fresh: Vec<Digest> = opened.checks().iter().map(Check::name).collect();
-                let heard = frame_checkers
+                let heard = checker
                     .judge(vec![opened])
                     .pop()
                     .expect("the checker must return one result for each frame");
@@ -93,10 +93,10 @@ impl Frame {
     }
 
     /// If a rejected frame proves that its sender misbehaved, returns that misbehaviour.
-    fn convict(&self, frame_checkers: &FrameChecker, refused: &HearError) -> Option<Fault> {
+    fn convict(&self, checker: &FrameChecker, refused: &HearError) -> Option<Fault> {
         match &self.content {
-            Content::Bytes(bytes) => frame_checkers.convict(bytes, refused),
-            Content::Message(message) => frame_checkers.convict_message(message.clone()),
+            Content::Bytes(bytes) => checker.convict(bytes, refused),
+            Content::Message(message) => checker.convict_message(message.clone()),
         }
     }
 }
@@ -206,8 +206,8 @@ impl World {
         let from = self.members[sender].id;
         let running = self.members[to].running.as_ref();
         let view = running.map_or(ViewId(0), |running| running.replica.view().id());
-        let frame_checkers = &self.ground.frame_checkers[&view];
-        match frame.hear(frame_checkers, &from, &mut self.known) {
+        let checker = &self.ground.frame_checkers[&view];
+        match frame.check(checker, &from, &mut self.known) {
             Ok(message) if self.is_ambushed(sender, to, &message) => self.net.lost += 1,
             Ok(message) => {
                 self.note(4, to, [sender as u64, frame.length as u64]);
@@ -223,7 +223,7 @@ impl World {
             }
             Err(error) if error.is_innocent() => self.count("frames of other views"),
             Err(error) if self.oracle.is_faulty(sender) => {
-                let convicted = frame.convict(frame_checkers, &error);
+                let convicted = frame.convict(checker, &error);
                 self.count("refused frames");
                 if let Some(fault) = convicted {
                     self.input(to, Input::Command(Command::Accuse(fault)));

@@ -47,7 +47,7 @@ pub(super) struct World<'a> {
     pub(super) agrees: bool,
     rng: ChaCha12Rng,
     /// The founders and the two members that may join, sorted by id.
-    members: Vec<(Participant, SecretKey)>,
+    members: Vec<Member>,
     /// The simulated nodes, sorted by member. A silent member has none, and a twin (a Byzantine
     /// member that runs twice) has two.
     pub(super) hosts: Vec<Host>,
@@ -65,9 +65,9 @@ impl<'a> World<'a> {
         }
         let mut rng = ChaCha12Rng::seed_from_u64(subject.seed);
         let mut members: Vec<_> = (0..subject.members + 2)
-            .map(|_| member(rng.random()))
+            .map(|_| Member::new(rng.random()))
             .collect();
-        members.sort_by_key(|(participant, _)| participant.id);
+        members.sort_by_key(|member| member.id);
         let mut world = Self {
             subject,
             scenario,
@@ -153,7 +153,7 @@ impl<'a> World<'a> {
                 let is_second = rank < correct * scenario.second_percent / 100;
                 self.hosts.push(Host::new(member, is_second, true));
             } else if scenario.faulty == Faulty::Twins {
-                self.oracle.twins.insert(self.members[member].0.id);
+                self.oracle.twins.insert(self.members[member].id);
                 self.hosts
                     .extend([false, true].map(|side| Host::new(member, side, false)));
             }
@@ -195,7 +195,7 @@ impl<'a> World<'a> {
             let seed = if self.agrees {
                 self.rng.random()
             } else {
-                self.members[member].0.id.0.0
+                self.members[member].id.0.0
             };
             self.hosts[i].engine = Some(self.make(&self.hosts[i], seed)?);
             self.post(i, Span(0), EngineInput::Start, 0);
@@ -206,15 +206,12 @@ impl<'a> World<'a> {
 
     fn make(&self, host: &Host, seed: [u8; 32]) -> Result<Box<dyn Engine>, String> {
         let (plugin, scenario) = (self.subject.plugin, self.scenario);
-        let (me, secret) = &self.members[host.member];
+        let Member { id, secret } = &self.members[host.member];
         let participants = &self.members[self.members_of(host.view)];
         let setup = EngineSetup {
             chain: Digest::of(Domain::Chain, &[host.view]),
-            participants: participants
-                .iter()
-                .map(|(participant, _)| *participant)
-                .collect(),
-            me: Some(me.id),
+            participants: participants.iter().map(Member::participant).collect(),
+            me: Some(*id),
             secret: Some(secret.clone()),
             verifier: Verifier::ed25519(),
             seed,
@@ -285,9 +282,7 @@ impl<'a> World<'a> {
                 if scenario.is_hostile {
                     let length = self.rng.random_range(0..40);
                     let bytes = (0..length).map(|_| self.rng.random::<u8>()).collect();
-                    let from = self.members[self.rng.random_range(0..self.subject.members)]
-                        .0
-                        .id;
+                    let from = self.members[self.rng.random_range(0..self.subject.members)].id;
                     self.post(i, after, EngineInput::Message { from, bytes }, 0);
                 }
             }
@@ -350,7 +345,7 @@ impl<'a> World<'a> {
 
     fn carry_out(&mut self, i: usize, output: EngineOutput) -> Result<(), String> {
         let host = &mut self.hosts[i];
-        let me = self.members[host.member].0.id;
+        let me = self.members[host.member].id;
         match output {
             EngineOutput::Save(record) if self.agrees && host.journal.contains(&record) => {}
             EngineOutput::Save(record) => {
@@ -358,7 +353,7 @@ impl<'a> World<'a> {
                 host.journal.push(record);
             }
             EngineOutput::Send { to, bytes } => {
-                let id = |host: &Host| self.members[host.member].0.id;
+                let id = |host: &Host| self.members[host.member].id;
                 let peers = match to {
                     To::One(peer) => {
                         let first = self.hosts.partition_point(|host| id(host) < peer);
@@ -392,7 +387,7 @@ impl<'a> World<'a> {
         }
         self.cost.messages += 1;
         self.cost.bytes += bytes.len() as u64;
-        let (from, depth) = (self.members[sender.member].0.id, sender.depth + 1);
+        let (from, depth) = (self.members[sender.member].id, sender.depth + 1);
         let (is_unreliable, roll) = (self.now() < SETTLED, self.rng.random_range(0..100));
         let (copies, delays) = match self.scenario.links {
             Links::Even { loss_percent } if roll < loss_percent => return,
@@ -432,10 +427,22 @@ impl<'a> World<'a> {
     }
 }
 
-fn member(seed: [u8; 32]) -> (Participant, SecretKey) {
-    let secret = SecretKey::from_seed(seed);
-    let (id, key) = (MemberId::of(&secret.public()), Some(secret.public()));
-    (Participant { id, key }, secret)
+struct Member {
+    id: MemberId,
+    secret: SecretKey,
+}
+
+impl Member {
+    fn new(seed: [u8; 32]) -> Self {
+        let secret = SecretKey::from_seed(seed);
+        let id = MemberId::of(&secret.public());
+        Self { id, secret }
+    }
+
+    fn participant(&self) -> Participant {
+        let key = Some(self.secret.public());
+        Participant { id: self.id, key }
+    }
 }
 
 /// One engine instance and its simulated node's durable state.

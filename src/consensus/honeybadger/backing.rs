@@ -36,11 +36,11 @@ pub(super) const CANDIDATE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + 80 * super
 pub(super) struct Backing {
     #[serde(with = "ItemForm")]
     item: Item,
-    word: Word,
+    endorsement: Endorsement,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-struct Word {
+struct Endorsement {
     /// If this is not 0, the signer also states that its block descends from the finalized block at
     /// height `base - 1`.
     base: u64,
@@ -63,7 +63,7 @@ pub(super) struct Candidate {
     pub(super) item: Item,
     /// The digest and payload of a conflicting item at the same height.
     rival: Option<(Digest, Bytes)>,
-    words: BTreeMap<Index, Word>,
+    endorsements: BTreeMap<Index, Endorsement>,
 }
 
 impl Candidate {
@@ -79,7 +79,7 @@ impl Candidate {
         let mut all = Vec::from_iter(batch.into_iter().filter_map(read));
         all.sort_by_key(|(candidate, _)| candidate.rank());
         let mut all = all.into_iter();
-        let best = all.find(|(candidate, _)| candidate.is_sound(group, next, ours.as_ref()));
+        let best = all.find(|(candidate, _)| candidate.is_valid(group, next, ours.as_ref()));
         Vec::from_iter(best.map(|(_, part)| part))
     }
 
@@ -102,23 +102,30 @@ impl Candidate {
         }
     }
 
-    fn has_words_enough(&self, group: &Group, next: u64) -> bool {
-        let based = self.words.values().filter(|word| word.base == next);
-        self.words.len() >= Sizes::of(group.n()).q
+    fn has_enough_signatures(&self, group: &Group, next: u64) -> bool {
+        let based = self
+            .endorsements
+            .values()
+            .filter(|endorsement| endorsement.base == next);
+        self.endorsements.len() >= Sizes::of(group.n()).q
             || (self.rival.is_some() && based.count() > group.f())
     }
 
-    fn is_sound(&self, group: &Group, next: u64, checked: Option<&Self>) -> bool {
+    fn is_valid(&self, group: &Group, next: u64, checked: Option<&Self>) -> bool {
         let item = &self.item;
         let checked = checked.filter(|checked| id(&checked.item) == id(item));
-        let is_signed = |(by, word): (&Index, &Word)| {
-            checked.is_some_and(|checked| checked.words.get(by) == Some(word))
-                || group.has_signed(*by, &statement(group, item, word.base), &word.signature)
+        let is_signed = |(by, endorsement): (&Index, &Endorsement)| {
+            checked.is_some_and(|checked| checked.endorsements.get(by) == Some(endorsement))
+                || group.has_signed(
+                    *by,
+                    &statement(group, item, endorsement.base),
+                    &endorsement.signature,
+                )
         };
         let is_rival = |rival: Item| rival.digest != item.digest && group.rule.accepts(&rival);
         item.place >= next
-            && self.has_words_enough(group, next)
-            && self.words.iter().all(is_signed)
+            && self.has_enough_signatures(group, next)
+            && self.endorsements.iter().all(is_signed)
             && (checked.is_some_and(|checked| checked.item == *item) || group.rule.accepts(item))
             && self.rival().is_none_or(is_rival)
     }
@@ -150,26 +157,32 @@ impl Backings {
     ) {
         let base = self.bases.get(&next).copied().unwrap_or(0);
         let signature = group.secret.sign(&statement(group, &item, base));
-        let word = Word { base, signature };
-        let backing = Backing { item, word };
+        let endorsement = Endorsement { base, signature };
+        let backing = Backing { item, endorsement };
         out.push(group.send(None, Slot::at(next), &Body::Backs(backing.clone())));
         self.keep(group.me, backing);
     }
 
     /// Verifies and stores another participant's signed statement that it has an item. Returns
     /// whether it was new.
-    pub(super) fn hear(
+    pub(super) fn on_message(
         &mut self,
         group: &Group,
         next: u64,
         from: Index,
-        Backing { item, word }: Backing,
+        Backing { item, endorsement }: Backing,
     ) -> Result<bool, EngineFaultKind> {
         let before = self.by.get(&from).and_then(|all| all.get(&item.place));
-        if item.place < next || before.is_some_and(|before| before.word.base >= word.base) {
+        if item.place < next
+            || before.is_some_and(|before| before.endorsement.base >= endorsement.base)
+        {
             return Ok(false);
         }
-        if !group.has_signed(from, &statement(group, &item, word.base), &word.signature) {
+        if !group.has_signed(
+            from,
+            &statement(group, &item, endorsement.base),
+            &endorsement.signature,
+        ) {
             return Err(EngineFaultKind::BadMessage);
         }
         let known = self
@@ -180,7 +193,7 @@ impl Backings {
             None if group.rule.accepts(&item) => item,
             None => return Err(EngineFaultKind::BadMessage),
         };
-        self.keep(from, Backing { item, word });
+        self.keep(from, Backing { item, endorsement });
         Ok(true)
     }
 
@@ -188,7 +201,7 @@ impl Backings {
     /// also states that our block descends from the last finalized block.
     pub(super) fn contest(&mut self, group: &Group, next: u64, out: &mut Vec<EngineOutput>) {
         let stale = self.ours(group).filter(|ours| {
-            ours.word.base != next
+            ours.endorsement.base != next
                 && self.bases.contains(&next)
                 && self.rival_of(&ours.item).is_some()
         });
@@ -201,16 +214,16 @@ impl Backings {
     pub(super) fn candidate(&self, group: &Group, next: u64) -> Option<Candidate> {
         let mut candidates = BTreeMap::new();
         for (by, backed) in &self.by {
-            for Backing { item, word } in backed.values() {
+            for Backing { item, endorsement } in backed.values() {
                 let candidate = candidates.entry(id(item)).or_insert_with(|| Candidate {
                     item: item.clone(),
                     rival: self.rival_of(item).map(|it| (it.digest, it.payload)),
-                    words: BTreeMap::new(),
+                    endorsements: BTreeMap::new(),
                 });
-                candidate.words.insert(*by, *word);
+                candidate.endorsements.insert(*by, *endorsement);
             }
         }
-        candidates.retain(|_, candidate| candidate.has_words_enough(group, next));
+        candidates.retain(|_, candidate| candidate.has_enough_signatures(group, next));
         candidates.into_values().min_by_key(Candidate::rank)
     }
 

@@ -42,7 +42,7 @@ type Stack = SenderQueue<QueueingHoneyBadger<Bytes, Node, Once>>;
 pub(super) struct Epoch {
     me: Index,
     stack: Stack,
-    chance: StdRng,
+    rng: StdRng,
     terms: Terms,
     heard: BTreeMap<(Topic, Index), Bytes>,
     shards: Shards,
@@ -87,24 +87,25 @@ impl Epoch {
         } else {
             (EncryptionSchedule::Never, Bytes::new())
         };
-        let mut chance = group.chance("epoch", &wire::bytes_of(&(slot, about)));
+        let mut rng = group.rng("epoch", &wire::bytes_of(&(slot, about)));
         let name = (slot.place, u64::from(slot.is_retry));
+        let (era, number) = name;
         let dynamic = DynamicHoneyBadger::builder()
-            .era(name.0)
-            .epoch(name.1)
+            .era(era)
+            .epoch(number)
             .max_future_epochs(0)
             .encryption_schedule(schedule)
             .build(keys);
-        let queueing = QueueingHoneyBadger::builder(dynamic).build(&mut chance);
+        let queueing = QueueingHoneyBadger::builder(dynamic).build(&mut rng);
         let (queueing, _) = queueing.expect("starting hbbft with an empty queue should never fail");
         let (mut stack, _) = Stack::builder(queueing, std::iter::empty())
             .peer_epochs(group.others().map(|other| (Node(other), name)).collect())
             .build(Node(group.me));
-        let step = stack.push_transaction(contribution.clone(), &mut chance);
+        let step = stack.push_transaction(contribution.clone(), &mut rng);
         let mut epoch = Self {
             me: group.me,
             stack,
-            chance,
+            rng,
             terms: Terms {
                 name,
                 encrypts,
@@ -126,7 +127,7 @@ impl Epoch {
 
     /// Processes a message and returns whether it was accepted. A duplicate, premature or invalid
     /// message changes nothing.
-    pub(super) fn hear(
+    pub(super) fn on_message(
         &mut self,
         group: &Group,
         from: Index,
@@ -213,8 +214,8 @@ impl Epoch {
         };
         let (era, epoch) = self.terms.name;
         let message = dynamic::Message::HoneyBadger(era, content.with_epoch(epoch));
-        let (stack, chance) = (&mut self.stack, &mut self.chance);
-        match stack.handle_message(&Node(from), message.into(), chance) {
+        let (stack, rng) = (&mut self.stack, &mut self.rng);
+        match stack.handle_message(&Node(from), message.into(), rng) {
             Ok(step) => self.follow(step),
             Err(_) => self.culprits.push(from),
         }
@@ -298,8 +299,8 @@ impl<'de> Deserialize<'de> for Node {
 
 /// Required by the hbbft crate's trait bounds.
 impl Distribution<Node> for Standard {
-    fn sample<R: Rng + ?Sized>(&self, chance: &mut R) -> Node {
-        Node(chance.r#gen())
+    fn sample<R: Rng + ?Sized>(&self, rng: &mut R) -> Node {
+        Node(rng.r#gen())
     }
 }
 

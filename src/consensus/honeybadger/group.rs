@@ -72,7 +72,7 @@ impl Group {
     }
 
     /// Returns a secret random number generator that yields the same values after every restart.
-    pub(super) fn chance(&self, purpose: &str, about: &[u8]) -> StdRng {
+    pub(super) fn rng(&self, purpose: &str, about: &[u8]) -> StdRng {
         let mut hasher = Hasher::new(Domain::Threshold);
         hasher.update(b"honeybadger").update(self.secret.seed());
         hasher.update(self.chain.as_bytes());

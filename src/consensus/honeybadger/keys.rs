@@ -70,7 +70,7 @@ struct Peer {
 
 /// The state of recovering a polynomial row that a dealer never sent us. We interpolate the row
 /// from points that other participants send.
-struct Lacking {
+struct RowRecovery {
     row: Commitment,
     points: BTreeMap<u64, Fr>,
 }
@@ -80,7 +80,7 @@ struct Lacking {
 struct Sum {
     key: Commitment,
     share: Fr,
-    lacking: BTreeMap<Index, Lacking>,
+    lacking: BTreeMap<Index, RowRecovery>,
     answered: BTreeSet<Index>,
 }
 
@@ -123,7 +123,7 @@ impl Keys {
         out.push(group.send(None, Slot::KEYS, &Body::Keys(want)));
     }
 
-    pub(super) fn hear(
+    pub(super) fn on_message(
         &mut self,
         group: &Group,
         from: Index,
@@ -220,7 +220,7 @@ impl Keys {
             // A faulty dealer may have sent us a row of a different polynomial.
             match self.rows(group).get(&dealer) {
                 Some(held) if held.commitment() == row => sum.share.add_assign(&held.evaluate(0)),
-                _ => drop(sum.lacking.insert(dealer, Lacking { row, points })),
+                _ => drop(sum.lacking.insert(dealer, RowRecovery { row, points })),
             }
         }
         self.sum = Some(sum);
@@ -244,7 +244,7 @@ impl Keys {
 
     fn own(&mut self, group: &Group) -> &mut (BivarPoly, Dealing) {
         self.own.get_or_insert_with(|| {
-            let polynomial = BivarPoly::random(group.f(), &mut group.chance("deal", &[]));
+            let polynomial = BivarPoly::random(group.f(), &mut group.rng("deal", &[]));
             let commitment = wire::bytes_of(&polynomial.commitment());
             let signature = group.secret.sign(&receipt(group, group.me, &commitment));
             let dealing = Dealing {
@@ -385,13 +385,13 @@ fn row_of(group: &Group, sealed: &Sealed) -> Option<Poly> {
 
 /// Returns the key that decrypts the secrets sent to us.
 fn opener(group: &Group) -> SecretKey {
-    group.chance("open", &[]).r#gen()
+    group.rng("open", &[]).r#gen()
 }
 
 fn seal(group: &Group, to: &PublicKey, secret: &impl Serialize) -> Bytes {
     let plain = Zeroizing::new(codec::encode(secret));
-    let mut chance = group.chance("seal", &codec::encode(&(to, name_of(&plain))));
-    wire::bytes_of(&to.encrypt_with_rng(&mut chance, &*plain))
+    let mut rng = group.rng("seal", &codec::encode(&(to, name_of(&plain))));
+    wire::bytes_of(&to.encrypt_with_rng(&mut rng, &*plain))
 }
 
 fn open<T: Serialize + DeserializeOwned>(group: &Group, sealed: &[u8]) -> Option<T> {
@@ -411,7 +411,7 @@ mod tests {
             let mut sum = Sum {
                 key: Poly::zero().commitment(),
                 share: Fr::zero(),
-                lacking: BTreeMap::from([(0, Lacking { row, points })]),
+                lacking: BTreeMap::from([(0, RowRecovery { row, points })]),
                 answered: BTreeSet::new(),
             };
             for from in [6, 1, 3] {

@@ -97,7 +97,7 @@ impl Tally {
     /// as finished. To see why counting `Past` is safe, consider the first correct participant that
     /// moves on. No correct participant had sent `Past` by then, so it counted at least f + 1
     /// correct participants that had stored the outcome.
-    pub(super) fn lets_leave(&self, f: usize) -> bool {
+    pub(super) fn may_move_on(&self, f: usize) -> bool {
         self.said.len() >= 2 * f
     }
 

@@ -147,13 +147,14 @@ impl Sequence {
     }
 
     fn receive(&mut self, now: Time, from: Index, message: &[u8], out: &mut Out) -> bool {
-        self.hear(now, from, message, out).unwrap_or_else(|what| {
-            out.push(self.group.fault(from, what));
-            false
-        })
+        self.on_message(now, from, message, out)
+            .unwrap_or_else(|what| {
+                out.push(self.group.fault(from, what));
+                false
+            })
     }
 
-    fn hear(
+    fn on_message(
         &mut self,
         now: Time,
         from: Index,
@@ -169,12 +170,12 @@ impl Sequence {
             _ if !group.chain.0.starts_with(&head.chain) => return Ok(false),
             Body::Keys(_) if group.is_coin_public => return Err(bad),
             Body::Keys(step) if !self.peers.admit_on_keys(from, &step, now) => return Ok(false),
-            Body::Keys(message) => self.keys.hear(group, from, message, out)?,
+            Body::Keys(message) => self.keys.on_message(group, from, message, out)?,
             Body::Ask(want) if !self.peers.admit(from, slot, want, now) => return Ok(false),
             Body::Ask(want) => self.answer(from, slot, want, out),
             Body::Backs(backing) => {
                 let items = &mut self.items;
-                return items.backings.hear(group, items.next, from, backing);
+                return items.backings.on_message(group, items.next, from, backing);
             }
             _ if is_over => return Ok(false),
             _ if slot > open.slot => self.peers.defer(group, from, slot, message),
@@ -184,7 +185,7 @@ impl Sequence {
                     return Ok(true);
                 };
                 for message in messages {
-                    if epoch.hear(group, from, &message)? {
+                    if epoch.on_message(group, from, &message)? {
                         open.journal.note(Entry::Heard(from, message), out);
                         open.ask_after = open.ask_after.and(Some(ASK_AFTER_MIN));
                     }
@@ -268,7 +269,7 @@ impl Sequence {
         while !self.is_dead() {
             let items = &mut self.items;
             items.backings.contest(&self.group, items.next, out);
-            self.speak(out);
+            self.send_new_messages(out);
             self.decide(out);
             if !self.leave(out) && !self.propose(out) {
                 return self.keep_timer(out);
@@ -280,7 +281,7 @@ impl Sequence {
     }
 
     /// Sends the current agreement's new messages, after journalling the inputs that caused them.
-    fn speak(&mut self, out: &mut Out) {
+    fn send_new_messages(&mut self, out: &mut Out) {
         let (group, open) = (&self.group, &mut self.open);
         let Some(epoch) = &mut open.epoch else {
             return;
@@ -353,7 +354,7 @@ impl Sequence {
     fn leave(&mut self, out: &mut Out) -> bool {
         let (slot, is_behind) = (self.open.slot, self.open.is_behind);
         let was_closed = self.saved.get(&slot).is_some_and(|saved| saved.is_closed);
-        let may_leave = was_closed || self.open.tally.lets_leave(self.group.f());
+        let may_leave = was_closed || self.open.tally.may_move_on(self.group.f());
         let Some(outcome) = self.outcomes.get(&slot).filter(|_| may_leave) else {
             return false;
         };
@@ -429,7 +430,7 @@ impl Sequence {
         let keys = keys.unwrap_or_else(|| Keys::public(group));
         let mut epoch = Epoch::new(group, keys, slot, contribution);
         for (from, message) in saved.heard {
-            let is_taken = epoch.hear(group, from, &message);
+            let is_taken = epoch.on_message(group, from, &message);
             assert_eq!(
                 is_taken,
                 Ok(true),

@@ -24,7 +24,7 @@ pub(super) struct Shards {
     code: Option<ReedSolomon>,
     /// The shards for each proposer and Merkle root. Once enough have arrived to determine the
     /// codeword, the entry holds the whole codeword.
-    words: BTreeMap<(Index, [u8; 32]), Vec<Shard>>,
+    endorsements: BTreeMap<(Index, [u8; 32]), Vec<Shard>>,
 }
 
 impl Shards {
@@ -32,7 +32,7 @@ impl Shards {
         Self {
             me: group.me,
             code: ReedSolomon::new(group.n() - 2 * group.f(), 2 * group.f()).ok(),
-            words: BTreeMap::new(),
+            endorsements: BTreeMap::new(),
         }
     }
 
@@ -47,25 +47,28 @@ impl Shards {
             return true;
         };
         let (n, shard) = (code.total_shard_count(), proof.value().as_slice());
-        let word = self.words.entry((proposer, *proof.root_hash()));
-        let word = word.or_insert_with(|| vec![None; n]);
-        if let Some(known) = &word[at] {
+        let endorsement = self.endorsements.entry((proposer, *proof.root_hash()));
+        let endorsement = endorsement.or_insert_with(|| vec![None; n]);
+        if let Some(known) = &endorsement[at] {
             return **known == *shard;
         }
-        let is_as_long = word.iter().flatten().all(|held| held.len() == shard.len());
+        let is_as_long = endorsement
+            .iter()
+            .flatten()
+            .all(|held| held.len() == shard.len());
         if !is_as_long || proof.index() != at || !proof.validate(n) {
             return false;
         }
-        word[at] = Some(shard.into());
-        if word.iter().flatten().count() == code.data_shard_count() {
-            let filled = code.reconstruct_shards(word);
+        endorsement[at] = Some(shard.into());
+        if endorsement.iter().flatten().count() == code.data_shard_count() {
+            let filled = code.reconstruct_shards(endorsement);
             filled.expect("there must be enough non-empty shards of equal length to decode");
         }
         true
     }
 
     pub(super) fn held_bytes(&self) -> usize {
-        let all = self.words.values().flatten();
+        let all = self.endorsements.values().flatten();
         all.map(|shard| size_of::<Shard>() + shard.as_deref().map_or(0, <[u8]>::len))
             .sum()
     }

@@ -209,13 +209,13 @@ fn a_candidate_counts_only_with_a_quorums_signatures_and_the_judges_consent() {
             .u64(it.place)
             .digest(&it.digest)
             .u64(0);
-        let words = signers
+        let endorsements = signers
             .iter()
             .map(|by| (0u64, group(*by).secret.sign(&what)));
-        let words = Vec::from_iter((0u16..).zip(words));
+        let endorsements = Vec::from_iter((0u16..).zip(endorsements));
         (
             0,
-            wire::bytes_of(&(it.place, it.digest, it.payload, None::<()>, words)),
+            wire::bytes_of(&(it.place, it.digest, it.payload, None::<()>, endorsements)),
         )
     };
     let batch = vec![

@@ -105,7 +105,7 @@ pub(super) enum Broadcast<'a> {
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Proof<'a> {
-    #[serde(serialize_with = "in_one_piece")]
+    #[serde(serialize_with = "serialize_bytes")]
     pub(super) shard: &'a [u8],
     pub(super) index: u64,
     pub(super) path: Vec<[u64; 4]>,
@@ -126,6 +126,6 @@ pub(super) enum Estimate {
     Aux(bool),
 }
 
-fn in_one_piece<S: serde::Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
+fn serialize_bytes<S: serde::Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
     to.serialize_bytes(bytes)
 }

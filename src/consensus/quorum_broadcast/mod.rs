@@ -89,12 +89,12 @@ impl QuorumBroadcast {
     fn echo(&mut self, id: ItemId, out: &mut Out) {
         if let Some(me) = self.voting.me.filter(|_| self.voting.is_open(id.place)) {
             self.echoes.add(me, id, ());
-            self.voting.tell_all(&Vote::first(id, Round::Echo), out);
+            self.voting.send_to_all(&Vote::first(id, Round::Echo), out);
         }
         self.advance(id, out);
     }
 
-    fn hear(&mut self, from: usize, vote: &Vote, out: &mut Out) {
+    fn on_vote(&mut self, from: usize, vote: &Vote, out: &mut Out) {
         self.voting.challenge(from, vote.id, out);
         if self.voting.is_open(vote.id.place) {
             match self.count(from, vote) {
@@ -108,7 +108,7 @@ impl QuorumBroadcast {
             let emitted = self.voting.emitted();
             if let Some(signature) = self.signature(emitted) {
                 let ready = Vote::first(emitted, Round::Ready(signature));
-                self.voting.tell(from, &ready, out);
+                self.voting.send_to(from, &ready, out);
             }
         }
     }
@@ -148,7 +148,7 @@ impl QuorumBroadcast {
             && self.readies.add(me, id, signature)
         {
             self.voting
-                .tell_all(&Vote::first(id, Round::Ready(signature)), out);
+                .send_to_all(&Vote::first(id, Round::Ready(signature)), out);
         }
         if self.readies.count(id) >= sizes.q && self.voting.payload(id).is_some() {
             self.finish(id, out);
@@ -175,13 +175,13 @@ impl QuorumBroadcast {
     /// block also finalizes all lower heights.
     fn repeat(&self, out: &mut Out) {
         if let Some(id) = self.voting.open().next() {
-            self.voting.tell_all(&Vote::repeat(id, Round::Echo), out);
+            self.voting.send_to_all(&Vote::repeat(id, Round::Echo), out);
         }
         if let Some(id) = self.newest_ready()
             && let Some(signature) = self.signature(id)
         {
             self.voting
-                .tell_all(&Vote::repeat(id, Round::Ready(signature)), out);
+                .send_to_all(&Vote::repeat(id, Round::Ready(signature)), out);
             if self.voting.payload(id).is_none() {
                 self.voting.fetch(id, self.readies.voters(id), out);
             }
@@ -213,9 +213,9 @@ impl Engine for QuorumBroadcast {
     }
 
     fn handle(&mut self, _: Time, input: EngineInput, out: &mut Out) {
-        match self.voting.take(input, out) {
+        match self.voting.preprocess(input, out) {
             Some(Event::Submitted(id)) => self.echo(id, out),
-            Some(Event::Vote(from, vote)) => self.hear(from, &vote, out),
+            Some(Event::Vote(from, vote)) => self.on_vote(from, &vote, out),
             Some(Event::Learned) => {
                 for id in self.readies.items().collect::<Vec<_>>() {
                     self.advance(id, out);

@@ -31,15 +31,16 @@ pub(super) fn error_bits(parameters: Parameters, members: usize) -> u32 {
     let correct = members - liars_max(members);
     // Every threshold yields a valid bound, so it is safe to try only some of the thresholds.
     let thresholds = (correct / 2 + 1..=correct).step_by(members.div_ceil(100));
-    let chances = thresholds.map(|threshold| chance(parameters, members, threshold));
-    let least = chances.fold(1.0, f64::min) * MARGIN;
+    let probabilities =
+        thresholds.map(|threshold| error_probability(parameters, members, threshold));
+    let least = probabilities.fold(1.0, f64::min) * MARGIN;
     let holds = |bits: &u32| least * (1u128 << bits) as f64 <= 1.0;
     (1..=ERROR_BITS_MAX).rfind(holds).unwrap_or(0)
 }
 
 /// Computes the error bound for one choice of `threshold`. The analysis treats a block as the
 /// winner once that many correct members prefer it.
-fn chance(parameters: Parameters, members: usize, threshold: usize) -> f64 {
+fn error_probability(parameters: Parameters, members: usize, threshold: usize) -> f64 {
     let Parameters { k, alpha, beta } = parameters;
     let liars = liars_max(members);
     let correct = members - liars;
@@ -61,9 +62,9 @@ fn hypergeometric(all: usize, marked: usize, drawn: usize, least: usize) -> f64 
 }
 
 /// Returns the probability of at least `least` successes in `trials`.
-fn binomial(trials: usize, chance: f64, least: usize) -> f64 {
+fn binomial(trials: usize, probability: f64, least: usize) -> f64 {
     tail(0..=trials, least, |i| {
-        (trials - i) as f64 * chance / ((i + 1) as f64 * (1.0 - chance))
+        (trials - i) as f64 * probability / ((i + 1) as f64 * (1.0 - probability))
     })
 }
 

@@ -48,7 +48,7 @@ impl Census {
     }
 
     pub(super) fn handle(&mut self, voting: &mut Voting, input: EngineInput, out: &mut Out) {
-        match voting.take(input, out) {
+        match voting.preprocess(input, out) {
             Some(Event::Submitted(id)) => {
                 self.save_first_vote(voting, out);
                 if self.round() == 0 && voting.is_open(id.place) {
@@ -56,13 +56,13 @@ impl Census {
                 }
                 self.decide(voting, id, out);
             }
-            Some(Event::Vote(from, votes)) => self.hear(voting, from, &votes, out),
+            Some(Event::Vote(from, votes)) => self.on_vote(voting, from, &votes, out),
             Some(Event::Learned) => {
                 self.save_first_vote(voting, out);
                 self.decide_any(voting, out);
             }
             Some(Event::Timeout) if is_waiting(voting) => {
-                voting.tell_all(
+                voting.send_to_all(
                     &Votes {
                         is_repeat: true,
                         ..self.all_votes(voting)
@@ -106,7 +106,7 @@ impl Census {
             .or_default()
             .add(me, turn.id, ())
         {
-            voting.tell_all(
+            voting.send_to_all(
                 &Votes {
                     turns: vec![turn],
                     emitted: None,
@@ -117,7 +117,7 @@ impl Census {
         }
     }
 
-    fn hear(&mut self, voting: &mut Voting, from: usize, votes: &Votes, out: &mut Out) {
+    fn on_vote(&mut self, voting: &mut Voting, from: usize, votes: &Votes, out: &mut Out) {
         if votes.turns.len() > VOTES_MAX || votes.turns.iter().any(|t| t.number > TURNS_MAX) {
             return voting.blame(from, EngineFaultKind::BadMessage, out);
         }
@@ -137,7 +137,7 @@ impl Census {
             if votes.turns.iter().any(|turn| voting.is_dead(turn.id.place)) {
                 voting.show_conflict(from, out);
             }
-            voting.tell(from, &self.all_votes(voting), out);
+            voting.send_to(from, &self.all_votes(voting), out);
         }
     }
 

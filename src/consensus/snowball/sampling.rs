@@ -60,13 +60,13 @@ impl Sampling {
     }
 
     pub(super) fn handle(&mut self, voting: &mut Voting, input: EngineInput, out: &mut Out) {
-        match voting.take(input, out) {
+        match voting.preprocess(input, out) {
             Some(Event::Submitted(_) | Event::Learned) => {
                 for (asker, query) in std::mem::take(&mut self.held) {
                     self.answer_or_hold(voting, asker, query, out);
                 }
             }
-            Some(Event::Vote(from, poll)) => self.hear(voting, from, poll, out),
+            Some(Event::Vote(from, poll)) => self.on_poll(voting, from, poll, out),
             Some(Event::Timeout) => self.time_out(voting, out),
             None => return,
         }
@@ -79,7 +79,7 @@ impl Sampling {
         self.held.len() * size_of::<(usize, Query)>()
     }
 
-    fn hear(&mut self, voting: &mut Voting, from: usize, poll: Poll, out: &mut Out) {
+    fn on_poll(&mut self, voting: &mut Voting, from: usize, poll: Poll, out: &mut Out) {
         if let Some(at) = self.silent.iter().position(|voter| *voter == from) {
             self.pool.extend(self.silent.remove(at));
         }
@@ -115,7 +115,7 @@ impl Sampling {
             voting.show_conflict(asker, out);
         }
         let digest = self.vouched(voting, query.place).map(|id| id.digest);
-        voting.tell(asker, &Poll::Answer(query, digest), out);
+        voting.send_to(asker, &Poll::Answer(query, digest), out);
     }
 
     /// Returns the item that this participant supports at `place`.
@@ -135,7 +135,7 @@ impl Sampling {
         let Some(round) = &self.round else { return };
         if !round.waiting.is_empty() && voting.timeouts() < TRIES_MAX {
             for voter in &round.waiting {
-                voting.tell(*voter, &Poll::AskAgain(round.query), out);
+                voting.send_to(*voter, &Poll::AskAgain(round.query), out);
             }
             return;
         }
@@ -191,7 +191,7 @@ impl Sampling {
             ball.preference,
         );
         for voter in &round.waiting {
-            voting.tell(*voter, &Poll::Ask(round.query), out);
+            voting.send_to(*voter, &Poll::Ask(round.query), out);
         }
         self.round = Some(round);
         voting.reset_timer(out);

@@ -95,7 +95,7 @@ impl Voting {
 
     /// Does the processing of `input` that all voting engines share. Returns an event if the
     /// specific engine's voting rule must react.
-    pub(super) fn take<V>(&mut self, input: EngineInput, out: &mut Out) -> Option<Event<V>>
+    pub(super) fn preprocess<V>(&mut self, input: EngineInput, out: &mut Out) -> Option<Event<V>>
     where
         V: Serialize + DeserializeOwned,
     {
@@ -114,7 +114,7 @@ impl Voting {
                 Some(Event::Submitted(id))
             }
             EngineInput::Message { from, bytes } => match self.voter(from) {
-                Some(from) if Some(from) != self.me => self.hear(from, &bytes, out),
+                Some(from) if Some(from) != self.me => self.on_message(from, &bytes, out),
                 Some(_) | None => self.ignore(),
             },
             EngineInput::Timer(TIMER) if self.is_armed => {
@@ -192,11 +192,11 @@ impl Voting {
         self.reset_timer(out);
     }
 
-    pub(super) fn tell(&self, voter: usize, vote: &impl Serialize, out: &mut Out) {
+    pub(super) fn send_to(&self, voter: usize, vote: &impl Serialize, out: &mut Out) {
         self.send(self.to(voter), &Message::Vote(vote), out);
     }
 
-    pub(super) fn tell_all(&self, vote: &impl Serialize, out: &mut Out) {
+    pub(super) fn send_to_all(&self, vote: &impl Serialize, out: &mut Out) {
         self.send(To::Members, &Message::Vote(vote), out);
     }
 
@@ -259,7 +259,7 @@ impl Voting {
         payloads.map(|bytes| size_of::<Item>() + bytes.len()).sum()
     }
 
-    fn hear<V>(&mut self, from: usize, bytes: &[u8], out: &mut Out) -> Option<Event<V>>
+    fn on_message<V>(&mut self, from: usize, bytes: &[u8], out: &mut Out) -> Option<Event<V>>
     where
         V: Serialize + DeserializeOwned,
     {

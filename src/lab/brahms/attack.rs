@@ -55,7 +55,7 @@ pub(crate) struct Attack<'a> {
 }
 
 /// An attack in progress.
-pub(crate) struct Siege {
+pub(crate) struct RunningAttack {
     /// The simulated network.
     pub(crate) network: Network,
     correct: Vec<usize>,
@@ -81,7 +81,7 @@ pub(crate) struct Census {
 
 impl Attack<'_> {
     /// Starts all members except the victims.
-    pub(crate) fn begin(&self, seed: u64) -> Siege {
+    pub(crate) fn begin(&self, seed: u64) -> RunningAttack {
         let group = Group::new(self.members, Scheme::Simulated, seed);
         let mut faulty: Vec<_> = (0..self.members).collect();
         faulty.shuffle(&mut Xoshiro256PlusPlus::seed_from_u64(seed));
@@ -108,10 +108,10 @@ impl Attack<'_> {
         for i in faulty.iter().chain(&correct[self.victims..]) {
             network.start(*i);
             for victim in &plot.victims {
-                network.tell(*i, OverlayInput::Reachable(*victim, false));
+                network.input(*i, OverlayInput::Reachable(*victim, false));
             }
         }
-        Siege {
+        RunningAttack {
             network,
             correct,
             is_faulty: ranks.iter().map(Option::is_some).collect(),
@@ -129,7 +129,7 @@ impl Attack<'_> {
     }
 }
 
-impl Siege {
+impl RunningAttack {
     /// Runs the given number of rounds.
     pub(crate) fn run(&mut self, rounds: u64) {
         self.network.run(Span::from_ms(1_000 * rounds));
@@ -141,7 +141,7 @@ impl Siege {
             self.network.start(*victim);
             let id = self.network.group.id(*victim);
             for i in 0..self.is_faulty.len() {
-                self.network.tell(i, OverlayInput::Reachable(id, true));
+                self.network.input(i, OverlayInput::Reachable(id, true));
             }
         }
     }
@@ -243,7 +243,7 @@ impl Mesh for Liar {
         }
     }
 
-    fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
+    fn on_message(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
         match Gossip::of(body) {
             Some(Gossip::Pull) => Gossip::View(self.view(post)).send(from, post),
             Some(Gossip::Ping(asker)) => Gossip::Pong(asker).send(from, post),
@@ -254,7 +254,7 @@ impl Mesh for Liar {
 
     fn relist(&mut self, _: &mut Post) {}
     fn link(&mut self, _: MemberId, _: bool, _: &mut Post) {}
-    fn stray(&mut self, _: MemberId, _: &mut Post) {}
+    fn on_unknown_neighbour(&mut self, _: MemberId, _: &mut Post) {}
     fn merge(&mut self, _: MemberId, _: &mut Post) {}
     fn leave(&mut self, _: &mut Post) {}
     fn report(&self, _: &mut OverlayReport) {}

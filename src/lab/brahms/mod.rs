@@ -71,11 +71,11 @@ fn balanced(bench: &mut Bench<'_>) {
     for n in &sizes {
         for percent in [5, 10, 20, 30] {
             let attack = with_tickets(*n, percent);
-            let mut siege = attack.begin(bench.seed(done));
+            let mut running = attack.begin(bench.seed(done));
             // A member's sample becomes uniform only after the member has seen almost every id.
             let rounds = 20 + (10 * n / attack.view.pow(2)) as u64;
-            siege.run(rounds);
-            let (census, faulty) = (siege.census(), percent as f64);
+            running.run(rounds);
+            let (census, faulty) = (running.census(), percent as f64);
             let size = format!("{percent} % faulty, round {rounds}, n={n}");
             for (what, ours, due, room) in [
                 ("views", census.in_views, curve(percent), 2.0),
@@ -113,11 +113,11 @@ fn isolated(members: usize, has_history: bool, seed: u64) -> usize {
         victims: members.div_ceil(20),
         ..base
     };
-    let mut siege = attack.begin(seed);
-    siege.run(TARGETED_ROUNDS.0);
-    siege.admit_victims();
-    siege.run(TARGETED_ROUNDS.1);
-    let census = siege.census();
+    let mut running = attack.begin(seed);
+    running.run(TARGETED_ROUNDS.0);
+    running.admit_victims();
+    running.run(TARGETED_ROUNDS.1);
+    let census = running.census();
     if has_history {
         census.isolated
     } else {
@@ -182,13 +182,13 @@ fn estimate(bench: &mut Bench<'_>) {
 
 /// Runs one large simulation and reports its outcome, speed and memory use.
 pub(crate) fn large(bench: &mut Bench<'_>, attack: &Attack<'_>, rounds: u64) {
-    let (mut siege, began) = (attack.begin(bench.seed(0)), processor_seconds());
+    let (mut running, began) = (attack.begin(bench.seed(0)), processor_seconds());
     for round in 0..rounds {
-        siege.run(1);
+        running.run(1);
         bench.progress(rounds + round, 2 * rounds);
     }
     let speed = (rounds * attack.members as u64) as f64 / (processor_seconds() - began);
-    let (census, n) = (siege.census(), attack.members);
+    let (census, n) = (running.census(), attack.members);
     let size = format!("view {}, round {rounds}, n={n}", attack.view);
     let faulty = format!(
         "% faulty view entries when {} % of members are faulty",

@@ -40,9 +40,9 @@ fn the_curve_is_that_of_the_mean_field() {
 
 #[test]
 fn liars_tilt_the_views_and_not_the_samples() {
-    let mut siege = with_tickets(150, 20).begin(1);
-    siege.run(40);
-    let census = siege.census();
+    let mut running = with_tickets(150, 20).begin(1);
+    running.run(40);
+    let census = running.census();
     assert!((30.0..46.0).contains(&census.in_views), "{census:?}");
     assert!((17.0..24.0).contains(&census.in_samples), "{census:?}");
 }

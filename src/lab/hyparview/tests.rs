@@ -75,7 +75,9 @@ fn hyparview_5_5_a_slow_reader_blocks_nobody_and_is_expelled() {
     network.run(seconds(1));
     let slow = network.neighbours(0)[0];
     let around = network.neighbours(slow);
-    network.world.hold(slow, network.world.now() + seconds(20));
+    network
+        .world
+        .stall_until(slow, network.world.now() + seconds(20));
     network.broadcast(0, BYTES);
     network.run(seconds(3));
     assert_eq!(network.missed(1), 1, "all but the slow one have it");

@@ -43,7 +43,11 @@ const SECOND: Span = Span::from_ms(1_000);
 fn series(network: &mut Network, count: u64, apart: Span, is_one_sender: bool) -> f64 {
     let before = network.traffic.control;
     for _ in 0..count {
-        let sender = if is_one_sender { 0 } else { network.anybody() };
+        let sender = if is_one_sender {
+            0
+        } else {
+            network.random_member()
+        };
         network.broadcast(sender, BYTES);
         network.run(apart);
     }
@@ -114,7 +118,11 @@ fn churn(bench: &mut Bench<'_>) {
         let mut network = Network::formed(n, WIDE, bench.seed(0), FORMING);
         for cycle in 0..cycles {
             network.crash_some(n / 200);
-            let sender = if is_one_sender { 0 } else { network.anybody() };
+            let sender = if is_one_sender {
+                0
+            } else {
+                network.random_member()
+            };
             network.broadcast(sender, BYTES);
             network.run(Span::from_ms(200));
             bench.progress(means.len() as u64 * cycles + cycle, 2 * cycles);

@@ -64,9 +64,15 @@ pub(crate) struct Spread {
     /// The time until the last delivery.
     pub(crate) took: Span,
     began: Time,
-    /// For each member, the number of hops that the first copy sent to it took, and whether the
-    /// member already has the broadcast.
-    members: Vec<(u8, bool)>,
+    members: Vec<Arrival>,
+}
+
+/// The progress of one broadcast at one member.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+struct Arrival {
+    /// The number of hops that the first copy sent to the member took.
+    hops: u8,
+    is_delivered: bool,
 }
 
 impl Spread {
@@ -123,7 +129,7 @@ impl Network {
     }
 
     /// Passes an input to a member.
-    pub(crate) fn tell(&mut self, member: usize, input: OverlayInput) {
+    pub(crate) fn input(&mut self, member: usize, input: OverlayInput) {
         self.act(member, |machine, now, out| machine.handle(now, input, out));
     }
 
@@ -132,8 +138,8 @@ impl Network {
     pub(crate) fn broadcast(&mut self, sender: usize, bytes: usize) {
         let mut content = vec![0; bytes.saturating_sub(8)];
         content.extend((self.traffic.spreads.len() as u64).to_le_bytes());
-        let mut members = vec![(0, false); self.traffic.has_crashed.len()];
-        members[sender].1 = true;
+        let mut members = vec![Arrival::default(); self.traffic.has_crashed.len()];
+        members[sender].is_delivered = true;
         self.traffic.spreads.push(Spread {
             copies: 0,
             delivered: 0,
@@ -142,7 +148,7 @@ impl Network {
             began: self.world.now(),
             members,
         });
-        self.tell(sender, OverlayInput::Broadcast(Bytes::from(content)));
+        self.input(sender, OverlayInput::Broadcast(Bytes::from(content)));
     }
 
     /// Runs the simulation for `span`.
@@ -156,7 +162,7 @@ impl Network {
             });
             for (member, id) in std::mem::take(&mut self.traffic.broken) {
                 if !self.traffic.has_crashed[member] {
-                    self.tell(member, OverlayInput::Reachable(id, false));
+                    self.input(member, OverlayInput::Reachable(id, false));
                 }
             }
         }
@@ -169,7 +175,7 @@ impl Network {
     }
 
     /// Returns a random live member.
-    pub(crate) fn anybody(&mut self) -> usize {
+    pub(crate) fn random_member(&mut self) -> usize {
         let living = self.living();
         *living
             .choose(self.world.rng())
@@ -194,7 +200,12 @@ impl Network {
     /// once for every live member that did not receive it.
     pub(crate) fn missed(&self, first: usize) -> usize {
         let living = self.living();
-        let missed = |spread: &Spread| living.iter().filter(|i| !spread.members[**i].1).count();
+        let missed = |spread: &Spread| {
+            living
+                .iter()
+                .filter(|i| !spread.members[**i].is_delivered)
+                .count()
+        };
         self.traffic.spreads[first..].iter().map(missed).sum()
     }
 
@@ -247,8 +258,8 @@ impl Traffic {
                     let spread = &mut self.spreads[number(bytes)];
                     spread.delivered += 1;
                     spread.took = now - spread.began;
-                    spread.hops_max = spread.hops_max.max(spread.members[member].0);
-                    spread.members[member].1 = true;
+                    spread.hops_max = spread.hops_max.max(spread.members[member].hops);
+                    spread.members[member].is_delivered = true;
                 }
                 OverlayOutput::Fault(_) => self.faults += 1,
                 OverlayOutput::Suspect(_) => self.suspicions += 1,
@@ -272,8 +283,8 @@ impl Traffic {
                 // The content is the last field before the envelope's 64-byte signature.
                 let spread = &mut self.spreads[number(&frame[..frame.len() - 64])];
                 spread.copies += 1;
-                if spread.members[to] == (0, false) {
-                    spread.members[to].0 = spread.members[from].0.saturating_add(1);
+                if spread.members[to] == Arrival::default() {
+                    spread.members[to].hops = spread.members[from].hops.saturating_add(1);
                 }
             }
         }

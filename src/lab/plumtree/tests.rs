@@ -23,12 +23,12 @@ fn list(network: &mut Network, i: usize, listed: usize) {
     let mut members: Vec<_> = (0..all.len() as u32).map(entry).collect();
     let observers = Notice::Observers(members.split_off(listed));
     network.act(i, |machine, now, out| machine.notice(now, observers, out));
-    network.tell(i, OverlayInput::Members(members));
+    network.input(i, OverlayInput::Members(members));
 }
 
 fn link(network: &mut Network, a: usize, b: usize, is_up: bool) {
-    network.tell(a, OverlayInput::Reachable(network.group.id(b), is_up));
-    network.tell(b, OverlayInput::Reachable(network.group.id(a), is_up));
+    network.input(a, OverlayInput::Reachable(network.group.id(b), is_up));
+    network.input(b, OverlayInput::Reachable(network.group.id(a), is_up));
 }
 
 /// Links those pairs, the lower number first, that `are_linked`.

@@ -291,7 +291,7 @@ pub(super) fn joins(n: usize, seed: u64, parameters: Parameters<'_>, loss: f64) 
             let entry = |i: &usize| (group.id(*i), *group.directory().key(*i as Place));
             let list: Vec<_> = listed.iter().map(entry).collect();
             for member in &listed {
-                world.tell(*member, OverlayInput::Members(list.clone()));
+                world.input(*member, OverlayInput::Members(list.clone()));
             }
         }
         world.run_until(world.now() + PERIOD, |step| {

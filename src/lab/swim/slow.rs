@@ -46,7 +46,7 @@ pub(super) fn members(bench: &mut Bench<'_>) {
             let before = tally.wrong;
             for stall in STALLS_MS.map(Span::from_ms) {
                 let seed = bench.seed(stall.0 + slow as u64);
-                stalls(&group, seed, parameters, (slow, stall), &mut tally);
+                stalls(&group, seed, parameters, slow, stall, &mut tally);
             }
             chart.point(name, slow as f64, (tally.wrong - before) as f64);
         }
@@ -87,13 +87,14 @@ pub(super) fn stalls(
     group: &Group,
     seed: u64,
     parameters: Parameters<'_>,
-    (slow, stall): (usize, Span),
+    slow: usize,
+    stall: Span,
     tally: &mut Tally,
 ) {
     let mut world = world(group, Links::LOCAL, seed, parameters);
     while world.now() < after(120) {
         let until = world.now() + stall;
-        (0..slow).for_each(|member| world.hold(member, until));
+        (0..slow).for_each(|member| world.stall_until(member, until));
         world.run_until(until + FLOW, |step| {
             let wrong = verdicts(group, step.outputs).filter(|dead| *dead >= slow);
             let wrong = wrong.count() as u64;

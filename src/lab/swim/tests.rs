@@ -98,7 +98,7 @@ impl Run {
 
     fn broadcast(&mut self, member: usize, text: &str) -> usize {
         let input = OverlayInput::Broadcast(Bytes::copy_from_slice(text.as_bytes()));
-        sends(self.world.tell(member, input))
+        sends(self.world.input(member, input))
     }
 }
 
@@ -277,7 +277,7 @@ fn all_who_lose_their_link_to_a_crashed_member_soon_hold_an_accusation_of_their_
     run.world.crash(0);
     for member in 1..40 {
         let input = OverlayInput::Reachable(run.group.id(0), false);
-        run.world.tell(member, input);
+        run.world.input(member, input);
     }
     run.run(20);
     for member in 1..40 {
@@ -325,9 +325,9 @@ fn observers_get_one_copy_each_pass_it_on_and_outlive_whom_they_follow() {
     for i in 0..12 {
         let observers = Notice::Observers((4..12).map(entry).collect());
         world.act(i, |swim, now, out| swim.notice(now, observers, out));
-        world.tell(i, OverlayInput::Members((0..4).map(entry).collect()));
+        world.input(i, OverlayInput::Members((0..4).map(entry).collect()));
         for other in (0..12).filter(|other| is_linked(i, *other)) {
-            world.tell(i, OverlayInput::Reachable(group.id(other), true));
+            world.input(i, OverlayInput::Reachable(group.id(other), true));
         }
     }
     let mut run = Run::of(world, group);
@@ -375,13 +375,7 @@ fn slow_members_cause_no_storm_of_verdicts() {
     let group = Group::new(24, Scheme::Simulated, 14);
     let [plain, ours] = [PLAIN, &[]].map(|parameters| {
         let mut tally = slow::Tally::default();
-        slow::stalls(
-            &group,
-            14,
-            parameters,
-            (4, Span::from_ms(32_768)),
-            &mut tally,
-        );
+        slow::stalls(&group, 14, parameters, 4, Span::from_ms(32_768), &mut tally);
         tally.wrong
     });
     assert!(plain > 100 && ours == 0, "{plain} and {ours}");

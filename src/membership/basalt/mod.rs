@@ -38,7 +38,7 @@ const LIFE: OverlayParameter = OverlayParameter {
 const KEPT_BYTES: usize = 64 + 41 * VIEW_MAX;
 
 /// The persisted form of a slot: its seed and its peer.
-type KeptSlot = (u64, Option<MemberId>);
+type SavedSlot = (u64, Option<MemberId>);
 
 /// Creates the overlay with default parameters.
 pub fn make(setup: &OverlaySetup) -> Plumtree {
@@ -48,7 +48,8 @@ pub fn make(setup: &OverlaySetup) -> Plumtree {
             life: LIFE.default as usize,
             ranker: Ranker(post.rng.random()),
             slots: Vec::new(),
-            turn: (0, 0),
+            next_reset: 0,
+            reset_credit: 0,
             asked: None,
             has_changed: false,
             resets: 0,
@@ -98,9 +99,10 @@ struct Basalt {
     life: usize,
     ranker: Ranker,
     slots: Vec<Slot>,
-    /// The index of the next slot to reset, and a counter that paces the resets. Each round adds
-    /// the number of slots to the counter, and each reset subtracts the slot lifetime.
-    turn: (usize, usize),
+    /// The index of the next slot to reset.
+    next_reset: usize,
+    /// Paces the resets. Each round adds the number of slots, and each reset subtracts `life`.
+    reset_credit: usize,
     /// The peer that has not responded to our pull.
     asked: Option<MemberId>,
     has_changed: bool,
@@ -125,10 +127,11 @@ impl Basalt {
 
     /// Resets the slots that have reached the end of their lifetime, in round-robin order.
     fn reset(&mut self, post: &mut Post) {
-        self.turn.1 += self.size;
-        while self.turn.1 >= self.life {
-            self.slots[self.turn.0] = Slot::new(post.rng.random());
-            self.turn = ((self.turn.0 + 1) % self.size, self.turn.1 - self.life);
+        self.reset_credit += self.size;
+        while self.reset_credit >= self.life {
+            self.slots[self.next_reset] = Slot::new(post.rng.random());
+            self.next_reset = (self.next_reset + 1) % self.size;
+            self.reset_credit -= self.life;
             self.resets += 1;
         }
     }
@@ -140,7 +143,7 @@ impl Basalt {
         if self.slots.iter().all(|slot| slot.peer.is_some()) {
             known.clear();
         }
-        known.extend((0..self.size).filter_map(|_| post.draw(|id| !probes.shuns(id))));
+        known.extend((0..self.size).filter_map(|_| post.draw(|id| !probes.failed_recently(id))));
         known.into_iter().for_each(|id| self.offer(id, |_| true));
     }
 
@@ -170,7 +173,7 @@ impl Sampler for Basalt {
         Vec::from_iter(std::mem::replace(&mut self.asked, asked))
     }
 
-    fn hear(&mut self, from: MemberId, gossip: Gossip, probes: &Probes, post: &mut Post) {
+    fn on_message(&mut self, from: MemberId, gossip: Gossip, probes: &Probes, post: &mut Post) {
         if let Gossip::Tell(ids) | Gossip::View(ids) = gossip {
             self.asked.take_if(|asked| *asked == from);
             for id in ids.iter().chain([from]) {
@@ -221,13 +224,13 @@ impl Sampler for Basalt {
 
     fn take_kept(&mut self) -> Option<Bytes> {
         std::mem::take(&mut self.has_changed).then(|| {
-            let slots: Vec<KeptSlot> = self.slots.iter().map(|s| (s.seed, s.peer)).collect();
+            let slots: Vec<SavedSlot> = self.slots.iter().map(|s| (s.seed, s.peer)).collect();
             codec::encode(&(PLUGIN.name, self.ranker, slots)).into()
         })
     }
 
     fn restore(&mut self, kept: &[u8]) {
-        let kept = codec::decode::<(&str, Ranker, Vec<KeptSlot>)>(kept, KEPT_BYTES);
+        let kept = codec::decode::<(&str, Ranker, Vec<SavedSlot>)>(kept, KEPT_BYTES);
         if let Ok((name, ranker, slots)) = kept
             && name == PLUGIN.name
         {

@@ -9,7 +9,7 @@ use consortium_crypto::sha256;
 
 use crate::directory::Place;
 use crate::plumtree::Post;
-use crate::sampling::word;
+use crate::sampling::first_u64;
 
 /// Returns the member to which `pusher` may push in `round` with its ticket `number`. The pusher
 /// must be on the membership list.
@@ -22,8 +22,8 @@ pub fn ticket(pusher: &MemberId, round: u64, number: u64, post: &Post) -> Option
     let members = post.members();
     let (place, count) = (u64::from(members.place(pusher)?), members.len() as u64);
     let (round, number) = (round.to_le_bytes(), number.to_le_bytes());
-    let chance = word(&sha256(&[post.chain.as_bytes(), &round, &number]));
-    let distance = 1 + chance.checked_rem(count - 1)?;
+    let random = first_u64(&sha256(&[post.chain.as_bytes(), &round, &number]));
+    let distance = 1 + random.checked_rem(count - 1)?;
     Some(members.id(((place + distance) % count) as Place))
 }
 
@@ -46,6 +46,6 @@ impl Work {
     }
 
     pub(super) fn holds(&self, nonce: u64, bits: u32) -> bool {
-        word(&sha256(&[&self.0, &nonce.to_le_bytes()])).leading_zeros() >= bits
+        first_u64(&sha256(&[&self.0, &nonce.to_le_bytes()])).leading_zeros() >= bits
     }
 }

@@ -110,9 +110,10 @@ struct Brahms {
     /// The peers that we currently gossip with. A peer may appear more than once.
     view: Vec<MemberId>,
     sketch: Sketch,
-    /// Two collections of pushes. The set has all pushes of recent rounds, to detect duplicates.
-    /// The vector has the pushes that have not been used to build a view yet.
-    pushes: (BTreeSet<Push>, Vec<Push>),
+    /// All pushes of recent rounds, to detect duplicates.
+    counted: BTreeSet<Push>,
+    /// The pushes that have not been used to build a view yet.
+    pushes: Vec<Push>,
     /// The peers that we have asked for their views and that have not responded yet.
     asked: Vec<MemberId>,
     /// One peer from each pull response.
@@ -132,7 +133,8 @@ impl Brahms {
             size: VIEW_LEAST,
             view: Vec::new(),
             sketch: Sketch::new(ranker),
-            pushes: Default::default(),
+            counted: BTreeSet::new(),
+            pushes: Vec::new(),
             asked: Vec::new(),
             pulled: Vec::new(),
             rounds: 0,
@@ -174,9 +176,9 @@ impl Brahms {
 
     /// Builds a new view from the pushes and pulls received before `round`.
     fn renew(&mut self, round: u64, post: &mut Post) {
-        let (counted, fresh) = &mut self.pushes;
-        counted.retain(|(of, _)| of + ROUNDS_APART_MAX >= round);
-        let pushed = fresh.extract_if(.., |(of, _)| *of < round);
+        self.counted
+            .retain(|(of, _)| of + ROUNDS_APART_MAX >= round);
+        let pushed = self.pushes.extract_if(.., |(of, _)| *of < round);
         let pushed: Vec<_> = pushed.map(|(_, id)| id).collect();
         let pulled = std::mem::take(&mut self.pulled);
         if pushed.len() > self.pushes_due(post) {
@@ -207,7 +209,7 @@ impl Brahms {
     fn fill(&mut self, probes: &Probes, post: &mut Post) {
         self.view.truncate(self.size);
         while self.view.len() < self.size {
-            let fits = |id: &MemberId| !self.view.contains(id) && !probes.shuns(id);
+            let fits = |id: &MemberId| !self.view.contains(id) && !probes.failed_recently(id);
             let is_of_use = |id: &MemberId| fits(id) && post.is_reached(id);
             let sampled = self.sketch.ids().take(self.size).find(is_of_use);
             let Some(id) = sampled.or_else(|| post.draw(fits)) else {
@@ -245,10 +247,10 @@ impl Brahms {
             // Not a fault: the sender's clock, list or parameters may differ from ours.
             self.unproved += 1;
             post.stats.refused += 1;
-        } else if self.pushes.0.len().max(self.pushes.1.len()) >= PUSHES_MAX {
+        } else if self.counted.len().max(self.pushes.len()) >= PUSHES_MAX {
             post.stats.dropped += 1;
-        } else if self.pushes.0.insert((round, from)) {
-            self.pushes.1.push((round, from));
+        } else if self.counted.insert((round, from)) {
+            self.pushes.push((round, from));
             self.sketch.offer(from, |_| true);
         }
     }
@@ -294,7 +296,7 @@ impl Sampler for Brahms {
         std::mem::replace(&mut self.asked, asked)
     }
 
-    fn hear(&mut self, from: MemberId, gossip: Gossip, probes: &Probes, post: &mut Post) {
+    fn on_message(&mut self, from: MemberId, gossip: Gossip, probes: &Probes, post: &mut Post) {
         if let Gossip::Push { round, proof } = gossip {
             self.pushed(from, round, proof, post);
         } else if let Gossip::View(ids) = gossip {
@@ -310,7 +312,7 @@ impl Sampler for Brahms {
     fn forget(&mut self, gone: &dyn Fn(&MemberId) -> bool) {
         self.view.retain(|id| !gone(id));
         self.pulled.retain(|id| !gone(id));
-        self.pushes.1.retain(|(_, id)| !gone(id));
+        self.pushes.retain(|(_, id)| !gone(id));
         self.sketch.forget(gone);
     }
 

@@ -40,11 +40,11 @@ fn a_push_counts_once_and_only_with_a_ticket_of_these_rounds() {
     ] {
         brahms.pushed(holder(round, number, &post), round, number, &mut post);
     }
-    assert_eq!((brahms.unproved, brahms.pushes.1.len()), (4, 0));
+    assert_eq!((brahms.unproved, brahms.pushes.len()), (4, 0));
     for from in (1..MEMBERS).chain(1..MEMBERS) {
         brahms.pushed(id(from), ROUND, 3, &mut post);
     }
-    assert_eq!(brahms.pushes.1, [(ROUND, holder(ROUND, 3, &post))]);
+    assert_eq!(brahms.pushes, [(ROUND, holder(ROUND, 3, &post))]);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_proof_of_work_is_good_for_one_pusher_one_target_and_one_round() {
     }
     assert_eq!(brahms.unproved, 3);
     brahms.pushed(id(1), ROUND, good, &mut post);
-    assert_eq!(brahms.pushes.1, [(ROUND, id(1))]);
+    assert_eq!(brahms.pushes, [(ROUND, id(1))]);
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn each_rule_renews_the_view_when_it_says_and_none_in_a_flood() {
             let (mut brahms, mut post) = member();
             brahms.refresh = refresh as usize;
             brahms.sketch.offer(id(11), |_| true);
-            brahms.pushes.1 = (20..20 + pushes).map(|i| (ROUND - 1, id(i))).collect();
+            brahms.pushes = (20..20 + pushes).map(|i| (ROUND - 1, id(i))).collect();
             brahms.pulled = (12..12 + pulls).map(id).collect();
             brahms.renew(ROUND, &mut post);
             let is_renewed = brahms.view.contains(&id(11));

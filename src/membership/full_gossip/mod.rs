@@ -34,10 +34,10 @@ use consortium_crypto::PublicKey;
 use consortium_machine::{Span, Time};
 
 use self::seen::Seen;
-use self::store::{Kept, Store};
+use self::store::{Store, Stored};
 use self::wants::{Offer, Wants};
 use super::budget::{Budget, Share};
-use super::envelope::{CONTENT_BYTES_MAX, Envelope, Kind, Name, Seal, names_of};
+use super::envelope::{BroadcastId, CONTENT_BYTES_MAX, Envelope, Kind, Seal, names_of};
 use super::{
     FAULT_EVERY, Overlay, OverlayFault, OverlayFaultKind, OverlayInput, OverlayOutput,
     OverlayPlugin, OverlaySetup, OverlayStats,
@@ -91,7 +91,7 @@ struct Peer {
     is_suspected: bool,
     /// A position in our message store. We have already offered the peer every broadcast that is
     /// stored before this position.
-    told: u64,
+    offered_until: u64,
     /// The end of our message store at the time when the peer's link came up. The peer may have
     /// missed our own broadcasts before this position, so we offer it their ids. Our later
     /// broadcasts need no offer, because we send them to the peer directly.
@@ -109,7 +109,7 @@ impl Peer {
             identity,
             is_up: false,
             is_suspected: false,
-            told: 0,
+            offered_until: 0,
             own_until: 0,
             seen: Seen::default(),
             of_link: Budget::default(),
@@ -132,8 +132,8 @@ struct FullGossip {
     wants: Wants,
     /// The member that received the last offer. Offers go round-robin in order of id.
     turn: MemberId,
-    /// The interval between rounds, and whether the timer is armed.
-    tick: (Span, bool),
+    round_interval: Span,
+    is_armed: bool,
     stats: OverlayStats,
 }
 
@@ -151,7 +151,8 @@ impl FullGossip {
             store: Store::default(),
             wants: Wants::default(),
             turn: me,
-            tick: (Span::from_ms(TICK_MS + spread), false),
+            round_interval: Span::from_ms(TICK_MS + spread),
+            is_armed: false,
             stats: OverlayStats::default(),
         }
     }
@@ -179,7 +180,7 @@ impl FullGossip {
         };
         if is_up {
             // Messages sent over the previous link may have been lost, so offer them again.
-            peer.told = self.store.first();
+            peer.offered_until = self.store.first();
             peer.own_until = self.store.end();
         }
         peer.is_up = is_up;
@@ -202,13 +203,13 @@ impl FullGossip {
         }
         let envelope = self.close(Kind::Payload, content);
         let bytes = envelope.to_bytes();
-        let name = (self.me, envelope.counter);
+        let name = envelope.id();
         let up: Vec<_> = self.up().collect();
         for to in up {
             self.send(to, bytes.clone(), out);
         }
         let from = self.me;
-        self.store.push(Kept { name, from, bytes });
+        self.store.push(Stored { name, from, bytes });
         self.arm(out);
     }
 
@@ -232,20 +233,20 @@ impl FullGossip {
             self.stats.refused += 1;
             return self.fault(now, from, OverlayFaultKind::BadMessage, out);
         }
-        let Some(maker) = self.peers.get(&origin) else {
+        let Some(author) = self.peers.get(&origin) else {
             self.stats.refused += 1; // not a fault: the sender may have a newer list
             return;
         };
         // Also look for a duplicate in the message store. If the author left the membership list
         // and rejoined, our record of its seen counters was reset, but its earlier broadcasts may
         // still be stored.
-        let name = (origin, envelope.counter);
-        let is_known = !maker.seen.is_fresh(envelope.counter) || self.store.get(&name).is_some();
+        let name = envelope.id();
+        let is_known = !author.seen.is_fresh(envelope.counter) || self.store.get(&name).is_some();
         if is_payload && is_known {
             self.stats.repeated += 1;
             return;
         }
-        if !self.seal.holds(&envelope, &maker.identity) {
+        if !self.seal.holds(&envelope, &author.identity) {
             self.stats.refused += 1;
             return self.fault(now, from, OverlayFaultKind::BadSignature, out);
         }
@@ -272,12 +273,12 @@ impl FullGossip {
         bytes: Bytes,
         out: &mut Vec<OverlayOutput>,
     ) {
-        let (origin, name) = (envelope.origin, (envelope.origin, envelope.counter));
-        let maker = self.peers.get_mut(&origin);
-        let maker = maker.expect("the author of a verified broadcast must be in the member list");
-        maker.seen.mark(envelope.counter);
-        let fits = maker.of_origin.take(now, bytes.len(), ORIGIN_SHARE);
-        self.wants.settle(&name);
+        let (origin, name) = (envelope.origin, envelope.id());
+        let author = self.peers.get_mut(&origin);
+        let author = author.expect("the author of a verified broadcast must be in the member list");
+        author.seen.mark(envelope.counter);
+        let fits = author.of_origin.take(now, bytes.len(), ORIGIN_SHARE);
+        self.wants.remove(&name);
         if !fits {
             // The dropped broadcast stays marked as seen. Otherwise we would request it again each
             // time a peer offers it.
@@ -285,7 +286,7 @@ impl FullGossip {
             return self.fault(now, origin, OverlayFaultKind::Flood, out);
         }
         self.stats.delivered += 1;
-        self.store.push(Kept { name, from, bytes });
+        self.store.push(Stored { name, from, bytes });
         out.push(OverlayOutput::Deliver {
             origin,
             bytes: envelope.content,
@@ -298,13 +299,13 @@ impl FullGossip {
         &mut self,
         now: Time,
         from: MemberId,
-        names: Vec<Name>,
+        names: Vec<BroadcastId>,
         out: &mut Vec<OverlayOutput>,
     ) {
         let mut asks = Vec::new();
         for name in names {
-            let origin = self.peers.get(&name.0);
-            let is_fresh = origin.is_some_and(|origin| origin.seen.is_fresh(name.1));
+            let origin = self.peers.get(&name.origin);
+            let is_fresh = origin.is_some_and(|origin| origin.seen.is_fresh(name.counter));
             if !is_fresh || self.store.get(&name).is_some() {
                 continue; // already seen, too old, our own, or from an unlisted origin
             }
@@ -314,12 +315,18 @@ impl FullGossip {
                 Offer::Full => self.stats.dropped += 1,
             }
         }
-        self.name(Kind::Want, from, &asks, out);
+        self.send_ids(Kind::Want, from, &asks, out);
         self.arm(out);
     }
 
     /// Handles a request by sending the named broadcasts.
-    fn serve(&mut self, now: Time, to: MemberId, names: &[Name], out: &mut Vec<OverlayOutput>) {
+    fn serve(
+        &mut self,
+        now: Time,
+        to: MemberId,
+        names: &[BroadcastId],
+        out: &mut Vec<OverlayOutput>,
+    ) {
         for name in names {
             let (Some(bytes), Some(peer)) = (self.store.get(name), self.peers.get_mut(&to)) else {
                 continue; // no longer stored
@@ -336,43 +343,37 @@ impl FullGossip {
     /// Sends offers to the next f + 1 members that need them, and retries overdue requests with
     /// other holders.
     fn round(&mut self, now: Time, out: &mut Vec<OverlayOutput>) {
-        let behind = |peer: &Peer| peer.is_up && peer.told < self.store.end();
-        let after = |id: &MemberId| (*id <= self.turn, *id);
-        let mut due: Vec<MemberId> = self
-            .peers
-            .iter()
-            .filter(|(_, p)| behind(p))
-            .map(id)
-            .collect();
-        due.sort_by_key(after);
+        let needs_offer = |id: &MemberId| self.peers[id].offered_until < self.store.end();
+        let mut due: Vec<MemberId> = self.up().filter(needs_offer).collect();
+        due.sort_by_key(|id| (*id <= self.turn, *id));
         due.truncate(Sizes::of(self.peers.len() + 1).f + 1);
         for to in due {
             self.turn = to;
-            let names = self.untold(to);
-            self.name(Kind::Have, to, &names, out);
+            let names = self.next_offer(to);
+            self.send_ids(Kind::Have, to, &names, out);
         }
         let peers = &self.peers;
         let is_up = |id: &MemberId| peers.get(id).is_some_and(|peer| peer.is_up);
         for (holder, names) in self.wants.overdue(now, is_up) {
             for names in names.chunks(NAMES_MAX) {
-                self.name(Kind::Want, holder, names, out);
+                self.send_ids(Kind::Want, holder, names, out);
             }
         }
         self.arm(out);
     }
 
     /// Returns the ids of the next broadcasts to offer to `to`, and records them as offered.
-    fn untold(&mut self, to: MemberId) -> Vec<Name> {
+    fn next_offer(&mut self, to: MemberId) -> Vec<BroadcastId> {
         let peer = self
             .peers
             .get_mut(&to)
             .expect("a peer that is offered broadcasts must be in the member list");
         let mut names = Vec::new();
-        for (place, kept) in self.store.since(peer.told) {
-            peer.told = place + 1;
-            let was_sent = kept.from == self.me && place >= peer.own_until;
-            if !was_sent && kept.from != to && kept.name.0 != to {
-                names.push(kept.name);
+        for (place, stored) in self.store.since(peer.offered_until) {
+            peer.offered_until = place + 1;
+            let was_sent = stored.from == self.me && place >= peer.own_until;
+            if !was_sent && stored.from != to && stored.name.origin != to {
+                names.push(stored.name);
             }
             if names.len() == NAMES_MAX {
                 break;
@@ -382,7 +383,13 @@ impl FullGossip {
     }
 
     /// Sends an offer or request, unless `names` is empty.
-    fn name(&mut self, kind: Kind, to: MemberId, names: &[Name], out: &mut Vec<OverlayOutput>) {
+    fn send_ids(
+        &mut self,
+        kind: Kind,
+        to: MemberId,
+        names: &[BroadcastId],
+        out: &mut Vec<OverlayOutput>,
+    ) {
         if !names.is_empty() {
             let content = Bytes::from(codec::encode(&names));
             let bytes = self.close(kind, content).to_bytes();
@@ -409,16 +416,20 @@ impl FullGossip {
     }
 
     fn up(&self) -> impl Iterator<Item = MemberId> {
-        self.peers.iter().filter(|(_, peer)| peer.is_up).map(id)
+        let peers = self.peers.iter();
+        peers.filter_map(|(id, peer)| peer.is_up.then_some(*id))
     }
 
     /// Arms the timer if the next round has work to do.
     fn arm(&mut self, out: &mut Vec<OverlayOutput>) {
         let end = self.store.end();
-        let is_behind = self.peers.values().any(|p| p.is_up && p.told < end);
-        let (after, is_armed) = self.tick;
-        if !is_armed && (is_behind || !self.wants.is_empty()) {
-            self.tick.1 = true;
+        let is_behind = self
+            .peers
+            .values()
+            .any(|p| p.is_up && p.offered_until < end);
+        if !self.is_armed && (is_behind || !self.wants.is_empty()) {
+            self.is_armed = true;
+            let after = self.round_interval;
             out.push(OverlayOutput::Arm { timer: TICK, after });
         }
     }
@@ -440,10 +451,6 @@ impl FullGossip {
     }
 }
 
-fn id((id, _): (&MemberId, &Peer)) -> MemberId {
-    *id
-}
-
 impl Overlay for FullGossip {
     fn name(&self) -> &'static str {
         PLUGIN.name
@@ -456,7 +463,7 @@ impl Overlay for FullGossip {
             OverlayInput::Broadcast(content) => self.broadcast(now, content, out),
             OverlayInput::Message { from, bytes } => self.message(now, from, &bytes, out),
             OverlayInput::Timer(TICK) => {
-                self.tick.1 = false;
+                self.is_armed = false;
                 self.round(now, out);
             }
             OverlayInput::Timer(_) => {}

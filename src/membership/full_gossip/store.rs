@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use consortium_committee::MemberId;
 
-use super::super::envelope::Name;
+use super::super::envelope::BroadcastId;
 
 /// The maximum number of stored messages.
 pub(super) const STORE_MESSAGES_MAX: usize = 1024;
@@ -17,9 +17,8 @@ pub(super) const STORE_BYTES_MAX: usize = 16 << 20;
 
 /// A stored broadcast.
 #[derive(Clone, Debug)]
-pub(crate) struct Kept {
-    /// The broadcast's id: its author and that author's counter.
-    pub(crate) name: Name,
+pub(crate) struct Stored {
+    pub(crate) name: BroadcastId,
     /// The peer that sent it to us, or this member for our own broadcasts.
     pub(crate) from: MemberId,
     /// The encoded message, ready to send.
@@ -29,8 +28,8 @@ pub(crate) struct Kept {
 /// Verified broadcasts in order of arrival. Each has a position, which is never reused.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
-    kept: VecDeque<Kept>,
-    places: BTreeMap<Name, u64>,
+    stored: VecDeque<Stored>,
+    places: BTreeMap<BroadcastId, u64>,
     first: u64,
     bytes: usize,
 }
@@ -43,17 +42,17 @@ impl Store {
 
     /// Returns the position that the next message will get.
     pub(crate) fn end(&self) -> u64 {
-        self.first + self.kept.len() as u64
+        self.first + self.stored.len() as u64
     }
 
     /// Stores a message, which must not be stored already.
-    pub(crate) fn push(&mut self, kept: Kept) {
-        let before = self.places.insert(kept.name, self.end());
+    pub(crate) fn push(&mut self, stored: Stored) {
+        let before = self.places.insert(stored.name, self.end());
         assert!(before.is_none(), "a message must not be stored twice");
-        self.bytes += kept.bytes.len();
-        self.kept.push_back(kept);
-        while self.kept.len() > STORE_MESSAGES_MAX || self.bytes > STORE_BYTES_MAX {
-            let Some(oldest) = self.kept.pop_front() else {
+        self.bytes += stored.bytes.len();
+        self.stored.push_back(stored);
+        while self.stored.len() > STORE_MESSAGES_MAX || self.bytes > STORE_BYTES_MAX {
+            let Some(oldest) = self.stored.pop_front() else {
                 break;
             };
             self.places.remove(&oldest.name);
@@ -63,20 +62,20 @@ impl Store {
     }
 
     /// Returns the encoded message, if it is stored.
-    pub(crate) fn get(&self, name: &Name) -> Option<&Bytes> {
+    pub(crate) fn get(&self, name: &BroadcastId) -> Option<&Bytes> {
         let place = *self.places.get(name)?;
-        self.at(place).map(|kept| &kept.bytes)
+        self.at(place).map(|stored| &stored.bytes)
     }
 
     /// Iterates over the messages from position `place` onwards, each with its position.
-    pub(crate) fn since(&self, place: u64) -> impl Iterator<Item = (u64, &Kept)> {
+    pub(crate) fn since(&self, place: u64) -> impl Iterator<Item = (u64, &Stored)> {
         let skipped = place.saturating_sub(self.first);
-        let places = (self.first..).zip(&self.kept);
+        let places = (self.first..).zip(&self.stored);
         places.skip(usize::try_from(skipped).unwrap_or(usize::MAX))
     }
 
-    fn at(&self, place: u64) -> Option<&Kept> {
+    fn at(&self, place: u64) -> Option<&Stored> {
         let index = place.checked_sub(self.first)?;
-        self.kept.get(usize::try_from(index).ok()?)
+        self.stored.get(usize::try_from(index).ok()?)
     }
 }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use consortium_committee::MemberId;
 use consortium_machine::{Span, Time};
 
-use super::super::envelope::Name;
+use super::super::envelope::BroadcastId;
 
 /// The maximum number of missing broadcasts that one member's offers can add to our table. Further
 /// offers from that member are dropped.
@@ -32,7 +32,7 @@ struct Want {
 /// The broadcasts that we have requested and not yet received.
 #[derive(Debug, Default)]
 pub(super) struct Wants {
-    wants: BTreeMap<Name, Want>,
+    wants: BTreeMap<BroadcastId, Want>,
     /// For each member, the number of missing broadcasts that it was the first to offer.
     charges: BTreeMap<MemberId, usize>,
 }
@@ -55,7 +55,7 @@ impl Wants {
     }
 
     /// Records an offer of a broadcast that we have not seen.
-    pub(super) fn offer(&mut self, now: Time, name: Name, from: MemberId) -> Offer {
+    pub(super) fn offer(&mut self, now: Time, name: BroadcastId, from: MemberId) -> Offer {
         if let Some(want) = self.wants.get_mut(&name) {
             // A member appears at most once, so the membership list bounds this queue.
             if want.charged != from && !want.others.contains(&from) {
@@ -78,7 +78,7 @@ impl Wants {
     }
 
     /// Removes the entry for a broadcast that has arrived or is no longer wanted.
-    pub(super) fn settle(&mut self, name: &Name) {
+    pub(super) fn remove(&mut self, name: &BroadcastId) {
         if let Some(want) = self.wants.remove(name) {
             self.uncharge(want.charged);
         }
@@ -91,8 +91,8 @@ impl Wants {
         &mut self,
         now: Time,
         is_up: impl Fn(&MemberId) -> bool,
-    ) -> BTreeMap<MemberId, Vec<Name>> {
-        let mut asks: BTreeMap<MemberId, Vec<Name>> = BTreeMap::new();
+    ) -> BTreeMap<MemberId, Vec<BroadcastId>> {
+        let mut asks: BTreeMap<MemberId, Vec<BroadcastId>> = BTreeMap::new();
         let mut given_up = Vec::new();
         for (name, want) in &mut self.wants {
             if now - want.asked < ASK_AGAIN {
@@ -110,7 +110,7 @@ impl Wants {
                 None => given_up.push(*name),
             }
         }
-        given_up.iter().for_each(|name| self.settle(name));
+        given_up.iter().for_each(|name| self.remove(name));
         asks
     }
 

@@ -60,13 +60,15 @@ const TRIES_MAX: usize = 32;
 const PATIENCE: Span = Span::from_ms(2_000);
 /// How far a neighbour may fall behind in acknowledging our heartbeats, as a number of rounds and
 /// as a duration. The neighbour is dropped once it has reached both limits.
-const LAG_MAX: (u64, Span) = (4, Span::from_ms(10_000));
+const LAG_ROUNDS_MAX: u64 = 4;
+const LAG_TIME_MAX: Span = Span::from_ms(10_000);
 
 /// Creates the overlay with default parameters.
 pub fn make(setup: &OverlaySetup) -> Plumtree {
     Plumtree::new(PLUGIN.name, setup, |_| {
         Box::new(HyParView {
-            sizes: (ACTIVE.default as usize, PASSIVE.default as usize),
+            active_size: ACTIVE.default as usize,
+            passive_size: PASSIVE.default as usize,
             ..HyParView::default()
         })
     })
@@ -128,7 +130,8 @@ struct Neighbour {
 #[derive(Debug, Default)]
 struct HyParView {
     /// The target sizes of the active and passive views.
-    sizes: (usize, usize),
+    active_size: usize,
+    passive_size: usize,
     active: BTreeMap<MemberId, Neighbour>,
     passive: Vec<MemberId>,
     /// Outstanding requests and their deadlines. Each reserves a place in the active view.
@@ -148,7 +151,7 @@ struct HyParView {
 impl HyParView {
     /// Sends neighbour requests until the active view is full or no tries are left.
     fn fill(&mut self, post: &mut Post) {
-        while self.tries > 0 && self.active.len() + self.asked.len() < self.sizes.0 {
+        while self.tries > 0 && self.active.len() + self.asked.len() < self.active_size {
             let is_alone = self.active.is_empty();
             if self.has_left || (is_alone && !self.has_joined && !self.asked.is_empty()) {
                 return;
@@ -206,7 +209,7 @@ impl HyParView {
             neighbour.is_urgent |= is_urgent;
             return true;
         }
-        if self.active.len() >= self.sizes.0 {
+        if self.active.len() >= self.active_size {
             let is_listed = post.is_listed(&id);
             let active = self.active.iter();
             let weak = active.filter(|(id, n)| !n.is_urgent && (is_listed || !post.is_listed(id)));
@@ -253,7 +256,7 @@ impl HyParView {
             if self.passive.contains(id) || self.active.contains_key(id) || !post.is_reached(id) {
                 continue;
             }
-            if self.passive.len() >= self.sizes.1 {
+            if self.passive.len() >= self.passive_size {
                 let place = self.passive.iter().position(|id| sent.contains(id));
                 let place = place.unwrap_or_else(|| post.below(self.passive.len()));
                 self.passive.swap_remove(place);
@@ -271,7 +274,7 @@ impl HyParView {
     fn joined(&mut self, newcomer: MemberId, post: &mut Post) {
         if self.accept(newcomer, false, post) {
             let others = self.active.keys().filter(|id| **id != newcomer);
-            for id in others.take(self.sizes.0) {
+            for id in others.take(self.active_size) {
                 post.send(*id, Part::Mesh, &Message::ForwardJoin(newcomer, WALK));
             }
         }
@@ -318,8 +321,8 @@ impl HyParView {
 
     /// Drops neighbours that no longer acknowledge our heartbeats, and sends heartbeats to the
     /// rest.
-    fn beat(&mut self, post: &mut Post) {
-        let lag_max = LAG_MAX.0.max(LAG_MAX.1.0 / post.period.0);
+    fn heartbeat(&mut self, post: &mut Post) {
+        let lag_max = LAG_ROUNDS_MAX.max(LAG_TIME_MAX.0 / post.period.0);
         let (round, active) = (self.round, self.active.iter());
         let slow = active.filter(|(_, neighbour)| round - neighbour.answered > lag_max);
         for id in slow.map(|(id, _)| *id).collect::<Vec<_>>() {
@@ -331,15 +334,15 @@ impl HyParView {
         }
     }
 
-    fn take(&mut self, from: MemberId, message: Message, post: &mut Post) {
+    fn dispatch(&mut self, from: MemberId, message: Message, post: &mut Post) {
         let is_neighbour = self.active.contains_key(&from);
         match message {
             Message::Join | Message::ForwardJoin(..) | Message::Shuffle(..)
-                if !post.may_run_errand() => {}
+                if !post.may_forward() => {}
             Message::Join => self.joined(from, post),
             Message::Ask { is_urgent } => {
                 let taken = self.active.len() + self.asked.keys().filter(|id| **id != from).count();
-                if is_urgent || is_neighbour || taken < self.sizes.0 {
+                if is_urgent || is_neighbour || taken < self.active_size {
                     _ = self.accept(from, is_urgent, post)
                 } else {
                     post.send(from, Part::Mesh, &Message::Refuse)
@@ -347,7 +350,7 @@ impl HyParView {
             }
             Message::Accept { is_urgent } => {
                 if !self.add(from, is_urgent, post) {
-                    self.stray(from, post);
+                    self.on_unknown_neighbour(from, post);
                 }
             }
             Message::Refuse => {
@@ -368,7 +371,7 @@ impl HyParView {
                     neighbour.read = round;
                     neighbour.answered = read.clamp(neighbour.answered, self.round);
                 }
-                None => self.stray(from, post),
+                None => self.on_unknown_neighbour(from, post),
             },
         }
     }
@@ -392,21 +395,21 @@ impl Mesh for HyParView {
         for (id, _) in self.asked.extract_if(.., |_, until| *until <= post.now) {
             self.passive.retain(|other| *other != id);
         }
-        self.beat(post);
+        self.heartbeat(post);
         self.shuffle(post);
         // If only one place in our active view is free, try to fill it just once per round. More
         // attempts could be wasted, because all other members' active views may be full.
-        let is_short = self.active.len() + 1 < self.sizes.0 || self.active.is_empty();
-        self.tries = if is_short { self.sizes.0 } else { 1 };
+        let is_short = self.active.len() + 1 < self.active_size || self.active.is_empty();
+        self.tries = if is_short { self.active_size } else { 1 };
         self.fill(post);
     }
 
-    fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
+    fn on_message(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
         match codec::decode(body, MESSAGE_BYTES_MAX) {
             Ok(Message::ForwardJoin(_, left) | Message::Shuffle(left, _)) if left > WALK => false,
             Ok(Message::Shuffle(_, ids)) if ids.is_empty() => false,
             Ok(message) => {
-                self.take(from, message, post);
+                self.dispatch(from, message, post);
                 self.fill(post);
                 true
             }
@@ -428,7 +431,7 @@ impl Mesh for HyParView {
         self.fill(post);
     }
 
-    fn stray(&mut self, id: MemberId, post: &mut Post) {
+    fn on_unknown_neighbour(&mut self, id: MemberId, post: &mut Post) {
         if !self.asked.contains_key(&id) {
             post.send(id, Part::Mesh, &Message::Disconnect { is_leaving: false });
         }
@@ -464,9 +467,9 @@ impl Mesh for HyParView {
 
     fn set(&mut self, name: &str, value: u64) {
         if name == ACTIVE.name {
-            self.sizes.0 = value as usize;
+            self.active_size = value as usize;
         } else if name == PASSIVE.name {
-            self.sizes.1 = value as usize;
+            self.passive_size = value as usize;
         }
     }
 }

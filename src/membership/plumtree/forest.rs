@@ -22,9 +22,9 @@ use serde::{Deserialize, Serialize};
 use super::wants::{WANTS_MAX, WANTS_OF_ONE_MAX, Wants};
 use super::{Part, Post};
 use crate::budget::{Budget, Share};
-use crate::envelope::{CONTENT_BYTES_MAX, Envelope, Kind, Name};
+use crate::envelope::{BroadcastId, CONTENT_BYTES_MAX, Envelope, Kind};
 use crate::full_gossip::seen::Seen;
-use crate::full_gossip::store::{Kept, Store};
+use crate::full_gossip::store::{Store, Stored};
 use crate::{OverlayFaultKind, OverlayOutput, OverlayReport};
 
 /// The maximum number of broadcast ids in one message.
@@ -48,7 +48,7 @@ const ANSWER_AFTER: Span = Span::from_ms(500);
 /// broadcast tree to deliver it. After that, we request it.
 const PULL_AFTER: Span = Span::from_ms(250);
 /// The timeout for the response to a graft or prune.
-const PATIENCE: Span = Span::from_ms(1_000);
+const RESPONSE_TIMEOUT: Span = Span::from_ms(1_000);
 
 /// The rate limit for our own broadcasts. It is half of what peers accept, so that network jitter
 /// cannot cause drops.
@@ -71,18 +71,18 @@ const SERVED_SHARE: Share = ORIGIN_SHARE;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Message {
     /// The sender has these broadcasts.
-    Offer(Vec<Name>),
+    Offer(Vec<BroadcastId>),
     /// Requests the listed broadcasts, and makes the sender a child of the receiver in each
     /// broadcast's tree. Each id comes with a counter. From then on, the receiver forwards a
     /// broadcast of that tree to the sender only if the broadcast's counter is higher.
-    Graft(Vec<(Name, u64)>),
+    Graft(Vec<(BroadcastId, u64)>),
     /// The reply to a scout, the small message that announces a new tree. It makes the receiver our
     /// parent, and requests all broadcasts of the tree from its start.
-    Adopt(Name),
+    Adopt(BroadcastId),
     /// Asks the receiver to stop sending this tree's broadcasts.
-    Prune(Name),
+    Prune(BroadcastId),
     /// Confirms a prune: no more broadcasts of this tree will follow.
-    Pruned(Name),
+    Pruned(BroadcastId),
 }
 
 /// Our parent and children in one broadcast tree. The tree carries one sender's broadcasts, from
@@ -124,11 +124,11 @@ impl Origin {
         }
     }
 
-    fn plant(&mut self, first: u64, parent: Option<MemberId>, now: Time) {
+    fn start_tree(&mut self, first: u64, parent: Option<MemberId>, now: Time) {
         let tree = Tree {
             first,
             parent,
-            adopting: now + PATIENCE,
+            adopting: now + RESPONSE_TIMEOUT,
             ..Tree::default()
         };
         self.older = std::mem::replace(&mut self.newer, tree);
@@ -139,7 +139,7 @@ impl Origin {
 struct Neighbour {
     /// The broadcasts that we have yet to offer to this neighbour. The offer is sent early if
     /// [`NAMES_MAX`] of them accumulate.
-    untold: Vec<Name>,
+    to_offer: Vec<BroadcastId>,
     /// When to send the next offer.
     due: Time,
 }
@@ -150,7 +150,7 @@ pub(super) struct Forest {
     /// The counter of our latest broadcast.
     counter: u64,
     /// When we last built our own tree.
-    planted: Option<Time>,
+    tree_started: Option<Time>,
     origins: BTreeMap<MemberId, Origin>,
     neighbours: BTreeMap<MemberId, Neighbour>,
     store: Store,
@@ -215,12 +215,12 @@ impl Forest {
                 continue;
             }
             let recent = self.store.end().saturating_sub(NAMES_MAX as u64);
-            let names = self.store.since(recent).map(|(_, kept)| kept.name);
+            let names = self.store.since(recent).map(|(_, stored)| stored.name);
             let neighbour = Neighbour {
-                untold: names.filter(|name| name.0 != id).collect(),
+                to_offer: names.filter(|name| name.origin != id).collect(),
                 due: post.now,
             };
-            if !neighbour.untold.is_empty() {
+            if !neighbour.to_offer.is_empty() {
                 self.wake(post.now);
             }
             self.neighbours.insert(id, neighbour);
@@ -236,19 +236,20 @@ impl Forest {
         }
         self.counter = self.counter.saturating_add(1);
         let counter = self.counter;
-        if self.planted.is_none_or(|at| now - at >= TREE_LIFE) {
-            self.planted = Some(now);
-            self.origin(me).plant(counter, None, now);
+        if self.tree_started.is_none_or(|at| now - at >= TREE_LIFE) {
+            self.tree_started = Some(now);
+            self.origin(me).start_tree(counter, None, now);
             let scout = post.close(Part::Scout, Kind::Have, counter, Bytes::new());
             self.flood(&scout, [me, me], post);
         }
         let frame = post.close(Part::Payload, Kind::Payload, counter, content);
-        self.pass_on((me, counter), me, frame, post);
+        let origin = me;
+        self.pass_on(BroadcastId { origin, counter }, me, frame, post);
     }
 
     /// Handles a scout, the small flooded message with which a sender announces a new tree. Returns
     /// false if it is malformed.
-    pub(super) fn scouted(
+    pub(super) fn on_scout(
         &mut self,
         from: MemberId,
         body: &[u8],
@@ -259,22 +260,23 @@ impl Forest {
         let Some(scout) = Envelope::from_bytes(body).filter(is_scout) else {
             return false;
         };
-        let name = (scout.origin, scout.counter);
-        let known = self.origins.get(&name.0);
+        let name = scout.id();
+        let known = self.origins.get(&name.origin);
         // Limit how often a sender can announce a new tree, because each announcement costs every
         // member a signature check.
-        let is_next = |tree: &Tree| name.1 > tree.first && tree.adopting <= post.now;
+        let is_next = |tree: &Tree| name.counter > tree.first && tree.adopting <= post.now;
         let is_new = known.is_none_or(|origin| is_next(&origin.newer));
         let is_asked = (self.wants.get_mut(&name)).is_some_and(|want| want.asked.is_some());
         let is_of_use = is_new && !is_asked && self.lacks(&name, post) && self.has_neighbour(&from);
         if !is_of_use
             || !post.holds(from, &scout)
-            || !self.charge((name.0, from), frame.len(), post)
+            || !self.charge(name.origin, from, frame.len(), post)
         {
             return true;
         }
-        self.origin(name.0).plant(name.1, Some(from), post.now);
-        self.flood(frame, [from, name.0], post);
+        self.origin(name.origin)
+            .start_tree(name.counter, Some(from), post.now);
+        self.flood(frame, [from, name.origin], post);
         post.send(from, Part::Tree, &Message::Adopt(name));
         true
     }
@@ -291,7 +293,7 @@ impl Forest {
         let Some(envelope) = Envelope::from_bytes(body).filter(fits) else {
             return false;
         };
-        let name = (envelope.origin, envelope.counter);
+        let name = envelope.id();
         if !self.lacks(&name, post) {
             post.stats.repeated += 1;
             let parent = self.tree(&name).and_then(|tree| tree.parent);
@@ -305,11 +307,11 @@ impl Forest {
         }
         // Mark the broadcast as seen even if the rate limit drops it. Otherwise we would request it
         // again each time a peer offers it.
-        let origin = self.origin(name.0);
-        origin.seen.mark(name.1);
-        origin.highest = origin.highest.max(name.1);
-        let want = self.wants.settle(&name);
-        if !self.charge((name.0, from), frame.len(), post) {
+        let origin = self.origin(name.origin);
+        origin.seen.mark(name.counter);
+        origin.highest = origin.highest.max(name.counter);
+        let want = self.wants.remove(&name);
+        if !self.charge(name.origin, from, frame.len(), post) {
             return true;
         }
         if want.is_some_and(|want| want.asked == Some(from)) {
@@ -318,13 +320,13 @@ impl Forest {
         }
         self.pass_on(name, from, frame.clone(), post);
         post.stats.delivered += 1;
-        let (origin, bytes) = (name.0, envelope.content);
+        let (origin, bytes) = (name.origin, envelope.content);
         post.out.push(OverlayOutput::Deliver { origin, bytes });
         true
     }
 
     /// Handles a control message signed by `from`. Returns false if it is malformed.
-    pub(super) fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
+    pub(super) fn on_message(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
         match codec::decode(body, 12 + 48 * NAMES_MAX) {
             Ok(Message::Offer(names)) if names.len() > NAMES_MAX => return false,
             Ok(Message::Offer(names)) => self.offered(from, &names, post),
@@ -336,10 +338,15 @@ impl Forest {
             }
             Ok(Message::Adopt(mut name)) => {
                 self.adopt(from, &name, 0, post);
-                let newest = self.origins.get(&name.0).map(|origin| origin.newer.first);
-                let end = newest.filter(|first| *first > name.1).unwrap_or(u64::MAX);
-                while name.1 < end && self.serve(from, &name, post) {
-                    name.1 += 1;
+                let newest = self
+                    .origins
+                    .get(&name.origin)
+                    .map(|origin| origin.newer.first);
+                let end = newest
+                    .filter(|first| *first > name.counter)
+                    .unwrap_or(u64::MAX);
+                while name.counter < end && self.serve(from, &name, post) {
+                    name.counter += 1;
                 }
             }
             Ok(Message::Prune(name)) => {
@@ -363,11 +370,12 @@ impl Forest {
         }
         let mut grafts: BTreeMap<MemberId, Vec<_>> = BTreeMap::new();
         let mut moved = BTreeSet::new();
-        for name in self.wants.due(post.now).0 {
+        let (overdue, _) = self.wants.due(post.now);
+        for name in overdue {
             if let Some(holder) = self.pull(name, &mut moved, post) {
                 // Tell the new parent the highest counter that we have seen. It may lag behind our
                 // old parent, and would otherwise forward broadcasts that we already have.
-                let above = self.origin(name.0).highest;
+                let above = self.origin(name.origin).highest;
                 grafts.entry(holder).or_default().push((name, above));
             }
         }
@@ -376,8 +384,8 @@ impl Forest {
                 post.send(holder, Part::Tree, &Message::Graft(names.to_vec()));
             }
         }
-        let waiting = self.neighbours.values().filter(|n| !n.untold.is_empty());
-        let pulls = self.wants.due(post.now).1;
+        let waiting = self.neighbours.values().filter(|n| !n.to_offer.is_empty());
+        let (_, pulls) = self.wants.due(post.now);
         self.due = waiting.map(|neighbour| neighbour.due).chain(pulls).min();
     }
 
@@ -385,9 +393,9 @@ impl Forest {
     /// If that peer requests one of them, the overlay was partitioned.
     pub(super) fn recall(&mut self, post: &mut Post) {
         let end = std::mem::replace(&mut self.settled, self.store.end());
-        let kept = self.store.since(end.saturating_sub(RECALLED_MAX as u64));
-        let settled = kept.take_while(|(place, _)| *place < end);
-        let names: Vec<_> = settled.map(|(_, kept)| kept.name).collect();
+        let stored = self.store.since(end.saturating_sub(RECALLED_MAX as u64));
+        let settled = stored.take_while(|(place, _)| *place < end);
+        let names: Vec<_> = settled.map(|(_, stored)| stored.name).collect();
         if !names.is_empty()
             && post.below(RECALL_EVERY) == 0
             && let Some(to) = post.draw(|id| !self.has_neighbour(id))
@@ -404,36 +412,36 @@ impl Forest {
 
     /// Stores a new broadcast, sends it to our children, and queues offers for the other
     /// neighbours.
-    fn pass_on(&mut self, name: Name, from: MemberId, bytes: Bytes, post: &mut Post) {
-        let children = self.origin(name.0).tree(name.1).children.clone();
+    fn pass_on(&mut self, name: BroadcastId, from: MemberId, bytes: Bytes, post: &mut Post) {
+        let children = self.origin(name.origin).tree(name.counter).children.clone();
         for (id, neighbour) in &mut self.neighbours {
-            if *id == from || *id == name.0 {
+            if *id == from || *id == name.origin {
                 continue;
             }
             if children
                 .iter()
-                .any(|(child, above)| child == id && name.1 > *above)
+                .any(|(child, above)| child == id && name.counter > *above)
             {
                 post.relay(*id, bytes.clone());
                 continue;
             }
-            if neighbour.untold.len() >= NAMES_MAX {
+            if neighbour.to_offer.len() >= NAMES_MAX {
                 offer(*id, neighbour, post);
             }
-            if neighbour.untold.is_empty() {
+            if neighbour.to_offer.is_empty() {
                 let is_first = post.me < *id;
                 neighbour.due = post.now + if is_first { OFFER_AFTER } else { ANSWER_AFTER };
                 self.due = self.due.into_iter().chain([neighbour.due]).min();
             }
-            neighbour.untold.push(name);
+            neighbour.to_offer.push(name);
         }
-        self.store.push(Kept { name, from, bytes });
+        self.store.push(Stored { name, from, bytes });
     }
 
-    fn offered(&mut self, from: MemberId, names: &[Name], post: &mut Post) {
+    fn offered(&mut self, from: MemberId, names: &[BroadcastId], post: &mut Post) {
         let most = match self.neighbours.get_mut(&from) {
             Some(neighbour) => {
-                neighbour.untold.retain(|name| !names.contains(name));
+                neighbour.to_offer.retain(|name| !names.contains(name));
                 NAMES_MAX
             }
             // Reserve most of the table of missing broadcasts for offers from neighbours, because
@@ -442,12 +450,12 @@ impl Forest {
             None => 0,
         };
         for name in names.iter().take(most) {
-            if !self.lacks(name, post) || !post.is_listed(&name.0) {
+            if !self.lacks(name, post) || !post.is_listed(&name.origin) {
                 continue;
             }
             let parent = self.tree(name).and_then(|tree| tree.parent);
             let due = match parent {
-                _ if !self.has_neighbour(&from) => post.now + PATIENCE,
+                _ if !self.has_neighbour(&from) => post.now + RESPONSE_TIMEOUT,
                 Some(parent) if parent != from => post.now + PULL_AFTER,
                 Some(_) | None => post.now,
             };
@@ -466,18 +474,22 @@ impl Forest {
     /// yet, because we have not even sent it our request to attach (the graft message).
     fn pull(
         &mut self,
-        name: Name,
+        name: BroadcastId,
         moved: &mut BTreeSet<MemberId>,
         post: &mut Post,
     ) -> Option<MemberId> {
-        let is_of_use = self.lacks(&name, post) && post.is_listed(&name.0);
+        let is_of_use = self.lacks(&name, post) && post.is_listed(&name.origin);
         let want = self.wants.get_mut(&name)?;
         want.holders.retain(|holder| post.is_reached(holder));
         if want.holders.is_empty() || !is_of_use {
-            self.wants.settle(&name);
+            self.wants.remove(&name);
             return None;
         }
-        let tree = self.origins.entry(name.0).or_default().tree(name.1);
+        let tree = self
+            .origins
+            .entry(name.origin)
+            .or_default()
+            .tree(name.counter);
         let at = |id| want.holders.iter().position(|holder| *holder == id);
         match (tree.parent, tree.leaving) {
             (Some(parent), _) if at(parent).is_some() && tree.adopting > post.now => {
@@ -485,7 +497,7 @@ impl Forest {
                 return None;
             }
             (Some(parent), _) if at(parent).is_some() => {}
-            (Some(_), _) if moved.contains(&name.0) => {
+            (Some(_), _) if moved.contains(&name.origin) => {
                 want.due = post.now + PULL_AFTER;
                 return None;
             }
@@ -493,7 +505,7 @@ impl Forest {
                 // Ask the old parent to stop sending, and wait for its confirmation. Links preserve
                 // order, so no duplicate payload can arrive after the confirmation.
                 post.send(parent, Part::Tree, &Message::Prune(name));
-                want.due = post.now + PATIENCE;
+                want.due = post.now + RESPONSE_TIMEOUT;
                 (tree.parent, tree.leaving) = (None, Some((parent, want.due)));
                 return None;
             }
@@ -508,21 +520,21 @@ impl Forest {
         let place = place.or_else(|| want.holders.iter().position(is_neighbour));
         let holder = want.holders.remove(place.unwrap_or(0));
         (tree.parent, tree.leaving) = (Some(holder).filter(is_neighbour), None);
-        (want.asked, want.due) = (Some(holder), post.now + PATIENCE);
-        moved.insert(name.0);
+        (want.asked, want.due) = (Some(holder), post.now + RESPONSE_TIMEOUT);
+        moved.insert(name.origin);
         Some(holder)
     }
 
-    fn adopt(&mut self, child: MemberId, name: &Name, above: u64, post: &Post) {
-        if self.has_neighbour(&child) && post.is_listed(&name.0) {
-            let tree = self.origin(name.0).tree(name.1);
+    fn adopt(&mut self, child: MemberId, name: &BroadcastId, above: u64, post: &Post) {
+        if self.has_neighbour(&child) && post.is_listed(&name.origin) {
+            let tree = self.origin(name.origin).tree(name.counter);
             tree.children.retain(|(other, _)| *other != child);
             tree.children.push((child, above));
         }
     }
 
     /// Sends the stored broadcast `name`, and returns whether it was sent.
-    fn serve(&mut self, to: MemberId, name: &Name, post: &mut Post) -> bool {
+    fn serve(&mut self, to: MemberId, name: &BroadcastId, post: &mut Post) -> bool {
         let Some(frame) = self.store.get(name) else {
             return false;
         };
@@ -536,17 +548,19 @@ impl Forest {
             return false;
         }
         if let Some(neighbour) = neighbour {
-            neighbour.untold.retain(|untold| untold != name);
+            neighbour.to_offer.retain(|to_offer| to_offer != name);
         }
         post.relay(to, frame.clone());
         true
     }
 
-    fn pruned(&mut self, from: MemberId, name: &Name, now: Time) {
+    fn pruned(&mut self, from: MemberId, name: &BroadcastId, now: Time) {
         let was_asked = |(parent, _): &mut (MemberId, Time)| *parent == from;
         let left = self.tree(name).and_then(|t| t.leaving.take_if(was_asked));
         if let Some((_, until)) = left
-            && (self.wants).hasten(now, |other, want| other.0 == name.0 && want.due == until)
+            && (self.wants).make_due(now, |other, want| {
+                other.origin == name.origin && want.due == until
+            })
         {
             self.wake(now);
         }
@@ -565,23 +579,20 @@ impl Forest {
         }
     }
 
-    fn lacks(&self, name: &Name, post: &Post) -> bool {
-        let origin = self.origins.get(&name.0);
-        let is_fresh = origin.map_or(name.1 > 0, |origin| origin.seen.is_fresh(name.1));
+    fn lacks(&self, name: &BroadcastId, post: &Post) -> bool {
+        let origin = self.origins.get(&name.origin);
+        let is_fresh = origin.map_or(name.counter > 0, |origin| {
+            origin.seen.is_fresh(name.counter)
+        });
         // Also look for a duplicate in the message store. If the author left the membership list
         // and rejoined, our record of its seen counters was reset, but its earlier broadcasts may
         // still be stored.
-        is_fresh && name.0 != post.me && self.store.get(name).is_none()
+        is_fresh && name.origin != post.me && self.store.get(name).is_none()
     }
 
     /// Charges `bytes` to the rate limit of a broadcast's author, whose signature must have been
     /// verified. Returns false if the author is over its limit.
-    fn charge(
-        &mut self,
-        (origin, from): (MemberId, MemberId),
-        bytes: usize,
-        post: &mut Post,
-    ) -> bool {
+    fn charge(&mut self, origin: MemberId, from: MemberId, bytes: usize, post: &mut Post) -> bool {
         let budget = &mut self.origin(origin).budget;
         let fits = budget.take(post.now, bytes, ORIGIN_SHARE);
         post.stats.dropped += u64::from(!fits);
@@ -599,8 +610,8 @@ impl Forest {
         self.origins.entry(id).or_default()
     }
 
-    fn tree(&mut self, name: &Name) -> Option<&mut Tree> {
-        Some(self.origins.get_mut(&name.0)?.tree(name.1))
+    fn tree(&mut self, name: &BroadcastId) -> Option<&mut Tree> {
+        Some(self.origins.get_mut(&name.origin)?.tree(name.counter))
     }
 
     fn wake(&mut self, at: Time) {
@@ -609,8 +620,8 @@ impl Forest {
 }
 
 fn offer(to: MemberId, neighbour: &mut Neighbour, post: &mut Post) {
-    if !neighbour.untold.is_empty() {
-        let names = std::mem::take(&mut neighbour.untold);
+    if !neighbour.to_offer.is_empty() {
+        let names = std::mem::take(&mut neighbour.to_offer);
         post.send(to, Part::Tree, &Message::Offer(names));
     }
 }

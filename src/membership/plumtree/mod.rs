@@ -49,11 +49,11 @@ pub trait Mesh: Send {
     /// Runs one periodic round.
     fn round(&mut self, post: &mut Post);
     /// Handles a message signed by `from`. Returns false if it is malformed.
-    fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool;
+    fn on_message(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool;
     /// Handles a new link, or the loss of the last one. Messages in flight may have been lost.
     fn link(&mut self, id: MemberId, is_up: bool, post: &mut Post);
     /// Handles a peer that treats us as its neighbour although we do not treat it as ours.
-    fn stray(&mut self, id: MemberId, post: &mut Post);
+    fn on_unknown_neighbour(&mut self, id: MemberId, post: &mut Post);
     /// Handles a possible partition: `id` had a broadcast that no neighbour delivered.
     fn merge(&mut self, id: MemberId, post: &mut Post);
     /// Tells the neighbours that this member is shutting down.
@@ -151,17 +151,17 @@ impl Plumtree {
         };
         let is_stray = !forest.has_neighbour(&from);
         let is_sound = match part {
-            Part::Mesh | Part::Datagram => self.mesh.hear(from, body, post),
-            Part::Scout => forest.scouted(from, body, bytes, post),
+            Part::Mesh | Part::Datagram => self.mesh.on_message(from, body, post),
+            Part::Scout => forest.on_scout(from, body, bytes, post),
             Part::Payload => forest.payload(from, body, bytes, post),
-            Part::Tree => forest.hear(from, body, post),
+            Part::Tree => forest.on_message(from, body, post),
         };
         if !is_sound {
             post.refuse(from, OverlayFaultKind::BadMessage);
         } else if forest.take_proof_of_split() {
             self.mesh.merge(from, post);
         } else if is_stray && part == Part::Scout {
-            self.mesh.stray(from, post);
+            self.mesh.on_unknown_neighbour(from, post);
         }
     }
 

@@ -44,7 +44,7 @@ const LINK_SHARE: Share = Share {
 /// The rate limit for forwarding random walks and probes. All peers that ask us to forward share
 /// this one limit. It is well below [`LINK_SHARE`], so a faulty peer cannot make us forward so much
 /// that the recipient's rate limit for our link is exceeded.
-const ERRAND_SHARE: Share = Share {
+const FORWARDED_SHARE: Share = Share {
     messages: 512,
     bytes: LINK_SHARE.bytes,
 };
@@ -114,11 +114,11 @@ pub struct Post {
     /// reachable.
     up: Option<BTreeSet<MemberId>>,
     down: BTreeSet<MemberId>,
-    /// The time at which the rate limiters were last discarded, and the rate limiters. The map's
-    /// key is a peer's index and a flag, which is `true` for relayed frames and `false` for frames
-    /// that travel only one hop.
-    budgets: (Time, BTreeMap<(Place, bool), Budget>),
-    errands: Budget,
+    /// The rate limiters, by a peer's index and whether a frame is relayed (`true`) or travels only
+    /// one hop.
+    budgets: BTreeMap<(Place, bool), Budget>,
+    budgets_cleared: Time,
+    forwarded: Budget,
     faulted: BTreeMap<MemberId, Time>,
 }
 
@@ -140,8 +140,9 @@ impl Post {
             observers: Directory::default(),
             up: Some(BTreeSet::new()),
             down: BTreeSet::new(),
-            budgets: Default::default(),
-            errands: Budget::default(),
+            budgets: BTreeMap::new(),
+            budgets_cleared: Time(0),
+            forwarded: Budget::default(),
             faulted: BTreeMap::new(),
         }
     }
@@ -209,8 +210,8 @@ impl Post {
 
     /// Applies the rate limit for requests that make us send a message to a third peer, such as a
     /// forwarded probe. Returns false, and counts a drop, if the limit is reached.
-    pub(crate) fn may_run_errand(&mut self) -> bool {
-        let may = self.errands.take(self.now, 0, ERRAND_SHARE);
+    pub(crate) fn may_forward(&mut self) -> bool {
+        let may = self.forwarded.take(self.now, 0, FORWARDED_SHARE);
         self.stats.dropped += u64::from(!may);
         may
     }
@@ -224,7 +225,7 @@ impl Post {
     /// Returns a signed one-hop frame, which can be sent to any peer.
     pub(crate) fn signed(&self, part: Part, body: &[u8]) -> Bytes {
         let mut frame = self.frame(part, body);
-        frame.extend(self.seal.say(&frame).0);
+        frame.extend(self.seal.sign_statement(&frame).0);
         Bytes::from(frame)
     }
 
@@ -348,7 +349,7 @@ impl Post {
         self.up.iter_mut().for_each(|up| up.retain(is_known));
         self.down.retain(is_known);
         self.faulted.retain(|id, _| is_known(id));
-        self.budgets.1.clear();
+        self.budgets.clear();
     }
 
     /// Returns the index and key of another member or observer.
@@ -364,10 +365,11 @@ impl Post {
     }
 
     fn charge(&mut self, account: (Place, bool), bytes: usize) -> bool {
-        if self.now - self.budgets.0 >= LINKS_KEPT {
-            self.budgets = (self.now, BTreeMap::new());
+        if self.now - self.budgets_cleared >= LINKS_KEPT {
+            self.budgets.clear();
+            self.budgets_cleared = self.now;
         }
-        let budget = self.budgets.1.entry(account).or_default();
+        let budget = self.budgets.entry(account).or_default();
         budget.take(self.now, bytes, LINK_SHARE)
     }
 

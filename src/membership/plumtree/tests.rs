@@ -9,7 +9,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::forest::{Message, NAMES_MAX};
 use super::*;
-use crate::envelope::Kind;
+use crate::envelope::{BroadcastId, Kind};
 use crate::sampling::Gossip;
 use crate::{OverlayChoice, OverlayFault, brahms, hyparview};
 
@@ -21,6 +21,11 @@ fn secret(i: usize) -> SecretKey {
 
 pub(crate) fn id(i: usize) -> MemberId {
     MemberId::of(&secret(i).public())
+}
+
+fn broadcast_id(origin: usize, counter: u64) -> BroadcastId {
+    let origin = id(origin);
+    BroadcastId { origin, counter }
 }
 
 fn list(members: std::ops::Range<usize>) -> Vec<(MemberId, PublicKey)> {
@@ -155,7 +160,7 @@ fn iroh_gossip_47_a_flood_fills_no_queue_and_others_are_still_heard() {
     begin(&mut overlay);
     let (flooder, mut out) = (signer("brahms", 1), Vec::new());
     for first in 0..40 {
-        let names = (0..NAMES_MAX as u64).map(|i| (id(2), 1_000 * first + i + 1));
+        let names = (0..NAMES_MAX as u64).map(|i| broadcast_id(2, 1_000 * first + i + 1));
         let offer = codec::encode(&Message::Offer(names.collect()));
         hear(&mut overlay, 1, flooder.signed(Part::Tree, &offer));
     }
@@ -188,11 +193,11 @@ fn a_neighbour_that_comes_again_gets_no_new_share() {
     for _ in 0..1_000 {
         forest.broadcast(Bytes::from_static(b"kept"), &mut post);
     }
-    let adopt = codec::encode(&Message::Adopt((id(0), 2)));
+    let adopt = codec::encode(&Message::Adopt(broadcast_id(0, 2)));
     for _ in 0..5 {
         post.changes.extend([(id(1), false), (id(1), true)]);
         forest.follow(&mut post);
-        forest.hear(id(1), &adopt, &mut post);
+        forest.on_message(id(1), &adopt, &mut post);
     }
     // Four seconds of a neighbour's share, of five times about a thousand that it asked for.
     assert_eq!(post.stats.sent, 4 * 512);
@@ -207,7 +212,7 @@ fn nobody_can_make_a_member_flood_a_third() {
         let frame = signer("brahms", from).signed(Part::Datagram, &relay);
         (0..4_000).for_each(|_| _ = hear(&mut overlay, from, frame.clone()));
     }
-    // Four seconds of the share of errands, a quarter of what the third reads.
+    // Four seconds of the limit for forwarded messages, a quarter of what the third peer accepts.
     assert_eq!(overlay.stats().sent - before, 4 * 512);
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use consortium_committee::MemberId;
 use consortium_machine::Time;
 
-use crate::envelope::Name;
+use crate::envelope::BroadcastId;
 
 /// The maximum number of missing broadcasts that are tracked.
 pub(super) const WANTS_MAX: usize = 4096;
@@ -33,7 +33,7 @@ pub(super) struct Want {
 /// The missing broadcasts, and how many of them each peer was the first to offer.
 #[derive(Debug, Default)]
 pub(super) struct Wants {
-    wants: BTreeMap<Name, Want>,
+    wants: BTreeMap<BroadcastId, Want>,
     charges: BTreeMap<MemberId, usize>,
 }
 
@@ -44,7 +44,7 @@ impl Wants {
 
     /// Records that the peer `from` has offered a broadcast that we lack. If this is the first
     /// offer of it, we will request it at the time `due`. Returns false if a limit is reached.
-    pub(super) fn offer(&mut self, name: Name, from: MemberId, due: Time) -> bool {
+    pub(super) fn offer(&mut self, name: BroadcastId, from: MemberId, due: Time) -> bool {
         if let Some(want) = self.wants.get_mut(&name) {
             let is_new = want.asked != Some(from) && !want.holders.contains(&from);
             if is_new && want.holders.len() < HOLDERS_MAX {
@@ -68,7 +68,7 @@ impl Wants {
     }
 
     /// Removes the entry for a broadcast that has arrived or is no longer wanted.
-    pub(super) fn settle(&mut self, name: &Name) -> Option<Want> {
+    pub(super) fn remove(&mut self, name: &BroadcastId) -> Option<Want> {
         let want = self.wants.remove(name)?;
         let charge = self.charges.get_mut(&want.charged);
         let charge =
@@ -80,13 +80,13 @@ impl Wants {
         Some(want)
     }
 
-    pub(super) fn get_mut(&mut self, name: &Name) -> Option<&mut Want> {
+    pub(super) fn get_mut(&mut self, name: &BroadcastId) -> Option<&mut Want> {
         self.wants.get_mut(name)
     }
 
     /// Returns the missing broadcasts that are due to be requested at `now`. Also returns the time
     /// at which the next of the remaining broadcasts is due.
-    pub(super) fn due(&self, now: Time) -> (Vec<Name>, Option<Time>) {
+    pub(super) fn due(&self, now: Time) -> (Vec<BroadcastId>, Option<Time>) {
         let due = self.wants.iter().filter(|(_, want)| want.due <= now);
         let later = self.wants.values().map(|want| want.due);
         let next = later.filter(|due| *due > now).min();
@@ -94,7 +94,11 @@ impl Wants {
     }
 
     /// Makes the entries that satisfy `is_free` due immediately. Returns whether there were any.
-    pub(super) fn hasten(&mut self, now: Time, is_free: impl Fn(&Name, &Want) -> bool) -> bool {
+    pub(super) fn make_due(
+        &mut self,
+        now: Time,
+        is_free: impl Fn(&BroadcastId, &Want) -> bool,
+    ) -> bool {
         let free = self.wants.iter_mut().filter(|(n, want)| is_free(n, want));
         free.map(|(_, want)| want.due = now).count() > 0
     }

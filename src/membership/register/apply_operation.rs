@@ -122,10 +122,10 @@ impl Register {
             self.note_joined(height, id, id, key);
             return Ok(Done::Effective);
         }
-        let giving_way = self.giving_way(height, &id)?;
+        let request_to_evict = self.request_to_evict(height, &id)?;
         self.check_proof(place, signer, &request.key)?;
         self.drop_over(height);
-        if let Some(other) = giving_way {
+        if let Some(other) = request_to_evict {
             self.drop_request(&other);
         }
         let ballot = Motion::Invite(*signer).ballot();
@@ -139,13 +139,13 @@ impl Register {
         };
         self.requests.insert(id, asked);
         self.note(height, Some(id), Some(id), Deed::Requested);
-        Ok(self.standing_of(&ballot))
+        Ok(self.tally_of(&ballot))
     }
 
     /// Chooses a pending request to evict, to make room for the applicant `id`'s request to join.
     /// Returns `None` if there is already room. Only a request that nobody has voted on can be
     /// evicted, so this fails if the table is full and every request has votes.
-    fn giving_way(&self, height: Height, id: &MemberId) -> Result<Option<MemberId>, Refusal> {
+    fn request_to_evict(&self, height: Height, id: &MemberId) -> Result<Option<MemberId>, Refusal> {
         let stays = |asked: &Asked| !asked.is_over(height);
         let standing = self.requests.iter().filter(|(_, asked)| stays(asked));
         if self.requests.contains_key(id) || standing.clone().count() < REQUESTS_MAX {
@@ -235,7 +235,7 @@ impl Register {
     }
 
     fn retire(&mut self, height: Height, by: MemberId, id: MemberId, status: Status) {
-        if self.is_counted_on(&id) {
+        if self.is_needed(&id) {
             self.member_mut(&id).status = status;
         } else {
             self.members.remove(&id);
@@ -246,7 +246,7 @@ impl Register {
     /// Returns whether the current or the next view still depends on the member `id`. That is the
     /// case if it is on the current committee, or was a candidate in the draw of the current or the
     /// next committee.
-    fn is_counted_on(&self, id: &MemberId) -> bool {
+    fn is_needed(&self, id: &MemberId) -> bool {
         let is_seated = self.members.get(id).is_some_and(|member| member.is_seated);
         let has = |footing: &super::Footing| footing.members.contains_key(id);
         is_seated || has(&self.base) || self.frozen.as_ref().is_some_and(|s| has(&s.footing))

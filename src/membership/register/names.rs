@@ -308,7 +308,7 @@ impl Register {
             Some(roster) => roster.names.between(key, from, to).map(|it| it.signer(key)),
             None => {
                 let member = self.members.get(&MemberId::of(key));
-                let holder = member.and_then(|member| self.unkept(member));
+                let holder = member.and_then(|member| self.legacy_holder(member));
                 holder.filter(|it| it.since <= to).map(|it| it.signer(key))
             }
         };
@@ -317,7 +317,7 @@ impl Register {
 
     /// Returns a member's name on a version 1 ledger. Only founders' names are known to be unique,
     /// so other members are named by number.
-    fn unkept(&self, member: &Member) -> Option<Holder> {
+    fn legacy_holder(&self, member: &Member) -> Option<Holder> {
         let Member {
             number, admitted, ..
         } = *member;
@@ -339,7 +339,7 @@ impl Register {
         let mut all: Vec<(PublicKey, Holder)> = match &self.roster {
             Some(roster) => roster.names.present.clone().into_iter().collect(),
             None => {
-                let named = |member: &Member| Some((member.identity, self.unkept(member)?));
+                let named = |member: &Member| Some((member.identity, self.legacy_holder(member)?));
                 self.members.values().filter_map(named).collect()
             }
         };
@@ -359,7 +359,7 @@ impl Register {
                 let holder = roster.names.present.get(&member.identity)?;
                 Some(holder.member.as_str().into())
             }
-            None => Some(self.unkept(member)?.member.into()),
+            None => Some(self.legacy_holder(member)?.member.into()),
         };
         let voters = self.members.values().filter(|m| m.status.has_vote());
         voters.filter_map(name).collect()

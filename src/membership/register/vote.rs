@@ -95,7 +95,7 @@ impl Register {
             self.note(height, Some(by), motion.member(), Deed::Ballot(*id, say));
         }
         if !is_over {
-            return Ok(self.standing_of(id));
+            return Ok(self.tally_of(id));
         }
         self.ballots.remove(id);
         let say = if is_approval { Say::Passed } else { Say::Fell };
@@ -103,12 +103,12 @@ impl Register {
         if is_approval {
             self.carry_out(height, by, motion)
         } else {
-            self.turn_away(&motion)
+            self.reject_motion(&motion)
         }
     }
 
     /// Returns the current tally of an open ballot.
-    pub(super) fn standing_of(&self, id: &Digest) -> Done {
+    pub(super) fn tally_of(&self, id: &Digest) -> Done {
         let approvals = match self.ballots.get(id) {
             Some(ballot) => self.of_numbers(&ballot.approvals).len(),
             None => 0,
@@ -267,7 +267,7 @@ impl Register {
 
     /// Handles a failed motion. If the motion was to admit a member, its request to join is
     /// removed.
-    fn turn_away(&mut self, motion: &Motion) -> Result<Done, Refusal> {
+    fn reject_motion(&mut self, motion: &Motion) -> Result<Done, Refusal> {
         if let Motion::Invite(identity) = motion {
             self.requests.remove(&MemberId::of(identity));
         }

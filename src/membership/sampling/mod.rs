@@ -110,12 +110,12 @@ impl Ranker {
     /// Returns the first 64 bits of SHA-256 over the secret and `id`. Other members cannot predict
     /// which ids rank low.
     pub(crate) fn rank(&self, id: &MemberId) -> u64 {
-        word(&sha256(&[&self.0, id.0.as_bytes()]))
+        first_u64(&sha256(&[&self.0, id.0.as_bytes()]))
     }
 }
 
 /// Returns the first 64 bits of `digest`.
-pub(crate) fn word(digest: &Digest) -> u64 {
+pub(crate) fn first_u64(digest: &Digest) -> u64 {
     u64::from_be_bytes(*digest.0.first_chunk().expect("a digest must have 32 bytes"))
 }
 
@@ -125,7 +125,7 @@ pub(crate) trait Sampler: Send {
     /// Runs one round, and returns the peers that did not respond to the previous round's pulls.
     fn round(&mut self, probes: &Probes, post: &mut Post) -> Vec<MemberId>;
     /// Handles a push or a pull response.
-    fn hear(&mut self, from: MemberId, gossip: Gossip, probes: &Probes, post: &mut Post);
+    fn on_message(&mut self, from: MemberId, gossip: Gossip, probes: &Probes, post: &mut Post);
     /// Handles a change to the list of members or observers.
     fn relist(&mut self, post: &Post) {
         self.forget(&|id| !post.is_known(id));
@@ -181,7 +181,8 @@ impl Sampled {
     /// possible, and otherwise from the membership list.
     fn choose(&mut self, post: &mut Post) {
         while !self.has_left && self.chosen().len() < CHOSEN {
-            let is_free = |id: &_| !self.neighbours.contains_key(id) && !self.probes.shuns(id);
+            let is_free =
+                |id: &_| !self.neighbours.contains_key(id) && !self.probes.failed_recently(id);
             let mut sample = self.sampler.sample();
             sample.retain(|id| is_free(id) && post.is_reached(id));
             let Some(id) = post.one(sample).or_else(|| post.draw(is_free)) else {
@@ -268,7 +269,7 @@ impl Mesh for Sampled {
         self.choose(post);
     }
 
-    fn hear(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
+    fn on_message(&mut self, from: MemberId, body: &[u8], post: &mut Post) -> bool {
         let Some(gossip) = Gossip::of(body) else {
             return false;
         };
@@ -276,11 +277,11 @@ impl Mesh for Sampled {
         match gossip {
             Gossip::Pull => Gossip::View(Ids::of(&self.sampler.view())).send(from, post),
             Gossip::Push { .. } | Gossip::Tell(_) | Gossip::View(_) => {
-                self.sampler.hear(from, gossip, &self.probes, post);
+                self.sampler.on_message(from, gossip, &self.probes, post);
             }
             Gossip::Ping(asker) => Gossip::Pong(asker).send(from, post),
             Gossip::Pong(asker) if asker == post.me => {}
-            Gossip::Pong(_) | Gossip::Relay(_) if !post.may_run_errand() => {}
+            Gossip::Pong(_) | Gossip::Relay(_) if !post.may_forward() => {}
             Gossip::Pong(asker) => Gossip::Vouch(from).send(asker, post),
             Gossip::Relay(target) => Gossip::Ping(from).send(target, post),
             Gossip::Vouch(target) => self.probes.vouched(&from, &target),
@@ -305,7 +306,7 @@ impl Mesh for Sampled {
         self.choose(post);
     }
 
-    fn stray(&mut self, id: MemberId, post: &mut Post) {
+    fn on_unknown_neighbour(&mut self, id: MemberId, post: &mut Post) {
         Gossip::Detach.send(id, post);
     }
 

@@ -47,16 +47,19 @@ pub(crate) struct Probes {
 impl Probes {
     /// Returns whether `id` may enter a view or sample.
     pub(crate) fn admits(&self, id: &MemberId, post: &Post) -> bool {
-        !self.shuns(id) && post.is_reached(id)
+        !self.failed_recently(id) && post.is_reached(id)
     }
 
     /// Returns whether a probe of `id` failed recently.
-    pub(crate) fn shuns(&self, id: &MemberId) -> bool {
+    pub(crate) fn failed_recently(&self, id: &MemberId) -> bool {
         self.shunned.contains_key(id)
     }
 
     pub(super) fn begin(&mut self, id: MemberId, post: &mut Post) {
-        if self.running.len() < PROBES_MAX && !self.running.contains_key(&id) && !self.shuns(&id) {
+        if self.running.len() < PROBES_MAX
+            && !self.running.contains_key(&id)
+            && !self.failed_recently(&id)
+        {
             let (until, helpers) = (post.now + PATIENCE, None);
             self.running.insert(id, Probe { until, helpers });
             Gossip::Ping(post.me).send(id, post);

@@ -28,7 +28,7 @@ use super::{CHANGES_KEPT_MAX, Consistency, List, ListError, Roster};
 
 /// How often a member announces the height of its list. A member with a newer list replies with the
 /// next change that the announcing member is missing.
-const TELL_EVERY: Span = Span::from_ms(500);
+const ANNOUNCE_EVERY: Span = Span::from_ms(500);
 /// The maximum size of a message or record. Larger messages are ignored.
 const ENTRY_BYTES_MAX: usize = 16 << 20;
 
@@ -42,7 +42,7 @@ pub struct SharedList {
     previous: Option<Round>,
     /// The latest [`CHANGES_KEPT_MAX`] agreed proposals by height, for members that lag.
     history: BTreeMap<u64, Bytes>,
-    tell_at: Time,
+    announce_at: Time,
 }
 
 impl SharedList {
@@ -72,7 +72,7 @@ impl SharedList {
             round: Round::new(&setup, setup.list.clone(), above(&setup.list))?,
             previous: None,
             history: BTreeMap::new(),
-            tell_at: now,
+            announce_at: now,
             setup,
         };
         while let Some(agreed) = shared.round.agreed.clone() {
@@ -166,8 +166,8 @@ impl SharedList {
     /// The same as for [`SharedList::receive`].
     pub fn tick(&mut self, now: Time, out: &mut Vec<ListOutput>) -> Result<(), SharedListError> {
         self.rounds().for_each(|round| round.run_timers(now, out));
-        if now >= self.tell_at {
-            self.tell_at = now + TELL_EVERY;
+        if now >= self.announce_at {
+            self.announce_at = now + ANNOUNCE_EVERY;
             let open = Entry::Open(self.round.proposal.clone());
             self.round.send(To::Members, &open, out);
         }
@@ -188,7 +188,7 @@ impl SharedList {
         self.install(agreed, Vec::new(), list)?;
         out.push(save);
         self.round.start(now, out);
-        self.tell_at = now;
+        self.announce_at = now;
         Ok(())
     }
 
@@ -208,33 +208,43 @@ impl SharedList {
     }
 }
 
-/// The arguments for starting a [`SharedList`]. The group name, engine and rule must be the same at
-/// every member.
+/// The arguments for [`SharedList::start`].
+///
+/// Each member runs its own copy of the shared list. All members must pass the same `group`,
+/// `engine` and `rule`, because they could not agree on a change otherwise.
 #[derive(Clone)]
 pub struct SharedListSetup {
-    /// A name for the set of members that share this list. It must differ from the name of any
-    /// other shared list that uses the same keys.
+    /// The name of this shared list, for example `"cache-servers"`. Signatures cover the name, so
+    /// that they cannot be replayed elsewhere. If the same keys are used in two shared lists, give
+    /// the two lists different names.
     pub group: String,
     /// The engine and its parameters, for example `quorum-broadcast` or `snowball:beta=12`.
     pub engine: String,
     /// Decides who may propose which edits.
     pub rule: EditRule,
-    /// The initial list, or a later one that this member trusts.
+    /// The list of members to start from. Pass the list with which the group was founded, or a
+    /// later version that the members have agreed on, such as one that this member stored before a
+    /// restart. It is not verified, so it must come from a source that you trust.
     pub list: List,
-    /// This member's identity key. If the key is not on the membership list, this member follows
-    /// the list's changes without voting.
+    /// This member's identity key. While the current list does not contain this key, the member
+    /// does not vote, but it still learns each new version from the members that do.
     pub identity: SecretKey,
     /// The seed for all randomness. Keep it secret, and generate a new one for each start.
     pub seed: [u8; 32],
 }
 
-/// An action that the calling program must perform. It must perform all actions in order before it
-/// relies on the updated membership list.
+/// An action that a [`SharedList`] asks your program to perform.
+///
+/// Perform the actions of each call in order, and only then act on [`SharedList::roster`]. The
+/// roster shows a new list at once, but a crash can lose that list until its record is saved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ListOutput {
     /// Make this record durable before performing any later action. After a restart, pass the saved
-    /// records to [`SharedList::start`]. A record's `place` is a list height. Records at or below
-    /// the height of the list that you start from can be discarded.
+    /// records to [`SharedList::start`].
+    ///
+    /// The record's `place` is the height (version number) of the list that it helps to agree on.
+    /// For example, once you have stored the list of height 7 and will pass it as
+    /// [`SharedListSetup::list`], you can delete the records whose `place` is 7 or less.
     Save(JournalRecord),
     /// Send a message. Delivery need not be reliable.
     Send {

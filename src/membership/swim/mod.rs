@@ -58,7 +58,7 @@ const PERIOD: u64 = 0;
 const ANSWER: u64 = 1;
 /// The timer for indirect probes that we run on behalf of other members. If the target has not
 /// responded when it fires, we send the requester a nack (negative acknowledgement).
-const ERRAND: u64 = 2;
+const NACK: u64 = 2;
 /// The timer for the earliest suspicion deadline.
 const VERDICT: u64 = 3;
 
@@ -87,7 +87,7 @@ pub struct Swim {
     relay: Relay,
     /// The state of each peer's rate limiters, created on first use. Plain probes and acks do not
     /// count against the limits, so the map stays empty while the overlay is idle.
-    accounts: BTreeMap<MemberId, Account>,
+    rate_limits: BTreeMap<MemberId, RateLimits>,
     rng: Xoshiro256PlusPlus,
     stats: OverlayStats,
     counts: Counts,
@@ -118,7 +118,7 @@ impl Group {
 
 /// The rate limiter state for one peer.
 #[derive(Debug, Default)]
-struct Account {
+struct RateLimits {
     checked: Budget,
     served: Budget,
     signed: Budget,
@@ -156,7 +156,7 @@ impl Swim {
             probes: Probes::new(setup.first_counter),
             news: News::default(),
             relay: Relay::new(setup.first_counter),
-            accounts: BTreeMap::new(),
+            rate_limits: BTreeMap::new(),
             rng: Xoshiro256PlusPlus::from_seed(setup.seed),
             stats: OverlayStats::default(),
             counts: Counts::default(),
@@ -179,13 +179,13 @@ impl Swim {
             self.probes.begin_pass();
             self.arm_verdict(now, out);
         }
-        self.say_what_changed();
+        self.announce_changes();
         self.start(out);
     }
 
     fn forget_strangers(&mut self, out: &mut Out) {
         let group = &self.group;
-        self.accounts.retain(|id, _| group.knows(id));
+        self.rate_limits.retain(|id, _| group.knows(id));
         let acquitted = self.table.retain(|id| group.lists(id));
         out.extend(acquitted.into_iter().map(OverlayOutput::Trust));
         self.news.queue.retain(|id| self.table.get(id).is_some());
@@ -219,7 +219,7 @@ impl Swim {
                 let accuses = |r: &Record| r.member == me && !r.accusers.is_empty();
                 let is_accused = records.iter().any(accuses);
                 if is_member {
-                    self.hear(now, id, &head, records, out);
+                    self.on_records(now, id, &head, records, out);
                 } else if let Some(own) = records.into_iter().find(accuses) {
                     // Ignore gossip from an observer, unless it is an accusation against us. We
                     // must refute every such accusation, and the accuser may have sent it only to
@@ -227,7 +227,7 @@ impl Swim {
                     self.merge(now, id, own, true, out);
                 }
                 if offers.is_empty() || self.may_check(now, id, 0) {
-                    self.packet(now, from, (head, is_accused), &offers, out);
+                    self.packet(now, from, head, is_accused, &offers, out);
                 }
             }
             Some(Message::Payload(until, envelope)) => {
@@ -244,17 +244,18 @@ impl Swim {
         &mut self,
         now: Time,
         from: Sender,
-        (head, is_accused): (Head, bool),
+        head: Head,
+        is_accused: bool,
         offers: &[Offer],
         out: &mut Out,
     ) {
         let is_behind = head.incarnation < self.table.incarnation(&from.id);
         let is_told = is_behind || self.table.liveness(&from.id) != Liveness::Alive;
-        let ack = |probe| Letter {
+        let ack = |probe| Outgoing {
             by_link: head.by_link,
             tells: is_told,
             refutes: is_accused,
-            ..Letter::new(from, Body::Ack(probe))
+            ..Outgoing::new(from, Body::Ack(probe))
         };
         match head.body {
             Body::Ping(probe) => self.post(now, ack(probe), out),
@@ -262,7 +263,7 @@ impl Swim {
                 self.feed(now, from);
                 self.post(now, ack(probe), out);
             }
-            Body::PingFor(probe, target) => self.run_errand(now, from, probe, target, out),
+            Body::PingFor(probe, target) => self.probe_for(now, from, probe, target, out),
             Body::Ack(probe) => self.acked(now, from.id, probe, head.by_link, out),
             Body::Nack(probe) => self.probes.nacked(from.id, probe),
             Body::Pull(buckets) => self.serve_pull(now, from.id, &buckets, out),
@@ -274,13 +275,13 @@ impl Swim {
 
     /// Sends a packet with piggybacked offers of broadcasts and records about members. Offers and
     /// records each have their own space in the packet, so neither can starve the other.
-    fn post(&mut self, now: Time, letter: Letter, out: &mut Out) {
-        let Letter { to, by_link, .. } = letter;
-        let offers = self.riding_offers(now, to);
-        let mut bytes = self.begin(by_link, letter.body, &offers);
-        let own = letter.refutes.then_some(self.seal.me());
-        let first = [own, letter.tells.then_some(to.id)];
-        self.riding_records(to, first, &mut bytes);
+    fn post(&mut self, now: Time, outgoing: Outgoing, out: &mut Out) {
+        let Outgoing { to, by_link, .. } = outgoing;
+        let offers = self.offers_to_piggyback(now, to);
+        let mut bytes = self.begin(by_link, outgoing.body, &offers);
+        let own = outgoing.refutes.then_some(self.seal.me());
+        let first = [own, outgoing.tells.then_some(to.id)];
+        self.piggyback_records(to, first, &mut bytes);
         self.send(to.id, bytes.into(), out);
     }
 
@@ -289,7 +290,8 @@ impl Swim {
         &mut self,
         to: MemberId,
         body: Body,
-        (offers, records): (&[Offer], &[Record]),
+        offers: &[Offer],
+        records: &[Record],
         out: &mut Out,
     ) {
         let mut bytes = self.begin(true, body, offers);
@@ -323,8 +325,8 @@ impl Swim {
     /// Counts a signature check over `bytes` bytes against the rate limit of the peer `from`. If
     /// the peer is over its limit, returns false and counts the message as dropped.
     fn may_check(&mut self, now: Time, from: MemberId, bytes: usize) -> bool {
-        let account = self.accounts.entry(from).or_default();
-        let fits = account.checked.take(now, bytes, CHECKED_SHARE);
+        let limits = self.rate_limits.entry(from).or_default();
+        let fits = limits.checked.take(now, bytes, CHECKED_SHARE);
         self.stats.dropped += u64::from(!fits);
         fits
     }
@@ -332,17 +334,17 @@ impl Swim {
     /// Counts a response of `bytes` bytes against the rate limit of the peer `to`. If the peer is
     /// over its limit, returns false and counts the message as dropped.
     fn may_serve(&mut self, now: Time, to: MemberId, bytes: usize) -> bool {
-        let account = self.accounts.entry(to).or_default();
-        let fits = account.served.take(now, bytes, SERVED_SHARE);
+        let limits = self.rate_limits.entry(to).or_default();
+        let fits = limits.served.take(now, bytes, SERVED_SHARE);
         self.stats.dropped += u64::from(!fits);
         fits
     }
 
     fn fault(&mut self, now: Time, who: MemberId, what: OverlayFaultKind, out: &mut Out) {
         self.stats.refused += 1;
-        let account = self.accounts.entry(who).or_default();
-        if account.faulted.is_none_or(|at| now - at >= FAULT_EVERY) {
-            account.faulted = Some(now);
+        let limits = self.rate_limits.entry(who).or_default();
+        if limits.faulted.is_none_or(|at| now - at >= FAULT_EVERY) {
+            limits.faulted = Some(now);
             out.push(OverlayOutput::Fault(OverlayFault { who, what }));
         }
     }
@@ -377,7 +379,7 @@ impl Swim {
 
 /// An outgoing packet, before updates are piggybacked on it.
 #[derive(Debug)]
-struct Letter {
+struct Outgoing {
     to: Sender,
     body: Body,
     by_link: bool,
@@ -387,7 +389,7 @@ struct Letter {
     refutes: bool,
 }
 
-impl Letter {
+impl Outgoing {
     fn new(to: Sender, body: Body) -> Self {
         Self {
             to,
@@ -421,7 +423,7 @@ impl Overlay for Swim {
             OverlayInput::Message { from, bytes } => self.message(now, from, &bytes, out),
             OverlayInput::Timer(PERIOD) => self.period(now, out),
             OverlayInput::Timer(ANSWER) => self.ask_others(now, out),
-            OverlayInput::Timer(ERRAND) => self.report_errands(now, out),
+            OverlayInput::Timer(NACK) => self.send_nacks(now, out),
             OverlayInput::Timer(VERDICT) => self.give_verdicts(now, out),
             OverlayInput::Timer(_) => {}
         }
@@ -458,7 +460,7 @@ impl Overlay for Swim {
             }
             Notice::Tags(tags) => {
                 self.news.tags = packet::lines_of(&tags);
-                self.say_what_changed();
+                self.announce_changes();
             }
             Notice::Leave => self.leave(out),
         }

@@ -29,7 +29,7 @@ use crate::budget::Share;
 use crate::{Accusation, DATAGRAM_BYTES_MAX, Liveness, OverlayFaultKind, OverlayOutput};
 
 /// The maximum number of queued records that are piggybacked on one packet.
-const RIDING_MAX: usize = 8;
+const PIGGYBACKED_MAX: usize = 8;
 /// The maximum number of records in the response to a pull. Later pulls fetch the rest.
 const PULLED_MAX: usize = 1_024;
 /// Each pull (a peer's request for missed updates) counts as this many bytes against the peer's
@@ -66,18 +66,19 @@ pub(super) struct News {
 
 /// Converts one of `record`'s accusers into a standalone accusation.
 pub(super) fn accusation(record: &Record, by: &(MemberId, Signature)) -> Accusation {
+    let (accuser, signature) = *by;
     Accusation {
-        accuser: by.0,
+        accuser,
         accused: record.member,
         incarnation: record.incarnation(),
-        signature: by.1,
+        signature,
     }
 }
 
 impl Swim {
     /// Merges the records in a member's packet. If our table still differs from the sender's, pulls
     /// the difference, subject to a rate limit.
-    pub(super) fn hear(
+    pub(super) fn on_records(
         &mut self,
         now: Time,
         from: MemberId,
@@ -97,7 +98,7 @@ impl Swim {
         if self.news.pulled_at.is_none_or(|at| now - at >= every) {
             self.news.pulled_at = Some(now);
             self.counts.pulls += 1;
-            self.post_bare(from, Body::Pull(self.table.buckets()), (&[], &[]), out);
+            self.post_bare(from, Body::Pull(self.table.buckets()), &[], &[], out);
         }
     }
 
@@ -155,7 +156,7 @@ impl Swim {
         if !is_newer && entry.record.accusers.len() == known {
             self.stats.repeated += 1;
         } else if id == self.seal.me() {
-            self.hear_of_oneself(now, entry);
+            self.on_own_record(now, entry);
         } else {
             self.enter(now, entry, is_news, out);
         }
@@ -194,8 +195,8 @@ impl Swim {
             messages: (SIGNED_MAX * 1_000).div_ceil(self.settings.period_ms),
             bytes: 1,
         };
-        let account = self.accounts.entry(signer).or_default();
-        let fits = account.signed.take(now, 0, share);
+        let limits = self.rate_limits.entry(signer).or_default();
+        let fits = limits.signed.take(now, 0, share);
         self.stats.dropped += u64::from(!fits);
         fits
     }
@@ -297,9 +298,9 @@ impl Swim {
 
     /// Handles a record about this member. If it contains accusations, or an outdated statement
     /// from before a restart, schedules a refutation.
-    fn hear_of_oneself(&mut self, now: Time, entry: Entry) {
+    fn on_own_record(&mut self, now: Time, entry: Entry) {
         let record = &entry.record;
-        if record.accusers.is_empty() && self.is_true(record) {
+        if record.accusers.is_empty() && self.is_current(record) {
             return self.table.put(entry);
         }
         self.news.refuted = self.news.refuted.max(Some(record.incarnation()));
@@ -314,25 +315,25 @@ impl Swim {
             self.news.refuted_at = Some(now);
             self.counts.refutations += 1;
             self.slow_down(1);
-            self.say();
+            self.announce();
         }
     }
 
     /// Signs a new statement about this member if its tags have changed or it has decided to leave
     /// since its last statement.
-    pub(super) fn say_what_changed(&mut self) {
-        if self.group.is_member && !self.is_true(&self.table.entry(self.seal.me()).record) {
-            self.say();
+    pub(super) fn announce_changes(&mut self) {
+        if self.group.is_member && !self.is_current(&self.table.entry(self.seal.me()).record) {
+            self.announce();
         }
     }
 
     /// Returns whether `record` matches this member's current tags and leave flag.
-    fn is_true(&self, record: &Record) -> bool {
+    fn is_current(&self, record: &Record) -> bool {
         let tags = record.word.as_ref().map_or(&[][..], |word| &word.tags);
         *tags == *self.news.tags && record.has_left() == self.news.has_left
     }
 
-    fn say(&mut self) {
+    fn announce(&mut self) {
         let (me, refuted) = (self.seal.me(), self.news.refuted.take());
         if !self.group.is_member {
             return;
@@ -345,7 +346,7 @@ impl Swim {
             tags: self.news.tags.clone(),
             signature: Signature([0; 64]),
         };
-        word.signature = self.seal.say(&word.words());
+        word.signature = self.seal.sign_statement(&word.words());
         let mut entry = self.table.entry(me);
         entry.record.word = Some(word);
         self.table.put(entry);
@@ -355,11 +356,11 @@ impl Swim {
     /// Announces that this member is leaving to a few random members, which gossip it further.
     pub(super) fn leave(&mut self, out: &mut Out) {
         self.news.has_left = true;
-        self.say_what_changed();
+        self.announce_changes();
         if self.group.is_member {
             let farewell = [self.table.entry(self.seal.me()).record];
             for to in self.draw(FAREWELLS) {
-                self.post_bare(to, Body::News, (&[], &farewell), out);
+                self.post_bare(to, Body::News, &[], &farewell, out);
             }
         }
     }
@@ -373,7 +374,7 @@ impl Swim {
     /// Appends gossip records to the packet `bytes`, as long as the packet still fits in a
     /// datagram. Records about the members in `first` are appended first, followed by the queued
     /// updates.
-    pub(super) fn riding_records(
+    pub(super) fn piggyback_records(
         &mut self,
         to: Sender,
         first: [Option<MemberId>; 2],
@@ -394,7 +395,7 @@ impl Swim {
         for id in first.iter().flatten() {
             write(id);
         }
-        for (rank, id) in self.news.queue.first(RIDING_MAX) {
+        for (rank, id) in self.news.queue.first(PIGGYBACKED_MAX) {
             // A record is gossiped a fixed number of times, and packets to observers do not count
             // towards that number.
             if !first.contains(&Some(id)) && write(&id) && to.is_member {
@@ -417,12 +418,14 @@ impl Swim {
         if !self.group.is_member || !self.may_serve(now, to, PULL_BYTES) {
             return;
         }
-        let mut entries = self.table.beside(theirs, self.rng.random_range(0..BUCKETS));
+        let mut entries = self
+            .table
+            .differing_from(theirs, self.rng.random_range(0..BUCKETS));
         entries.sort_by_key(|e| e.record.member != to && e.liveness() == Liveness::Alive);
         let entries = entries.into_iter().take(PULLED_MAX);
         let records: Vec<_> = entries.map(|entry| entry.record.clone()).collect();
         for records in records.chunks(RECORDS_MAX) {
-            self.post_bare(to, Body::Pulled, (&[], records), out);
+            self.post_bare(to, Body::Pulled, &[], records, out);
         }
     }
 

@@ -20,14 +20,14 @@ use rand::RngExt as _;
 use super::packet::Body;
 use super::round_trips::RoundTrips;
 use super::turns::Turns;
-use super::{ANSWER, ERRAND, Group, Letter, Out, PERIOD, Sender, Swim, arm};
+use super::{ANSWER, Group, NACK, Out, Outgoing, PERIOD, Sender, Swim, arm};
 use crate::{Liveness, OverlayOutput};
 
 /// The maximum number of concurrent indirect probes for one requester. Further requests are
 /// ignored.
-const ERRANDS_EACH_MAX: usize = 16;
+const INDIRECT_EACH_MAX: usize = 16;
 /// The maximum number of concurrent indirect probes in total. Further requests are ignored.
-const ERRANDS_MAX: usize = 256;
+const INDIRECT_MAX: usize = 256;
 /// The maximum number of members that can be queued for an early probe, ahead of the round-robin
 /// order. If the queue is full, a further member is probed only when its regular turn comes.
 const URGENT_MAX: usize = 16;
@@ -46,7 +46,7 @@ pub(super) struct Probes {
     urgent: VecDeque<MemberId>,
     /// This period's probes that have not been acked.
     open: Vec<Probe>,
-    errands: VecDeque<Errand>,
+    indirect_probes: VecDeque<IndirectProbe>,
     pub(super) round_trips: RoundTrips,
     /// The multiplier for periods and timeouts: Lifeguard's local health score plus one.
     pub(super) slowdown: u64,
@@ -70,11 +70,12 @@ struct Probe {
 
 /// An indirect probe that we run for another member.
 #[derive(Debug)]
-struct Errand {
+struct IndirectProbe {
     number: u64,
     target: MemberId,
-    /// The member that requested the probe, and the sequence number that it gave the probe.
-    asker: (MemberId, u64),
+    requester: MemberId,
+    /// The sequence number that the requester gave the probe.
+    requester_number: u64,
     /// When to send the requester a nack. `None` once it has been sent.
     nack_at: Option<Time>,
     until: Time,
@@ -97,7 +98,8 @@ impl Probes {
     pub(super) fn retain(&mut self, group: &Group) {
         self.urgent.retain(|id| group.lists(id));
         self.open.retain(|probe| group.lists(&probe.target));
-        self.errands.retain(|errand| group.lists(&errand.asker.0));
+        self.indirect_probes
+            .retain(|indirect| group.lists(&indirect.requester));
         self.feeder = self.feeder.filter(|id| !group.is_member && group.knows(id));
     }
 
@@ -134,7 +136,9 @@ impl Swim {
             self.conclude(now, &probe, out);
         }
         self.refute_if_due(now);
-        self.probes.errands.retain(|errand| errand.until > now);
+        self.probes
+            .indirect_probes
+            .retain(|indirect| indirect.until > now);
         if self.group.is_member {
             self.probe_in_turn(now, out);
         } else {
@@ -228,12 +232,12 @@ impl Swim {
             Liveness::Suspect => self.settings.buddy == 1,
             Liveness::Dead | Liveness::Left => true,
         };
-        let letter = Letter {
+        let outgoing = Outgoing {
             by_link,
             tells,
-            ..Letter::to_member(to, Body::Ping(number))
+            ..Outgoing::to_member(to, Body::Ping(number))
         };
-        self.post(now, letter, out);
+        self.post(now, outgoing, out);
     }
 
     /// Returns the timeout for a direct ack. It leaves at least half of the period for the fallback
@@ -270,7 +274,7 @@ impl Swim {
                 .insert(helpers.map(|id| (id, false)).collect());
             for (helper, _) in helpers {
                 let body = Body::PingFor(probe.number, probe.target);
-                self.post(now, Letter::to_member(*helper, body), out);
+                self.post(now, Outgoing::to_member(*helper, body), out);
             }
             if self.settings.link_probe == 1 {
                 self.ping(now, probe.target, probe.number, true, out);
@@ -304,16 +308,17 @@ impl Swim {
             }
             return;
         }
-        let answers = |errand: &Errand| errand.number == number && errand.target == from;
-        let index = self.probes.errands.iter().position(answers);
-        if let Some(errand) = index.and_then(|index| self.probes.errands.remove(index)) {
-            let (asker, number) = errand.asker;
-            self.post(now, Letter::to_member(asker, Body::Ack(number)), out);
+        let answers =
+            |indirect: &IndirectProbe| indirect.number == number && indirect.target == from;
+        let index = self.probes.indirect_probes.iter().position(answers);
+        if let Some(indirect) = index.and_then(|index| self.probes.indirect_probes.remove(index)) {
+            let ack = Body::Ack(indirect.requester_number);
+            self.post(now, Outgoing::to_member(indirect.requester, ack), out);
         }
     }
 
     /// Starts an indirect probe of `target` on behalf of `from`.
-    pub(super) fn run_errand(
+    pub(super) fn probe_for(
         &mut self,
         now: Time,
         from: Sender,
@@ -326,39 +331,43 @@ impl Swim {
             self.stats.refused += 1; // not a fault: the sender may have a different list
             return;
         }
-        let errands = &self.probes.errands;
-        let of_sender = errands.iter().filter(|errand| errand.asker.0 == from.id);
-        if errands.len() == ERRANDS_MAX || of_sender.count() == ERRANDS_EACH_MAX {
+        let indirect_probes = &self.probes.indirect_probes;
+        let of_sender = indirect_probes
+            .iter()
+            .filter(|indirect| indirect.requester == from.id);
+        if indirect_probes.len() == INDIRECT_MAX || of_sender.count() == INDIRECT_EACH_MAX {
             self.stats.dropped += 1;
             return;
         }
         self.counts.probes_for_others += 1;
         let number = self.probes.next_number();
         let wait = Span(self.answer_timeout().0.min(self.settings.periods(1).0 / 5));
-        self.probes.errands.push_back(Errand {
+        self.probes.indirect_probes.push_back(IndirectProbe {
             number,
             target,
-            asker: (from.id, theirs),
+            requester: from.id,
+            requester_number: theirs,
             nack_at: Some(now + wait),
             until: now + self.settings.periods(1),
         });
         self.ping(now, target, number, false, out);
-        self.report_errands(now, out);
+        self.send_nacks(now, out);
     }
 
     /// Sends nacks for the indirect probes that have timed out.
-    pub(super) fn report_errands(&mut self, now: Time, out: &mut Out) {
-        let is_due = |errand: &mut Errand| errand.nack_at.take_if(|at| *at <= now).is_some();
-        let errands = self.probes.errands.iter_mut();
-        let due: Vec<_> = errands
-            .filter_map(|e| is_due(e).then_some(e.asker))
+    pub(super) fn send_nacks(&mut self, now: Time, out: &mut Out) {
+        let is_due =
+            |indirect: &mut IndirectProbe| indirect.nack_at.take_if(|at| *at <= now).is_some();
+        let indirect_probes = self.probes.indirect_probes.iter_mut();
+        let due: Vec<_> = indirect_probes
+            .filter_map(|e| is_due(e).then_some((e.requester, e.requester_number)))
             .collect();
-        for (asker, number) in due {
-            self.post(now, Letter::to_member(asker, Body::Nack(number)), out);
+        for (requester, number) in due {
+            self.post(now, Outgoing::to_member(requester, Body::Nack(number)), out);
         }
-        let waiting = self.probes.errands.iter().filter_map(|e| e.nack_at);
+        let waiting = self.probes.indirect_probes.iter().filter_map(|e| e.nack_at);
         if let Some(next) = waiting.min() {
-            arm(ERRAND, next - now, out);
+            arm(NACK, next - now, out);
         }
     }
 
@@ -366,12 +375,12 @@ impl Swim {
     /// ack.
     pub(super) fn call(&mut self, now: Time, id: MemberId, out: &mut Out) {
         let ping = Body::Ping(self.probes.next_number());
-        let letter = Letter {
+        let outgoing = Outgoing {
             by_link: self.group.linked.contains(&id),
             tells: true,
-            ..Letter::to_member(id, ping)
+            ..Outgoing::to_member(id, ping)
         };
-        self.post(now, letter, out);
+        self.post(now, outgoing, out);
     }
 
     /// Handles a new link to the peer `id`. If we do not consider the peer alive, tells it so,
@@ -407,7 +416,7 @@ impl Swim {
                 is_member: self.group.lists(&id),
             };
             let ping = Body::Ping(self.probes.next_number());
-            self.post(now, Letter::new(to, ping), out);
+            self.post(now, Outgoing::new(to, ping), out);
         }
     }
 
@@ -422,7 +431,7 @@ impl Swim {
         self.probes.feeder = feeder.or_else(|| self.draw_linked(|_, _| true));
         if let Some(feeder) = self.probes.feeder {
             let number = self.probes.next_number();
-            self.post_bare(feeder, Body::Follow(number), (&[], &[]), out);
+            self.post_bare(feeder, Body::Follow(number), &[], &[], out);
             self.await_answer(now, feeder, number);
         }
     }

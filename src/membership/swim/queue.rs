@@ -32,7 +32,10 @@ impl Queue {
     pub(super) fn push(&mut self, id: MemberId) {
         self.serial += 1;
         if let Some(came) = self.came.insert(id, Reverse(self.serial)) {
-            let most = self.order.last_key_value().map_or(0, |(rank, _)| rank.0);
+            let most = self
+                .order
+                .last_key_value()
+                .map_or(0, |((sent, _), _)| *sent);
             let before = (0..=most).find_map(|sent| self.order.remove(&(sent, came)));
             assert_eq!(
                 before,
@@ -50,8 +53,9 @@ impl Queue {
     }
 
     /// Counts one transmission of an entry, and removes the entry after `limit` transmissions.
-    pub(super) fn sent(&mut self, (sent, came): Rank, limit: u32) {
-        let id = self.order.remove(&(sent, came));
+    pub(super) fn sent(&mut self, rank: Rank, limit: u32) {
+        let (sent, came) = rank;
+        let id = self.order.remove(&rank);
         let id = id.expect("the queue must not change between reading and sending an entry");
         if sent + 1 < limit {
             self.order.insert((sent + 1, came), id);

@@ -24,9 +24,9 @@ use super::queue::Queue;
 use super::{Group, Out, Sender, Swim};
 use crate::budget::{Budget, Share};
 use crate::directory::Place;
-use crate::envelope::{Envelope, Kind, Name};
+use crate::envelope::{BroadcastId, Envelope, Kind};
 use crate::full_gossip::seen::Seen;
-use crate::full_gossip::store::{Kept, Store};
+use crate::full_gossip::store::{Store, Stored};
 use crate::{CONTENT_BYTES_MAX, Liveness, OverlayFaultKind, OverlayOutput};
 
 /// The number of parts into which a member splits its range of recipients when it relays a
@@ -34,10 +34,10 @@ use crate::{CONTENT_BYTES_MAX, Liveness, OverlayFaultKind, OverlayOutput};
 const FAN_OUT: usize = 16;
 /// The maximum number of offers piggybacked on a packet. Offers have their own space, so they do
 /// not displace gossip about members.
-const RIDING_MAX: usize = 4;
+const PIGGYBACKED_MAX: usize = 4;
 /// A broadcast is offered to peers only once it is this old. A younger one is probably still on its
 /// way down the tree.
-const RIPE: Span = Span::from_ms(200);
+const OFFER_AFTER: Span = Span::from_ms(200);
 /// How many periods an observer's subscription lasts. Periods under a second count as a second.
 const FED_PERIODS: u64 = 4;
 
@@ -98,12 +98,14 @@ impl Relay {
         self.followers.retain(|id, _| is_observer(id));
     }
 
-    fn is_fresh(&self, name: &Name) -> bool {
-        let origin = self.origins.get(&name.0);
+    fn is_fresh(&self, name: &BroadcastId) -> bool {
+        let origin = self.origins.get(&name.origin);
         // Also look for a duplicate in the message store. If the author left the membership list
         // and rejoined, our record of its seen counters was reset, but its earlier broadcasts may
         // still be stored.
-        let is_unseen = origin.map_or(name.1 > 0, |origin| origin.seen.is_fresh(name.1));
+        let is_unseen = origin.map_or(name.counter > 0, |origin| {
+            origin.seen.is_fresh(name.counter)
+        });
         is_unseen && self.store.get(name).is_none()
     }
 
@@ -128,9 +130,12 @@ impl Relay {
 }
 
 /// Iterates over the broadcasts in `offer`, oldest first, each with its bit.
-fn names(offer: Offer) -> impl Iterator<Item = (Name, u64)> {
+fn names(offer: Offer) -> impl Iterator<Item = (BroadcastId, u64)> {
     let set = (0..64).rev().filter(move |i| offer.bits >> i & 1 == 1);
-    set.filter_map(move |i| Some(((offer.origin, offer.newest.checked_sub(i)?), 1 << i)))
+    set.filter_map(move |i| {
+        let (origin, counter) = (offer.origin, offer.newest.checked_sub(i)?);
+        Some((BroadcastId { origin, counter }, 1 << i))
+    })
 }
 
 impl Swim {
@@ -143,7 +148,7 @@ impl Swim {
         }
         self.relay.counter += 1;
         let envelope = self.seal.close(Kind::Payload, self.relay.counter, content);
-        let name = (me, envelope.counter);
+        let name = envelope.id();
         self.keep(now, me, name, &envelope.to_bytes(), out);
         self.pass_on(name, me, out);
     }
@@ -165,7 +170,7 @@ impl Swim {
         let Some(envelope) = Envelope::from_bytes(bytes).filter(fits) else {
             return self.fault(now, from.id, OverlayFaultKind::BadMessage, out);
         };
-        let (origin, name) = (envelope.origin, (envelope.origin, envelope.counter));
+        let (origin, name) = (envelope.origin, envelope.id());
         let Some(place) = self.group.members.place(&origin) else {
             self.stats.refused += 1; // not a fault: the sender may have a newer list
             return;
@@ -196,34 +201,41 @@ impl Swim {
     }
 
     /// Stores a new broadcast for repairs, and forwards it to the subscribed observers.
-    fn keep(&mut self, now: Time, from: MemberId, name: Name, envelope: &[u8], out: &mut Out) {
+    fn keep(
+        &mut self,
+        now: Time,
+        from: MemberId,
+        name: BroadcastId,
+        envelope: &[u8],
+        out: &mut Out,
+    ) {
         let (relay, bytes) = (&mut self.relay, packet::payload(None, envelope));
-        let recent = &mut relay.origin(name.0).recent;
+        let recent = &mut relay.origin(name.origin).recent;
         recent.truncate(u64::BITS as usize - 1);
-        recent.push_front((name.1, now));
-        relay.latest.retain(|id| *id != name.0);
+        recent.push_front((name.counter, now));
+        relay.latest.retain(|id| *id != name.origin);
         relay.latest.truncate(OFFERS_MAX - 1);
-        relay.latest.push_front(name.0);
-        relay.queue.push(name.0);
+        relay.latest.push_front(name.origin);
+        relay.queue.push(name.origin);
         relay.followers.retain(|_, until| *until > now);
         let followers: Vec<_> = relay.followers.keys().copied().collect();
         for to in followers.into_iter().filter(|to| *to != from) {
             self.send(to, bytes.clone(), out);
         }
-        self.relay.store.push(Kept { name, from, bytes });
+        self.relay.store.push(Stored { name, from, bytes });
     }
 
     /// Relays a broadcast to the members between this one and `until`, unless it was relayed
     /// before.
-    fn pass_on(&mut self, name: Name, until: MemberId, out: &mut Out) {
+    fn pass_on(&mut self, name: BroadcastId, until: MemberId, out: &mut Out) {
         let Some(bytes) = self.relay.store.get(&name).cloned() else {
             return;
         };
-        let passed_on = &mut self.relay.origin(name.0).passed_on;
-        if !passed_on.is_fresh(name.1) {
+        let passed_on = &mut self.relay.origin(name.origin).passed_on;
+        if !passed_on.is_fresh(name.counter) {
             return;
         }
-        passed_on.mark(name.1);
+        passed_on.mark(name.counter);
         let (members, me) = (self.group.members.clone(), self.seal.me());
         let (first, size) = (members.below(&me) + 1, members.len());
         let count = members.below(&until) + if until <= me { size } else { 0 } - first;
@@ -264,14 +276,14 @@ impl Swim {
     /// Returns the offers of broadcasts to piggyback on a packet to `to`. A member gets the queued
     /// offers, each of which is sent a limited number of times. An observer instead gets offers
     /// from the authors that broadcast most recently, and these do not count towards that limit.
-    pub(super) fn riding_offers(&mut self, now: Time, to: Sender) -> Vec<Offer> {
-        let (relay, before) = (&mut self.relay, Time(now.0.saturating_sub(RIPE.0)));
+    pub(super) fn offers_to_piggyback(&mut self, now: Time, to: Sender) -> Vec<Offer> {
+        let (relay, before) = (&mut self.relay, Time(now.0.saturating_sub(OFFER_AFTER.0)));
         if !to.is_member {
-            let latest = relay.latest.iter().take(RIDING_MAX);
+            let latest = relay.latest.iter().take(PIGGYBACKED_MAX);
             return latest.filter_map(|id| relay.offer(*id, before)).collect();
         }
         let mut offers = Vec::new();
-        for (rank, id) in relay.queue.first(RIDING_MAX) {
+        for (rank, id) in relay.queue.first(PIGGYBACKED_MAX) {
             offers.extend(relay.offer(id, before));
             let newest = relay.origin(id).recent.front();
             if newest.is_none_or(|(_, came)| *came <= before) {
@@ -286,7 +298,7 @@ impl Swim {
         let latest = self.relay.latest.iter();
         let offers: Vec<_> = latest.filter_map(|id| self.relay.offer(*id, now)).collect();
         if !offers.is_empty() {
-            self.post_bare(to, Body::News, (&offers, &[]), out);
+            self.post_bare(to, Body::News, &offers, &[], out);
         }
     }
 
@@ -301,14 +313,14 @@ impl Swim {
         };
         let wants: Vec<_> = offers.iter().filter(is_other).filter_map(lacking).collect();
         if !wants.is_empty() {
-            self.post_bare(from, Body::Want, (&wants, &[]), out);
+            self.post_bare(from, Body::Want, &wants, &[], out);
         }
     }
 
     pub(super) fn serve_want(&mut self, now: Time, to: MemberId, wants: &[Offer], out: &mut Out) {
         for (name, _) in wants.iter().copied().flat_map(names) {
-            let kept = self.relay.store.get(&name).cloned();
-            if let Some(bytes) = kept.filter(|bytes| self.may_serve(now, to, bytes.len())) {
+            let stored = self.relay.store.get(&name).cloned();
+            if let Some(bytes) = stored.filter(|bytes| self.may_serve(now, to, bytes.len())) {
                 self.send(to, bytes, out);
             }
         }

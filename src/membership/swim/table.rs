@@ -165,7 +165,7 @@ impl Table {
 
     /// Returns the entries in the buckets that differ from `theirs`, starting at bucket `first` and
     /// wrapping around.
-    pub(super) fn beside(&self, theirs: &[u64; BUCKETS], first: usize) -> Vec<&Entry> {
+    pub(super) fn differing_from(&self, theirs: &[u64; BUCKETS], first: usize) -> Vec<&Entry> {
         let ours = self.buckets();
         let from = MemberId(Digest(std::array::from_fn(|i| match i {
             0 => (first * (256 / BUCKETS)) as u8,

@@ -45,7 +45,7 @@ fn said(i: usize, incarnation: u64, tags: &[u8]) -> Record {
         tags: tags.into(),
         signature: Signature([0; 64]),
     };
-    word.signature = seal(i).say(&word.words());
+    word.signature = seal(i).sign_statement(&word.words());
     Record {
         member: id(i),
         word: Some(word).filter(|_| incarnation > 0),
@@ -162,7 +162,7 @@ fn memberlist_360_no_bytes_crash_a_receiver_or_grow_its_memory() {
         }
         one.hear(1 + round % 3, bytes.into());
     }
-    assert!(one.swim.table.len() <= 2 && one.swim.accounts.len() <= 3);
+    assert!(one.swim.table.len() <= 2 && one.swim.rate_limits.len() <= 3);
     assert_eq!((one.knows(1).1, one.knows(2).1), (9, 1), "what was signed");
     let stats = one.swim.stats();
     assert_eq!(stats.delivered, 1);
@@ -266,7 +266,7 @@ fn foca_31_new_identities_never_grow_the_group() {
         assert_eq!(one.hear(stranger, packet(Body::Ping(1), &[], &[])), []);
         assert_eq!(one.tell(OverlayInput::Reachable(id(stranger), true)), []);
     }
-    assert_eq!((one.swim.table.len(), one.swim.accounts.len()), (0, 0));
+    assert_eq!((one.swim.table.len(), one.swim.rate_limits.len()), (0, 0));
     let drawn: BTreeSet<_> = one.swim.sample(10).into_iter().collect();
     assert_eq!(drawn, BTreeSet::from([id(1), id(2)]));
 }
@@ -462,7 +462,7 @@ fn a_helper_says_that_it_has_no_answer_and_still_passes_a_late_one_on() {
         panic!("it probes the target: {out:?}");
     };
     let first = |out: Out| packets(&out).pop().map(|(to, head, ..)| (to, head.body));
-    assert_eq!(first(one.after(200, ERRAND)), Some((id(1), Body::Nack(77))));
+    assert_eq!(first(one.after(200, NACK)), Some((id(1), Body::Nack(77))));
     let ack = packet(Body::Ack(number), &[], &[]);
     assert_eq!(
         first(one.hear(2, ack.clone())),

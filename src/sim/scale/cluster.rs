@@ -22,7 +22,7 @@ pub(super) const ROUND_SECONDS_MAX: u64 = 30;
 /// The members and clients of one experiment.
 pub(super) struct Cluster {
     pub(super) now_ns: u64,
-    pub(super) around: Surroundings,
+    pub(super) shared: Shared,
     servers: Vec<Server>,
     clients: Clients,
     groups: usize,
@@ -45,7 +45,7 @@ impl Cluster {
             servers: members.into_iter().enumerate().map(boot).collect(),
             clients: Clients::new(experiment.load, &ground),
             groups: experiment.load.groups(),
-            around: Surroundings {
+            shared: Shared {
                 ground,
                 costs: experiment.costs,
                 queue: Queue::default(),
@@ -65,18 +65,18 @@ impl Cluster {
     ///
     /// Returns [`Stalled`] if the round takes too long.
     pub(super) fn round(&mut self) -> Result<(), Stalled> {
-        let goal = self.around.tally.latencies_ns.len() + self.groups;
+        let goal = self.shared.tally.latencies_ns.len() + self.groups;
         let deadline_ns = self.now_ns + ROUND_SECONDS_MAX * 1_000_000_000;
-        while self.around.tally.latencies_ns.len() < goal {
-            let next = self.around.queue.pop_until(deadline_ns);
-            let leader_changes = self.around.regency;
+        while self.shared.tally.latencies_ns.len() < goal {
+            let next = self.shared.queue.pop_until(deadline_ns);
+            let leader_changes = self.shared.regency;
             let (at, happening) = next.ok_or(Stalled { leader_changes })?;
             self.now_ns = at;
             match happening {
-                Happening::Task(to, task) => self.servers[to].enqueue(at, task, &mut self.around),
-                Happening::Turn(member) => self.servers[member].turn(&mut self.around),
+                Happening::Task(to, task) => self.servers[to].enqueue(at, task, &mut self.shared),
+                Happening::Turn(member) => self.servers[member].turn(&mut self.shared),
                 Happening::Answer(request) => {
-                    self.around.tally.latencies_ns.push(at - request.sent_ns);
+                    self.shared.tally.latencies_ns.push(at - request.sent_ns);
                     self.submit(request.signer);
                 }
             }
@@ -86,11 +86,11 @@ impl Cluster {
 
     /// Returns the counts so far, and resets them.
     pub(super) fn take_tally(&mut self) -> Tally {
-        std::mem::replace(&mut self.around.tally, Tally::new(self.servers.len()))
+        std::mem::replace(&mut self.shared.tally, Tally::new(self.servers.len()))
     }
 
     fn start_members(&mut self) {
-        let Surroundings { ground, queue, .. } = &mut self.around;
+        let Shared { ground, queue, .. } = &mut self.shared;
         for (me, index) in &ground.by_id {
             let others = ground.by_id.keys().filter(|other| *other != me);
             let links = others.copied().map(Command::Connected);
@@ -101,15 +101,15 @@ impl Cluster {
     }
 
     fn submit(&mut self, signer: usize) {
-        let ground = &self.around.ground;
+        let ground = &self.shared.ground;
         let request = Box::new(self.clients.request(signer, self.now_ns, ground));
         let happening = Happening::Task(request.member, Task::Request(request));
-        self.around.transmit(self.now_ns, happening);
+        self.shared.transmit(self.now_ns, happening);
     }
 }
 
 /// The state that all members share.
-pub(super) struct Surroundings {
+pub(super) struct Shared {
     pub(super) ground: Ground,
     pub(super) costs: Costs,
     /// Future events, by nanoseconds since the members started.
@@ -119,7 +119,7 @@ pub(super) struct Surroundings {
     pub(super) regency: u64,
 }
 
-impl Surroundings {
+impl Shared {
     /// Schedules the arrival of something that is sent at `sent_ns`.
     pub(super) fn transmit(&mut self, sent_ns: u64, what: Happening) {
         let at = sent_ns + nanoseconds(self.costs.link_us);

@@ -74,7 +74,7 @@ impl Experiment {
             // counted when the task starts.
             busiest_percent: (busiest_ns as f64 * 100.0 / length_ns).min(100.0),
             refusals: tally.refusals,
-            leader_changes: cluster.around.regency,
+            leader_changes: cluster.shared.regency,
             per_tx: tally.counts.per(committed as f64),
             per_block: tally.counts.per(blocks),
         })

@@ -16,7 +16,7 @@ use consortium_replica::{
     serve,
 };
 
-use super::cluster::{Happening, Surroundings};
+use super::cluster::{Happening, Shared};
 use super::costs::{Purpose, Work, nanoseconds};
 use super::frame::Frame;
 use super::load::{OPERATION_BYTES, Request};
@@ -81,10 +81,10 @@ impl Server {
     }
 
     /// Queues a task until the member's processor is free.
-    pub(super) fn enqueue(&mut self, now_ns: u64, task: Task, around: &mut Surroundings) {
+    pub(super) fn enqueue(&mut self, now_ns: u64, task: Task, shared: &mut Shared) {
         if self.inbox.is_empty() {
             self.clock_ns = self.clock_ns.max(now_ns);
-            around
+            shared
                 .queue
                 .push(self.clock_ns, Happening::Turn(self.index));
         }
@@ -92,7 +92,7 @@ impl Server {
     }
 
     /// Runs all waiting tasks in the driver's order: local completions, then messages, then timers.
-    pub(super) fn turn(&mut self, around: &mut Surroundings) {
+    pub(super) fn turn(&mut self, shared: &mut Shared) {
         let mut tasks = std::mem::take(&mut self.inbox);
         tasks.sort_by_key(|task| match task {
             Task::Synced(_) | Task::Command(_) => 0,
@@ -101,50 +101,50 @@ impl Server {
         });
         for task in tasks {
             match task {
-                Task::Frame(frame) => self.hear(&frame, around),
-                Task::Request(request) => self.submit(request, around),
-                Task::Command(command) => self.handle(Input::Command(*command), around),
+                Task::Frame(frame) => self.on_frame(&frame, shared),
+                Task::Request(request) => self.submit(request, shared),
+                Task::Command(command) => self.handle(Input::Command(*command), shared),
                 Task::Timer(timer, number) if self.running.take_timer(&timer, number) => {
-                    self.handle(Input::Timer(timer), around);
+                    self.handle(Input::Timer(timer), shared);
                 }
-                Task::Synced(upto) => self.synced(upto, around),
+                Task::Synced(upto) => self.synced(upto, shared),
                 Task::Timer(..) | Task::Lingered => {}
             }
         }
-        self.sync(around);
+        self.sync(shared);
     }
 
-    fn hear(&mut self, frame: &Frame, around: &mut Surroundings) {
-        self.charge(Work::Receive { bytes: frame.bytes }, around);
+    fn on_frame(&mut self, frame: &Frame, shared: &mut Shared) {
+        self.charge(Work::Receive { bytes: frame.bytes }, shared);
         let of_overlay = usize::from(frame.purpose == Purpose::Overlay);
         let signatures = self.learn(&frame.signatures) + of_overlay;
-        self.charge(Work::Check { signatures }, around);
+        self.charge(Work::Check { signatures }, shared);
         let (from, message) = (frame.from, frame.heard.clone());
-        self.handle(Input::Message { from, message }, around);
+        self.handle(Input::Message { from, message }, shared);
     }
 
-    fn submit(&mut self, request: Box<Request>, around: &mut Surroundings) {
+    fn submit(&mut self, request: Box<Request>, shared: &mut Shared) {
         let submission = request.submission.clone();
         let (signed, group) = &*submission;
         let bytes = group.transactions.len() * OPERATION_BYTES;
-        self.charge(Work::Receive { bytes }, around);
-        self.charge(Work::Check { signatures: 1 }, around);
-        self.learn(&[signed.check(around.ground.view.chain()).name()]);
+        self.charge(Work::Receive { bytes }, shared);
+        self.charge(Work::Check { signatures: 1 }, shared);
+        self.learn(&[signed.check(shared.ground.view.chain()).name()]);
         self.open.push((None, request));
-        self.handle(Input::Command(Command::Submit(submission)), around);
+        self.handle(Input::Command(Command::Submit(submission)), shared);
     }
 
-    fn handle(&mut self, input: Input<Consortium>, around: &mut Surroundings) {
+    fn handle(&mut self, input: Input<Consortium>, shared: &mut Shared) {
         let now = Time(BEGINNING_US + self.clock_ns / 1_000);
         let mut leaving = Vec::new();
         self.running
             .handle(now, input, &mut self.disk, &mut leaving);
-        self.carry_out(leaving, around);
+        self.carry_out(leaving, shared);
     }
 
     /// Starts a log sync if an output is waiting for one, or if the unsynced records have waited
     /// too long. Does nothing if a sync is already running.
-    fn sync(&mut self, around: &mut Surroundings) {
+    fn sync(&mut self, shared: &mut Shared) {
         if self.running.syncs || self.disk.unsynced().is_empty() {
             return;
         }
@@ -152,17 +152,17 @@ impl Server {
         if is_late || self.running.awaits_sync() {
             let records = self.disk.unsynced().iter().cloned();
             let bytes = records.map(|one| log_records::encode(one).1.len()).sum();
-            self.charge(Work::Sync { bytes }, around);
+            self.charge(Work::Sync { bytes }, shared);
             (self.running.syncs, self.lingers_until_ns) = (true, None);
-            let wait_ns = nanoseconds(around.costs.sync_wait_us);
-            self.later(wait_ns, Task::Synced(self.disk.written()), around);
+            let wait_ns = nanoseconds(shared.costs.sync_wait_us);
+            self.later(wait_ns, Task::Synced(self.disk.written()), shared);
         } else if self.lingers_until_ns.is_none() {
             self.lingers_until_ns = Some(self.clock_ns + LINGERS_US * 1_000);
-            self.later(LINGERS_US * 1_000, Task::Lingered, around);
+            self.later(LINGERS_US * 1_000, Task::Lingered, shared);
         }
     }
 
-    fn synced(&mut self, upto: usize, around: &mut Surroundings) {
+    fn synced(&mut self, upto: usize, shared: &mut Shared) {
         let is_durable = self.disk.synced(upto);
         assert!(
             is_durable,
@@ -171,16 +171,16 @@ impl Server {
         self.running.syncs = false;
         let mut leaving = Vec::new();
         self.running.release(&self.disk, &mut leaving);
-        self.carry_out(leaving, around);
+        self.carry_out(leaving, shared);
     }
 
-    fn carry_out(&mut self, leaving: Vec<Leaving>, around: &mut Surroundings) {
+    fn carry_out(&mut self, leaving: Vec<Leaving>, shared: &mut Shared) {
         for what in leaving {
             match what {
-                Leaving::Send(to, message) => self.send(to, &message, around),
-                Leaving::Emit(event) => self.on_event(event, around),
+                Leaving::Send(to, message) => self.send(to, &message, shared),
+                Leaving::Emit(event) => self.on_event(event, shared),
                 Leaving::Arm(timer, after, number) => {
-                    self.later(after.0 * 1_000, Task::Timer(timer, number), around);
+                    self.later(after.0 * 1_000, Task::Timer(timer, number), shared);
                 }
                 Leaving::Bytes(..) | Leaving::Later(..) | Leaving::Wake(..) => {
                     unreachable!("a scale experiment must not have Byzantine members")
@@ -189,8 +189,8 @@ impl Server {
         }
     }
 
-    fn send(&mut self, to: To<MemberId>, message: &Message, around: &mut Surroundings) {
-        let ground = &around.ground;
+    fn send(&mut self, to: To<MemberId>, message: &Message, shared: &mut Shared) {
+        let ground = &shared.ground;
         let checker = &ground.frame_checkers[&ground.view.id()];
         let frame = Rc::new(Frame::new(checker, self.id, message));
         let count = ground.by_id.len();
@@ -202,7 +202,7 @@ impl Server {
         // Charge for signing. If an outgoing frame contains a signature that the member has not
         // seen before, the member must have just created it.
         for _ in 0..self.learn(&frame.signatures) {
-            self.charge(Work::Sign, around);
+            self.charge(Work::Sign, shared);
         }
         // The copies of a broadcast share their bytes and one signature. Other messages are signed
         // separately.
@@ -210,37 +210,37 @@ impl Server {
             && envelope.as_ptr() != self.envelope.as_ptr()
         {
             self.envelope = envelope.clone();
-            self.charge(Work::Sign, around);
+            self.charge(Work::Sign, shared);
         }
         let (purpose, bytes) = (frame.purpose, frame.bytes);
         for receiver in receivers {
-            self.charge(Work::Send { purpose, bytes }, around);
+            self.charge(Work::Send { purpose, bytes }, shared);
             let task = Task::Frame(Rc::clone(&frame));
-            around.transmit(self.clock_ns, Happening::Task(receiver, task));
+            shared.transmit(self.clock_ns, Happening::Task(receiver, task));
         }
     }
 
-    fn on_event(&mut self, event: Event, around: &mut Surroundings) {
+    fn on_event(&mut self, event: Event, shared: &mut Shared) {
         match event {
             Event::Execute(block) => {
                 let transactions = block.operations.len();
-                self.charge(Work::Execute { transactions }, around);
+                self.charge(Work::Execute { transactions }, shared);
                 let executed = Command::Executed(log::run(&mut *self.running.app, &block));
-                self.later(0, Task::Command(Box::new(executed)), around);
+                self.later(0, Task::Command(Box::new(executed)), shared);
             }
             Event::Applied(applied) => {
-                around.tally.applied += 1;
+                shared.tally.applied += 1;
                 self.note_executed(&applied);
             }
-            Event::Certified(certificate) => self.answer(certificate.ballot.height, around),
-            Event::Submitted(group, Err(denied)) => self.refuse(&group, denied, around),
+            Event::Certified(certificate) => self.answer(certificate.ballot.height, shared),
+            Event::Submitted(group, Err(denied)) => self.refuse(&group, denied, shared),
             Event::Serve(member, wanted) => {
                 for answer in serve::answer(&self.disk, &wanted) {
-                    self.send(To::One(member), &answer, around);
+                    self.send(To::One(member), &answer, shared);
                 }
             }
             Event::Changed(Change::Regency(regency, _)) => {
-                around.regency = around.regency.max(regency);
+                shared.regency = shared.regency.max(regency);
             }
             Event::Submitted(_, Ok(())) | Event::Ordered(..) | Event::Changed(_) => {}
             // In an experiment the view never ends, nothing is pruned and no bootstrapping member
@@ -265,31 +265,31 @@ impl Server {
         }
     }
 
-    fn answer(&mut self, certified: Height, around: &mut Surroundings) {
+    fn answer(&mut self, certified: Height, shared: &mut Shared) {
         let is_durable = |height: Option<Height>| height.is_some_and(|at| at <= certified);
         while let Some(place) = self.open.iter().position(|(at, _)| is_durable(*at)) {
             let (_, request) = self.open.remove(place);
-            self.charge(Work::Answer, around);
-            around.transmit(self.clock_ns, Happening::Answer(request));
+            self.charge(Work::Answer, shared);
+            shared.transmit(self.clock_ns, Happening::Answer(request));
         }
     }
 
     /// Rejects a request. The client retries with the same transactions, and its latency keeps
     /// accumulating.
-    fn refuse(&mut self, group: &Digest, denied: Denied, around: &mut Surroundings) {
+    fn refuse(&mut self, group: &Digest, denied: Denied, shared: &mut Shared) {
         let mut open = self.open.iter();
         let place = open.position(|(_, request)| request.submission.1.digest == *group);
         let (_, request) = self
             .open
             .remove(place.expect("a member must reject only requests that are still pending"));
-        self.charge(Work::Answer, around);
-        around.tally.refusals += 1;
+        self.charge(Work::Answer, shared);
+        shared.tally.refusals += 1;
         let rest_ms = match denied {
             Denied::Busy { retry_after_ms } => retry_after_ms,
             Denied::Expired { .. } | Denied::NotListed | Denied::NotReady { .. } => RETRY_MS,
         };
-        let after_ns = rest_ms * 1_000_000 + 2 * nanoseconds(around.costs.link_us);
-        self.later(after_ns, Task::Request(request), around);
+        let after_ns = rest_ms * 1_000_000 + 2 * nanoseconds(shared.costs.link_us);
+        self.later(after_ns, Task::Request(request), shared);
     }
 
     /// Records `signatures` as known, and returns how many were new.
@@ -299,15 +299,15 @@ impl Server {
         self.known.len() - before
     }
 
-    fn charge(&mut self, work: Work, around: &mut Surroundings) {
-        let price_ns = around.costs.price_ns(work);
+    fn charge(&mut self, work: Work, shared: &mut Shared) {
+        let price_ns = shared.costs.price_ns(work);
         self.clock_ns += price_ns;
-        around.tally.busy_ns[self.index] += price_ns;
-        around.tally.counts.add(work, price_ns);
+        shared.tally.busy_ns[self.index] += price_ns;
+        shared.tally.counts.add(work, price_ns);
     }
 
-    fn later(&self, after_ns: u64, task: Task, around: &mut Surroundings) {
+    fn later(&self, after_ns: u64, task: Task, shared: &mut Shared) {
         let happening = Happening::Task(self.index, task);
-        around.queue.push(self.clock_ns + after_ns, happening);
+        shared.queue.push(self.clock_ns + after_ns, happening);
     }
 }

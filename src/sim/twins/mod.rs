@@ -190,9 +190,10 @@ pub fn run_twins(rounds: u32, threads: usize, planted: Option<Mutant>) -> TwinsR
                     let (count, broken) = run_chunk(&space, first);
                     let total = total.lock();
                     let mut total = total.unwrap_or_else(std::sync::PoisonError::into_inner);
-                    total.0 += count;
-                    let room = VIOLATIONS_MAX.saturating_sub(total.1.len());
-                    total.1.extend(broken.into_iter().take(room));
+                    let (scenarios, violations) = &mut *total;
+                    *scenarios += count;
+                    let room = VIOLATIONS_MAX.saturating_sub(violations.len());
+                    violations.extend(broken.into_iter().take(room));
                 }
             });
         }

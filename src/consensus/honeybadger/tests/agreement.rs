@@ -14,16 +14,16 @@ impl One {
         Self(group, epoch)
     }
 
-    fn hear(&mut self, senders: &[u16], message: &Bytes) {
+    fn on_message(&mut self, senders: &[u16], message: &Bytes) {
         for from in senders {
-            assert_eq!(self.1.hear(&self.0, *from, message), Ok(true));
+            assert_eq!(self.1.on_message(&self.0, *from, message), Ok(true));
         }
     }
 
     /// Two others stand for `value` in `round`.
     fn round(&mut self, round: u64, value: bool) {
-        self.hear(&[1, 2], &bval(round, value));
-        self.hear(&[1, 2], &vote(round, Vote::Estimate(Estimate::Aux(value))));
+        self.on_message(&[1, 2], &bval(round, value));
+        self.on_message(&[1, 2], &vote(round, Vote::Estimate(Estimate::Aux(value))));
     }
 
     fn said(&self, kind: Kind, round: u64) -> Option<Bytes> {
@@ -39,9 +39,9 @@ fn an_estimate_of_f_plus_1_is_repeated_also_in_a_round_that_is_over() {
     let mut one = One::new();
     one.round(0, false);
     assert!(one.said(Kind::BVal(false), 1).is_some());
-    one.hear(&[3], &bval(0, true));
+    one.on_message(&[3], &bval(0, true));
     assert!(one.said(Kind::BVal(true), 0).is_none());
-    one.hear(&[2], &bval(0, true));
+    one.on_message(&[2], &bval(0, true));
     assert!(one.said(Kind::BVal(true), 0).is_some());
 }
 
@@ -51,7 +51,7 @@ fn a_decision_of_a_later_round_ends_an_earlier_one() {
     ahead.round(0, false);
     ahead.round(1, false);
     let term = ahead.said(Kind::Term, 0).unwrap();
-    behind.hear(&[1, 2], &term);
+    behind.on_message(&[1, 2], &term);
     assert_eq!(behind.said(Kind::Term, 0), Some(term));
 }
 
@@ -63,9 +63,9 @@ fn a_coin_that_comes_early_does_not_cost_the_others_our_conf() {
         one.round(1, true);
     }
     ahead.round(2, true);
-    ahead.hear(&[1, 2], &ahead.said(Kind::Conf, 2).unwrap());
+    ahead.on_message(&[1, 2], &ahead.said(Kind::Conf, 2).unwrap());
     // All shares of the public coin are the same.
-    behind.hear(&[1, 2], &ahead.said(Kind::Coin, 2).unwrap());
+    behind.on_message(&[1, 2], &ahead.said(Kind::Coin, 2).unwrap());
     behind.round(2, true);
     assert!(behind.said(Kind::Conf, 2).is_some());
     let next = behind.said(Kind::BVal(true), 3);
@@ -76,10 +76,10 @@ fn a_coin_that_comes_early_does_not_cost_the_others_our_conf() {
 fn a_second_word_on_one_topic_is_a_fault() {
     let mut one = One::new();
     let aux = |value| vote(0, Vote::Estimate(Estimate::Aux(value)));
-    one.hear(&[1], &aux(true));
-    assert_eq!(one.1.hear(&one.0, 1, &aux(true)), Ok(false));
+    one.on_message(&[1], &aux(true));
+    assert_eq!(one.1.on_message(&one.0, 1, &aux(true)), Ok(false));
     let fault = EngineFaultKind::Equivocation;
-    assert_eq!(one.1.hear(&one.0, 1, &aux(false)), Err(fault));
+    assert_eq!(one.1.on_message(&one.0, 1, &aux(false)), Err(fault));
 }
 
 #[test]
@@ -104,9 +104,9 @@ fn a_conf_counts_once_a_late_estimate_bears_it_out() {
             one.round(1, true);
         }
         one.round(2, true);
-        one.hear(&[1, 2], &vote(2, Vote::Conf(3)));
+        one.on_message(&[1, 2], &vote(2, Vote::Conf(3)));
         assert!(one.said(Kind::Coin, 2).is_none());
-        one.hear(&[1, 3], &bval(2, false));
+        one.on_message(&[1, 3], &bval(2, false));
         if is_put_aside {
             one.round(1, true);
         }
@@ -150,12 +150,12 @@ fn only_a_root_over_a_codeword_gets_our_vote() {
                 shard: &[7; 8],
                 ..proof(1)
             };
-            one.hear(&[1], &message(Broadcast::Echo(forged)));
-            one.hear(&[1], &message(Broadcast::Value(proof(0))));
+            one.on_message(&[1], &message(Broadcast::Echo(forged)));
+            one.on_message(&[1], &message(Broadcast::Value(proof(0))));
             for from in echoes {
-                one.hear(&[from], &message(Broadcast::Echo(proof(from.into()))));
+                one.on_message(&[from], &message(Broadcast::Echo(proof(from.into()))));
             }
-            one.hear(&[1, 2], &message(Broadcast::Ready(root)));
+            one.on_message(&[1, 2], &message(Broadcast::Ready(root)));
             assert_eq!(one.said(Kind::BVal(true), 0).is_some(), last == zeros);
         }
     }

@@ -309,7 +309,7 @@ fn the_list_keeps_its_bounds_of_members_bytes_and_positions() {
         fill(&mut land, count, weight, address);
         let told = land.moves(0, newcomer.clone());
         let want = match count {
-            127 => Ok(land.register.standing_of(&newcomer.ballot())), // 252 of 256 are left
+            127 => Ok(land.register.tally_of(&newcomer.ballot())), // 252 of 256 are left
             _ => Err(Refusal::Full),
         };
         assert_eq!(told, want, "{count} members");

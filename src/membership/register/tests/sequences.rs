@@ -12,7 +12,8 @@ const PEOPLE: [u16; 12] = [0, 1, 2, 3, 4, 20, 21, 22, 23, 24, 25, 26];
 /// One step: who, what, about whom, with which number.
 type Step = (u8, u8, u8, u16);
 
-fn operation(land: &Land, (who, what, whom, number): Step) -> Operation {
+fn operation(land: &Land, step: Step) -> Operation {
+    let (who, what, whom, number) = step;
     let person = |n: u8| PEOPLE[usize::from(n) % PEOPLE.len()];
     let (signer, other) = (secret(person(who)), secret(person(whom)));
     let id = MemberId::of(&other.public());
