@@ -2,7 +2,7 @@
 //!
 //! A length prefix is checked against its limit and against the remaining input before it is used.
 
-use consortium_crypto::Digest;
+use consortium_util::Reader;
 
 /// The reason why bytes cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -62,6 +62,14 @@ impl Bound {
         Ok(())
     }
 
+    /// Reads a field that has a four-byte length prefix. The limits are checked before the end of
+    /// the input, which decides the error for a field that is both too long and truncated.
+    pub(crate) fn read<'a>(&self, cursor: &mut Cursor<'a>) -> Result<&'a [u8], ReadError> {
+        let length = cursor.u32()? as usize;
+        self.check(length)?;
+        cursor.take(length)
+    }
+
     /// Appends `bytes` with a four-byte length prefix.
     pub(crate) fn write(&self, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), ReadError> {
         self.check(bytes.len())?;
@@ -73,55 +81,18 @@ impl Bound {
     }
 }
 
-/// The input that has not been read yet.
-pub(crate) struct Cursor<'a>(pub(crate) &'a [u8]);
+/// A reader that fails with [`ReadError::Short`] if the input ends too early.
+pub(crate) type Cursor<'a> = Reader<'a, ReadError>;
 
-impl<'a> Cursor<'a> {
-    pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], ReadError> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or(ReadError::Short)?;
-        self.0 = rest;
-        Ok(taken)
-    }
+/// Returns a cursor at the start of `bytes`.
+pub(crate) fn cursor_over(bytes: &[u8]) -> Cursor<'_> {
+    Reader::with_error(bytes, ReadError::Short)
+}
 
-    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], ReadError> {
-        let taken = self.take(N)?;
-        Ok(taken
-            .try_into()
-            .expect("`take` must return exactly N bytes"))
-    }
-
-    pub(crate) fn u8(&mut self) -> Result<u8, ReadError> {
-        self.array().map(|[byte]| byte)
-    }
-
-    pub(crate) fn u16(&mut self) -> Result<u16, ReadError> {
-        self.array().map(u16::from_le_bytes)
-    }
-
-    pub(crate) fn u32(&mut self) -> Result<u32, ReadError> {
-        self.array().map(u32::from_le_bytes)
-    }
-
-    pub(crate) fn u64(&mut self) -> Result<u64, ReadError> {
-        self.array().map(u64::from_le_bytes)
-    }
-
-    pub(crate) fn digest(&mut self) -> Result<Digest, ReadError> {
-        self.array().map(Digest)
-    }
-
-    /// Reads a field that has a four-byte length prefix.
-    pub(crate) fn bytes(&mut self, bound: Bound) -> Result<&'a [u8], ReadError> {
-        let length = self.u32()? as usize;
-        bound.check(length)?;
-        self.take(length)
-    }
-
-    /// Fails if any input is left.
-    pub(crate) fn end(self) -> Result<(), ReadError> {
-        match self.0.len() {
-            0 => Ok(()),
-            count => Err(ReadError::Trailing { count }),
-        }
+/// Fails unless `rest`, the input that follows the last field, is empty.
+pub(crate) fn check_end(rest: &[u8]) -> Result<(), ReadError> {
+    match rest.len() {
+        0 => Ok(()),
+        count => Err(ReadError::Trailing { count }),
     }
 }

@@ -82,9 +82,9 @@ impl Application for Sum {
     fn restore(&mut self, chunks: Chunks<'_>) -> Result<(), RestoreError> {
         let chunks: io::Result<Vec<Bytes>> = chunks.collect();
         let bytes = chunks?.concat();
-        let mut cursor = read::Cursor(&bytes);
+        let mut cursor = read::cursor_over(&bytes);
         let (height, sum) = (cursor.u64()?, cursor.u64()?);
-        cursor.end()?;
+        read::check_end(cursor.rest())?;
         *self = Self {
             height,
             sum,
@@ -104,7 +104,7 @@ impl Application for Sum {
     fn load(&mut self, entries: TableEntries<'_>, height: u64) -> Result<(), RestoreError> {
         let mut sum = 0;
         for entry in entries {
-            sum = read::Cursor(&entry?.1).u64()?;
+            sum = read::cursor_over(&entry?.1).u64()?;
         }
         *self = Self {
             height,

@@ -12,7 +12,7 @@
 //! | `05` | raw | bytes |
 
 use super::super::map::{KEY, VALUE, VALUE_BYTES_MAX};
-use super::super::read::{Bound, Cursor, ReadError};
+use super::super::read::{Bound, ReadError, check_end, cursor_over};
 
 const RAW: Bound = Bound {
     field: "raw",
@@ -124,23 +124,23 @@ impl<'a> Operation<'a> {
     ///
     /// Returns [`ReadError`] if `bytes` is not a valid encoding.
     pub fn from_bytes(bytes: &'a [u8]) -> Result<Self, ReadError> {
-        let mut cursor = Cursor(bytes);
+        let mut cursor = cursor_over(bytes);
         let operation = match cursor.u8()? {
             1 => Operation::Put {
-                key: cursor.bytes(KEY)?,
-                value: cursor.bytes(VALUE)?,
+                key: KEY.read(&mut cursor)?,
+                value: VALUE.read(&mut cursor)?,
             },
             2 => Operation::Get {
-                key: cursor.bytes(KEY)?,
+                key: KEY.read(&mut cursor)?,
             },
             3 => Operation::Delete {
-                key: cursor.bytes(KEY)?,
+                key: KEY.read(&mut cursor)?,
             },
             4 => Operation::CompareAndSet {
-                key: cursor.bytes(KEY)?,
+                key: KEY.read(&mut cursor)?,
                 old: match cursor.u8()? {
                     0 => None,
-                    1 => Some(cursor.bytes(OLD)?),
+                    1 => Some(OLD.read(&mut cursor)?),
                     value => {
                         return Err(ReadError::Unknown {
                             field: "old value flag",
@@ -148,10 +148,10 @@ impl<'a> Operation<'a> {
                         });
                     }
                 },
-                new: cursor.bytes(VALUE)?,
+                new: VALUE.read(&mut cursor)?,
             },
             5 => Operation::Raw {
-                bytes: cursor.bytes(RAW)?,
+                bytes: RAW.read(&mut cursor)?,
             },
             value => {
                 return Err(ReadError::Unknown {
@@ -160,7 +160,7 @@ impl<'a> Operation<'a> {
                 });
             }
         };
-        cursor.end()?;
+        check_end(cursor.rest())?;
         Ok(operation)
     }
 }

@@ -12,7 +12,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::super::map::{KEY, KEY_BYTES_MAX, Map, VALUE, VALUE_BYTES_MAX, key_path};
-use super::super::read::{Cursor, ReadError};
+use super::super::read::{ReadError, check_end, cursor_over};
 use super::super::{Chunks, RestoreError};
 use super::Filling;
 
@@ -57,7 +57,7 @@ pub(super) fn read(chunks: Chunks<'_>, state_bytes_max: u64) -> Result<(Map, u64
         held: BytesMut::new(),
     };
     stream.fill(HEAD_BYTES)?;
-    let mut head = Cursor(&stream.held);
+    let mut head = cursor_over(&stream.held);
     let version = head.u8()?;
     if version != SNAPSHOT_VERSION {
         return Err(ReadError::Unknown {
@@ -80,7 +80,7 @@ pub(super) fn read(chunks: Chunks<'_>, state_bytes_max: u64) -> Result<(Map, u64
         filling.add(key, value)?;
     }
     stream.fill(1)?;
-    Cursor(&stream.held).end()?;
+    check_end(&stream.held)?;
     Ok((filling.finish()?, height))
 }
 
@@ -106,11 +106,11 @@ impl Stream<'_> {
 
     fn entry(&mut self) -> Result<(Bytes, Bytes), RestoreError> {
         self.fill(ENTRY_BYTES_MAX)?;
-        let mut cursor = Cursor(&self.held);
+        let mut cursor = cursor_over(&self.held);
         // Copy the bytes, so that an entry does not keep a whole chunk in memory.
-        let key = Bytes::copy_from_slice(cursor.bytes(KEY)?);
-        let value = Bytes::copy_from_slice(cursor.bytes(VALUE)?);
-        let left = cursor.0.len();
+        let key = Bytes::copy_from_slice(KEY.read(&mut cursor)?);
+        let value = Bytes::copy_from_slice(VALUE.read(&mut cursor)?);
+        let left = cursor.rest().len();
         self.held.advance(self.held.len() - left);
         Ok((key, value))
     }

@@ -15,7 +15,7 @@
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
-use super::super::read::{Cursor, ReadError};
+use super::super::read::{ReadError, check_end, cursor_over};
 use super::node::{
     branch_hash, empty_hash, first_difference, key_path, leaf_hash, side, value_digest,
 };
@@ -151,7 +151,7 @@ impl MapProof {
     /// Returns [`ProofError::Read`] if it is malformed, and [`ProofError::Walk`] if its steps are
     /// inconsistent.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, ProofError> {
-        let mut cursor = Cursor(bytes);
+        let mut cursor = cursor_over(bytes);
         match cursor.u8()? {
             PROOF_VERSION => {}
             value => {
@@ -165,15 +165,15 @@ impl MapProof {
         let kind = cursor.u8()?;
         let end = match kind {
             0 => End::Nothing {
-                path: cursor.digest()?,
+                path: Digest(cursor.array()?),
             },
             1 => End::Present {
-                value: Bytes::copy_from_slice(cursor.bytes(VALUE)?),
+                value: Bytes::copy_from_slice(VALUE.read(&mut cursor)?),
             },
             2 => End::Other {
-                path: cursor.digest()?,
-                leaf: cursor.digest()?,
-                value: cursor.digest()?,
+                path: Digest(cursor.array()?),
+                leaf: Digest(cursor.array()?),
+                value: Digest(cursor.array()?),
             },
             value => {
                 return Err(ReadError::Unknown {
@@ -186,9 +186,9 @@ impl MapProof {
         let count = if kind == 0 { 0 } else { cursor.u16()? };
         let mut steps = Vec::new();
         for _ in 0..count {
-            steps.push((cursor.u8()?, cursor.digest()?));
+            steps.push((cursor.u8()?, Digest(cursor.array()?)));
         }
-        cursor.end()?;
+        check_end(cursor.rest())?;
         let proof = Self { end, steps };
         proof.check_shape()?;
         Ok(proof)

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 
-use super::super::read::Cursor;
+use super::super::read::cursor_over;
 use super::super::tree::{Missing, Walk};
 use super::query::{Answer, Difference, Entry, Moment, Next, Query, Range};
 use super::rows::{self, ENTRY, Head, SPACE, SUCCEEDED, Version};
@@ -157,7 +157,7 @@ impl<'a> Past<'a> {
         let row = query.height().map(|_| walk.get(SUCCEEDED)).transpose()?;
         let time = row
             .flatten()
-            .map(|body| Cursor(&body).u64().or(Err(Missing)));
+            .map(|body| cursor_over(&body).u64().or(Err(Missing)));
         let succeeded_us = time.transpose()?.unwrap_or(0);
         Ok(Self { walk, succeeded_us })
     }

@@ -26,7 +26,7 @@ pub(super) fn unknown(field: &'static str, value: u8) -> ReadError {
 }
 
 pub(super) fn copy(cursor: &mut Cursor<'_>, bound: Bound) -> Result<Bytes, ReadError> {
-    cursor.bytes(bound).map(Bytes::copy_from_slice)
+    bound.read(cursor).map(Bytes::copy_from_slice)
 }
 
 pub(super) fn read_flag(cursor: &mut Cursor<'_>) -> Result<bool, ReadError> {

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::super::kv;
 use super::super::map::{KEY, VALUE};
-use super::super::read::{Bound, Cursor};
+use super::super::read::{Bound, Cursor, check_end, cursor_over};
 use super::form::{FormError, copy, demand, read_some, unknown, write_some};
 use super::space::{Mode, Rules, Who};
 
@@ -243,7 +243,7 @@ impl Operation {
     ///
     /// Returns [`FormError`] if `bytes` is not a valid encoding.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, FormError> {
-        let cursor = &mut Cursor(bytes);
+        let cursor = &mut cursor_over(bytes);
         let operation = match cursor.u8()? {
             TRANSACT => Self::Transact(Transaction::read(cursor)?),
             CREATE_SPACE => Self::CreateSpace(copy(cursor, PREFIX)?, Rules::read(cursor)?),
@@ -252,7 +252,7 @@ impl Operation {
             FORGET => Self::Forget(copy(cursor, KEY)?),
             value => return Err(unknown("operation", value).into()),
         };
-        Cursor(cursor.0).end()?;
+        check_end(cursor.rest())?;
         Ok(operation)
     }
 }

@@ -15,7 +15,7 @@ use consortium_crypto::{Digest, Domain};
 
 use super::super::VerifyError;
 use super::super::map::MapProof;
-use super::super::read::{Bound, Cursor};
+use super::super::read::{Bound, cursor_over};
 use super::super::tree::{Page, Walk};
 use super::answer::answer;
 use super::draft::State;
@@ -88,12 +88,12 @@ pub(super) fn check(root: &Digest, proof: &Bytes) -> Result<(Digest, Query, Answ
 }
 
 fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
-    let mut cursor = Cursor(proof);
+    let mut cursor = cursor_over(proof);
     match cursor.u8()? {
         VERSION => {}
         value => return Err(unknown("proof version", value).into()),
     }
-    let (digest, query) = (cursor.digest()?, cursor.bytes(PART)?);
+    let (digest, query) = (Digest(cursor.array()?), PART.read(&mut cursor)?);
     // Compare the query with the digest stored in the proof, to detect an edited query in a proof
     // file. Without the digest, an edit could go unnoticed, because the same tree pages can also
     // answer a similar query, such as one with another limit.
@@ -101,9 +101,13 @@ fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
         digest == query_digest(query),
         "the query does not match its digest",
     )?;
-    let (query, way, mut pages) = (Query::from_bytes(query)?, cursor.bytes(PART)?, Vec::new());
-    while !cursor.0.is_empty() {
-        pages.push(Page::from_bytes(proof.slice_ref(cursor.bytes(PART)?))?);
+    let (query, way, mut pages) = (
+        Query::from_bytes(query)?,
+        PART.read(&mut cursor)?,
+        Vec::new(),
+    );
+    while !cursor.is_empty() {
+        pages.push(Page::from_bytes(proof.slice_ref(PART.read(&mut cursor)?))?);
     }
     Ok((query, way, pages))
 }

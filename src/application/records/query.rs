@@ -9,7 +9,7 @@ use bytes::Bytes;
 use consortium_blocks::time;
 
 use super::super::map::{KEY, KEY_BYTES_MAX};
-use super::super::read::{Bound, Cursor};
+use super::super::read::{Bound, Cursor, check_end, cursor_over};
 use super::form::{FormError, copy, demand, read_some, unknown};
 use super::rows::Version;
 use super::space::Space;
@@ -245,7 +245,7 @@ impl Query {
     ///
     /// Returns [`FormError`] if `bytes` is not a valid encoding.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, FormError> {
-        let cursor = &mut Cursor(bytes);
+        let cursor = &mut cursor_over(bytes);
         let query = match cursor.u8()? {
             GET => Self::Get(copy(cursor, KEY)?, read_moment(cursor)?),
             LIST => Self::List(Range::read(cursor)?, read_moment(cursor)?),
@@ -262,7 +262,7 @@ impl Query {
             SPACES => Self::Spaces(Range::read(cursor)?),
             value => return Err(unknown("query", value).into()),
         };
-        Cursor(cursor.0).end()?;
+        check_end(cursor.rest())?;
         Ok(query)
     }
 }

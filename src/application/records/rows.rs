@@ -5,10 +5,10 @@
 //! versions of a key are adjacent and sort newest first.
 
 use bytes::Bytes;
-use consortium_crypto::PublicKey;
+use consortium_crypto::{Digest, PublicKey};
 
 use super::super::map::{KEY, VALUE};
-use super::super::read::{Cursor, ReadError};
+use super::super::read::{ReadError, check_end, cursor_over};
 use super::form::{read_flag, unknown};
 
 /// The first byte of the row for a key's newest version. The key follows, and the body is its
@@ -98,16 +98,16 @@ impl Version {
     /// Decodes a version. The key's values have been erased up to and including version number
     /// `forgotten`. If this version is in that range and is not a deletion, it is marked as erased.
     pub(super) fn read(body: &Bytes, forgotten: u64) -> Result<Self, ReadError> {
-        let mut cursor = Cursor(body);
+        let mut cursor = cursor_over(body);
         let (number, height, time_us) = (cursor.u64()?, cursor.u64()?, cursor.u64()?);
-        let client = PublicKey(cursor.digest()?);
+        let client = PublicKey(Digest(cursor.array()?));
         let length = cursor.u8()?;
         let name = str::from_utf8(cursor.take(length.into())?);
         let name = name.map_err(|_| unknown("signer's name of length", length))?;
-        let value = read_flag(&mut cursor)?.then(|| body.slice_ref(cursor.0));
+        let value = read_flag(&mut cursor)?.then(|| body.slice_ref(cursor.rest()));
         match &value {
             Some(value) => VALUE.check(value.len())?,
-            None => cursor.end()?,
+            None => check_end(cursor.rest())?,
         }
         Ok(Self {
             number,
@@ -147,10 +147,10 @@ impl Head {
     }
 
     pub(super) fn from_body(body: &Bytes) -> Result<Self, ReadError> {
-        let mut cursor = Cursor(body);
+        let mut cursor = cursor_over(body);
         let (oldest, forgotten) = (cursor.u64()?, cursor.u64()?);
         let is_due = read_flag(&mut cursor)?;
-        let version = Version::read(&body.slice_ref(cursor.0), forgotten)?;
+        let version = Version::read(&body.slice_ref(cursor.rest()), forgotten)?;
         if !(1..=version.number).contains(&oldest) {
             return Err(unknown(
                 "entry whose oldest version has the low byte",

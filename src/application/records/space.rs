@@ -12,7 +12,7 @@ use consortium_blocks::{Signer, is_name};
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
-use super::super::read::{Bound, Cursor, ReadError};
+use super::super::read::{Bound, Cursor, ReadError, check_end, cursor_over};
 use super::form::{FormError, demand, read_flag, unknown};
 
 /// The maximum number of writers of one space.
@@ -92,7 +92,7 @@ impl Who {
     }
 
     pub(super) fn read(cursor: &mut Cursor<'_>) -> Result<Self, FormError> {
-        let bytes = cursor.bytes(WHO)?;
+        let bytes = WHO.read(cursor)?;
         let who = str::from_utf8(bytes)
             .ok()
             .and_then(|text| text.parse().ok());
@@ -285,13 +285,13 @@ impl Space {
     }
 
     pub(super) fn from_body(prefix: &[u8], body: &[u8]) -> Result<Self, FormError> {
-        let mut cursor = Cursor(body);
+        let mut cursor = cursor_over(body);
         let space = Self {
             prefix: Bytes::copy_from_slice(prefix),
             owner: Who::read(&mut cursor)?,
             rules: Rules::read(&mut cursor)?,
         };
-        cursor.end()?;
+        check_end(cursor.rest())?;
         Ok(space)
     }
 }

@@ -10,7 +10,7 @@ use std::io;
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::super::map::{Edit, KEY, Map};
-use super::super::read::{Cursor, ReadError};
+use super::super::read::{Cursor, ReadError, check_end, cursor_over};
 use super::super::tree::{BODY, Cache, Loader, read_row, write_row};
 use super::super::{Chunks, RestoreError, TableEntries};
 use super::draft::State;
@@ -57,7 +57,7 @@ pub(super) fn restore(
             Ok((Bytes::copy_from_slice(key), Bytes::copy_from_slice(body)))
         })?;
         if key.is_empty() {
-            Cursor(&body).end()?;
+            check_end(&body)?;
             break;
         }
         filling.add(key, body)?;
@@ -176,14 +176,14 @@ impl Stream<'_> {
         read: impl Fn(&mut Cursor<'_>) -> Result<T, ReadError>,
     ) -> Result<T, RestoreError> {
         loop {
-            let mut cursor = Cursor(&self.held);
+            let mut cursor = cursor_over(&self.held);
             match read(&mut cursor) {
                 Err(ReadError::Short) => {
                     let chunk = self.chunks.next().ok_or(ReadError::Short)??;
                     self.held.extend_from_slice(&chunk);
                 }
                 done => {
-                    self.held.advance(self.held.len() - cursor.0.len());
+                    self.held.advance(self.held.len() - cursor.rest().len());
                     return Ok(done?);
                 }
             }
@@ -191,9 +191,9 @@ impl Stream<'_> {
     }
 
     fn end(self) -> Result<(), RestoreError> {
-        Cursor(&self.held).end()?;
+        check_end(&self.held)?;
         for chunk in self.chunks {
-            Cursor(&chunk?).end()?;
+            check_end(&chunk?)?;
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
-use super::super::read::Cursor;
+use super::super::read::cursor_over;
 use super::super::tree::{Tree, Walk, read_row, write_row};
 use super::super::{Change, Reader, kv};
 use super::forgettable::digest_in;
@@ -52,7 +52,7 @@ fn read_rows(reader: &dyn Reader, from: &[u8], shared: usize, count: u8) -> Vec<
     let shared = u16::try_from(shared).unwrap_or(u16::MAX).to_le_bytes();
     let request = [&[ROWS, count], &shared[..], from].concat();
     let answer = Bytes::from(reader.query(&request).unwrap_or_default());
-    let mut cursor = Cursor(&answer);
+    let mut cursor = cursor_over(&answer);
     let rows = std::iter::from_fn(|| read_row(&mut cursor).ok());
     let rows = rows.map(|(key, body)| (answer.slice_ref(key), answer.slice_ref(body)));
     rows.collect()

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use consortium_crypto::{Digest, Domain};
 
 use super::super::map::VALUE_BYTES_MAX;
-use super::super::read::{Bound, Cursor, ReadError};
+use super::super::read::{Bound, Cursor, ReadError, cursor_over};
 
 const LEAF: u8 = 5;
 const INNER: u8 = 6;
@@ -48,12 +48,12 @@ impl Page {
 
     /// Wraps `bytes` as a page, after checking that they consist of a known kind and whole rows.
     pub(crate) fn from_bytes(bytes: Bytes) -> Result<Self, ReadError> {
-        let mut cursor = Cursor(&bytes);
+        let mut cursor = cursor_over(&bytes);
         let (field, value) = ("page", cursor.u8()?);
         if !matches!(value, LEAF | INNER) {
             return Err(ReadError::Unknown { field, value });
         }
-        while !cursor.0.is_empty() {
+        while !cursor.is_empty() {
             read_row(&mut cursor)?;
         }
         Ok(Self(bytes))
@@ -79,9 +79,9 @@ impl Page {
     pub(super) fn rows(&self) -> impl Iterator<Item = Row<'_>> + Clone {
         let mut rest = self.row_bytes();
         std::iter::from_fn(move || {
-            let mut cursor = Cursor(rest);
+            let mut cursor = cursor_over(rest);
             let row = read_row(&mut cursor).ok()?;
-            rest = cursor.0;
+            rest = cursor.rest();
             Some(row)
         })
     }
@@ -115,5 +115,5 @@ pub(crate) fn write_row(key: &[u8], body: &[u8], out: &mut Vec<u8>) {
 /// Decodes the next row.
 pub(crate) fn read_row<'a>(cursor: &mut Cursor<'a>) -> Result<Row<'a>, ReadError> {
     let length = cursor.u16()?;
-    Ok((cursor.take(length.into())?, cursor.bytes(BODY)?))
+    Ok((cursor.take(length.into())?, BODY.read(cursor)?))
 }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
-use super::super::read::Cursor;
+use super::super::read::{check_end, cursor_over};
 use super::super::{Store, Stored};
 use super::edit::{CHILDREN_MAX, LEAF_BYTES_MAX};
 use super::*;
@@ -179,11 +179,11 @@ fn pieces_are_the_entries_and_one_change_alters_one_of_them() {
         let fits = |piece: &Bytes| (1..=most.max(LEAF_BYTES_MAX)).contains(&piece.len());
         assert!(before.iter().all(fits), "{most}");
         let whole = before.concat();
-        let mut cursor = Cursor(&whole);
+        let mut cursor = cursor_over(&whole);
         for (key, body) in &subject.tables {
             assert_eq!(read_row(&mut cursor), Ok((&key[..], &body[..])));
         }
-        assert_eq!(cursor.end(), Ok(()));
+        assert_eq!(check_end(cursor.rest()), Ok(()));
         subject.apply([(key(2500), Some(vec![most as u8; 100].into()))]);
         let new = subject.tree.pieces(most).filter(|it| !before.contains(it));
         assert_eq!(new.count(), 1, "{most}");

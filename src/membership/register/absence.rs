@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 
 use consortium_committee::MemberId;
 use consortium_crypto::{Digest, PublicKey, Signature};
+use consortium_util::{Malformed, Reader};
 
-use super::operation::{Motion, Reader, Writer};
+use super::operation::{Motion, Writer, read_member};
 use super::{Done, Place, Refusal, Register};
 use crate::Accusation;
 
@@ -76,20 +77,19 @@ impl Absence {
         out
     }
 
-    pub(super) fn read(reader: &mut Reader<'_>) -> Option<Self> {
-        let member = MemberId(Digest(reader.array()?));
-        let incarnation = u64::from_le_bytes(reader.array()?);
-        let [count] = reader.array()?;
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let member = read_member(reader)?;
+        let incarnation = reader.u64()?;
         let mut signatures = BTreeMap::new();
-        for _ in 0..count {
-            let accuser = MemberId(Digest(reader.array()?));
+        for _ in 0..reader.u8()? {
+            let accuser = read_member(reader)?;
             if accuser == member || signatures.keys().next_back() >= Some(&accuser) {
-                return None;
+                return Err(Malformed);
             }
             signatures.insert(accuser, Signature(reader.array()?));
         }
-        let is_bounded = (ACCUSERS_MIN..=ACCUSERS_MAX).contains(&signatures.len());
-        is_bounded.then_some(Self {
+        Malformed::unless((ACCUSERS_MIN..=ACCUSERS_MAX).contains(&signatures.len()))?;
+        Ok(Self {
             member,
             incarnation,
             signatures,

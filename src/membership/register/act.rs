@@ -8,11 +8,14 @@
 use bytes::Bytes;
 use consortium_blocks::NAME_BYTES_MAX;
 use consortium_crypto::{Digest, Domain, PublicKey, SecretKey, SignBytes, Signature};
+use consortium_util::{Malformed, Reader};
 use serde::{Deserialize, Serialize};
 
 use super::absence::Absence;
 use super::names::is_signer_name;
-use super::operation::{MalformedError, Motion, OWN, Reader, Writer, is_own};
+use super::operation::{
+    MalformedError, Motion, OWN, Writer, is_own, read_bytes, read_public, read_text,
+};
 
 /// The maximum size of an application operation that is put to a vote.
 pub const MOVED_BYTES_MAX: usize = 16 << 10;
@@ -114,27 +117,27 @@ impl Act {
     ///
     /// Returns [`MalformedError`] for any other input.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, MalformedError> {
-        Self::read(bytes).ok_or(MalformedError)
+        Self::read(&mut Reader::new(bytes)).or(Err(MalformedError))
     }
 
-    fn read(bytes: &[u8]) -> Option<Self> {
-        let mut reader = Reader(bytes);
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
         let act = match reader.array()? {
             [OWN, 19] => {
-                let name = reader.text(NAME_BYTES_MAX, is_signer_name)?;
-                let (key, signature) = (reader.public()?, Signature(reader.array()?));
+                let name = read_text(reader, NAME_BYTES_MAX, is_signer_name)?;
+                let (key, signature) = (read_public(reader)?, Signature(reader.array()?));
                 Self::ListClient(name, Consent { key, signature })
             }
-            [OWN, 20] => Self::StrikeClient(reader.text(NAME_BYTES_MAX, is_signer_name)?),
+            [OWN, 20] => Self::StrikeClient(read_text(reader, NAME_BYTES_MAX, is_signer_name)?),
             [OWN, 21] => {
-                let operation = reader.bytes(MOVED_BYTES_MAX);
-                let operation = operation.filter(|it| !it.is_empty() && !is_own(it))?;
+                let operation = read_bytes(reader, MOVED_BYTES_MAX)?;
+                Malformed::unless(!operation.is_empty() && !is_own(operation))?;
                 Self::MoveApplication(Bytes::copy_from_slice(operation))
             }
-            [OWN, 22] => Self::MoveAbsence(Absence::read(&mut reader)?),
-            _ => return None,
+            [OWN, 22] => Self::MoveAbsence(Absence::read(reader)?),
+            _ => return Err(Malformed),
         };
-        reader.0.is_empty().then_some(act)
+        Malformed::unless(reader.is_empty())?;
+        Ok(act)
     }
 }
 

@@ -57,6 +57,8 @@ pub use self::member::{Certified, Member, Status};
 pub use self::names::{
     CLIENTS_PER_MEMBER_MAX, FORMER_NAMES_MAX, NAMED_CLIENTS_MAX, Named, is_signer_name,
 };
+use consortium_util::Reader;
+
 use self::names::{Founders, Names};
 pub use self::operation::{
     Complaint, EVIDENCE_MAX, MalformedError, Motion, OWN, Operation, Request, Step, is_own,
@@ -140,14 +142,13 @@ impl Done {
             [0] => Some(Done::Effective),
             [2] => Some(Done::Fell),
             [1, rest @ ..] => {
-                let (ballot, rest) = rest.split_first_chunk::<32>()?;
-                let (approvals, rest) = rest.split_first_chunk()?;
-                let (needed, rest) = rest.split_first_chunk()?;
-                rest.is_empty().then_some(Done::Open {
-                    ballot: Digest(*ballot),
-                    approvals: u32::from_le_bytes(*approvals),
-                    needed: u32::from_le_bytes(*needed),
-                })
+                let mut reader = Reader::new(rest);
+                let open = Done::Open {
+                    ballot: Digest(reader.array().ok()?),
+                    approvals: reader.u32().ok()?,
+                    needed: reader.u32().ok()?,
+                };
+                reader.is_empty().then_some(open)
             }
             _ => None,
         }

@@ -12,6 +12,7 @@ use consortium_blocks::{ADDRESS_BYTES_MAX, Call, NAME_BYTES_MAX, ViewRules, is_a
 use consortium_committee::{EVERYONE_BELOW, Height, KeyProof, MemberId, Risk, ViewId};
 use consortium_crypto::threshold::{KEY_BYTES, POINT_BYTES};
 use consortium_crypto::{Digest, PublicKey, Signature};
+use consortium_util::{Malformed, Reader};
 
 use super::text::{TAGS_MAX, is_tags};
 use super::threshold_key::DEALINGS_BYTES_MAX;
@@ -272,39 +273,37 @@ impl Operation {
     ///
     /// Returns [`MalformedError`] for any other input.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, MalformedError> {
-        Self::read(bytes).ok_or(MalformedError)
+        Self::read(&mut Reader::new(bytes)).or(Err(MalformedError))
     }
 
-    fn read(bytes: &[u8]) -> Option<Self> {
-        let mut reader = Reader(bytes);
-        if reader.u8()? != OWN {
-            return None;
-        }
+    fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Malformed::unless(reader.u8()? == OWN)?;
         let operation = match reader.u8()? {
-            1 => Self::Move(Motion::Invite(reader.public()?)),
-            2 => Self::Join(reader.request()?),
-            3 => Self::Approve(reader.digest()?),
-            4 => Self::Reject(reader.digest()?),
+            1 => Self::Move(Motion::Invite(read_public(reader)?)),
+            2 => Self::Join(read_request(reader)?),
+            3 => Self::Approve(read_digest(reader)?),
+            4 => Self::Reject(read_digest(reader)?),
             5 => Self::Leave,
-            6 => Self::Move(Motion::Exclude(reader.member()?)),
-            7 => Self::Convict(reader.bytes(EVIDENCE_MAX)?.to_vec()),
-            8 => Self::Move(Motion::Replace(reader.member()?, reader.public()?)),
-            9 => Self::Move(Motion::Weight(reader.member()?, reader.u32()?)),
-            10 => Self::Address(reader.text(ADDRESS_BYTES_MAX, is_address)?),
-            11 => Self::Identity(reader.public()?, reader.key()?),
-            12 => Self::CaughtUp(Height(reader.u64()?), reader.digest()?),
-            13 => Self::Rejoin(reader.key()?),
-            14 => Self::Move(Motion::Client(reader.public()?, reader.bool()?)),
-            15 => Self::Move(Motion::Rules(reader.rules()?)),
+            6 => Self::Move(Motion::Exclude(read_member(reader)?)),
+            7 => Self::Convict(read_bytes(reader, EVIDENCE_MAX)?.to_vec()),
+            8 => Self::Move(Motion::Replace(read_member(reader)?, read_public(reader)?)),
+            9 => Self::Move(Motion::Weight(read_member(reader)?, reader.u32()?)),
+            10 => Self::Address(read_text(reader, ADDRESS_BYTES_MAX, is_address)?),
+            11 => Self::Identity(read_public(reader)?, read_key(reader)?),
+            12 => Self::CaughtUp(Height(reader.u64()?), read_digest(reader)?),
+            13 => Self::Rejoin(read_key(reader)?),
+            14 => Self::Move(Motion::Client(read_public(reader)?, read_bool(reader)?)),
+            15 => Self::Move(Motion::Rules(read_rules(reader)?)),
             17 => {
-                let (next, assemble) = (ViewId(reader.u64()?), reader.digest()?);
-                Self::Threshold(Call { next, assemble }, reader.step()?)
+                let (next, assemble) = (ViewId(reader.u64()?), read_digest(reader)?);
+                Self::Threshold(Call { next, assemble }, read_step(reader)?)
             }
             16 => Self::Renew,
             18 => Self::Snapshot,
-            _ => return None,
+            _ => return Err(Malformed),
         };
-        reader.0.is_empty().then_some(operation)
+        Malformed::unless(reader.is_empty())?;
+        Ok(operation)
     }
 }
 
@@ -371,128 +370,101 @@ impl Writer {
     }
 }
 
-/// A cursor over undecoded bytes. It checks each length against the remaining input and its limit.
-pub(super) struct Reader<'a>(pub(super) &'a [u8]);
-
-impl<'a> Reader<'a> {
-    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(count)?;
-        self.0 = rest;
-        Some(taken)
+fn read_bool(reader: &mut Reader<'_>) -> Result<bool, Malformed> {
+    match reader.u8()? {
+        0 => Ok(false),
+        1 => Ok(true),
+        _ => Err(Malformed),
     }
+}
 
-    pub(super) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        self.take(N)?.try_into().ok()
-    }
+fn read_digest(reader: &mut Reader<'_>) -> Result<Digest, Malformed> {
+    reader.array().map(Digest)
+}
 
-    fn u8(&mut self) -> Option<u8> {
-        self.array().map(|[byte]| byte)
-    }
+pub(super) fn read_public(reader: &mut Reader<'_>) -> Result<PublicKey, Malformed> {
+    read_digest(reader).map(PublicKey)
+}
 
-    fn bool(&mut self) -> Option<bool> {
-        match self.u8()? {
-            0 => Some(false),
-            1 => Some(true),
-            _ => None,
-        }
-    }
+pub(super) fn read_member(reader: &mut Reader<'_>) -> Result<MemberId, Malformed> {
+    read_digest(reader).map(MemberId)
+}
 
-    fn u32(&mut self) -> Option<u32> {
-        self.array().map(u32::from_le_bytes)
-    }
+pub(super) fn read_bytes<'a>(reader: &mut Reader<'a>, max: usize) -> Result<&'a [u8], Malformed> {
+    let bytes = reader.prefixed()?;
+    Malformed::unless(bytes.len() <= max)?;
+    Ok(bytes)
+}
 
-    fn u64(&mut self) -> Option<u64> {
-        self.array().map(u64::from_le_bytes)
-    }
+pub(super) fn read_text(
+    reader: &mut Reader<'_>,
+    bytes_max: usize,
+    is_valid: fn(&str) -> bool,
+) -> Result<String, Malformed> {
+    let text = str::from_utf8(read_bytes(reader, bytes_max)?).or(Err(Malformed))?;
+    Malformed::unless(is_valid(text))?;
+    Ok(text.to_owned())
+}
 
-    fn digest(&mut self) -> Option<Digest> {
-        self.array().map(Digest)
-    }
+fn read_key(reader: &mut Reader<'_>) -> Result<KeyProof, Malformed> {
+    Ok(KeyProof {
+        key: read_public(reader)?,
+        possession: Signature(reader.array()?),
+        certified: Signature(reader.array()?),
+    })
+}
 
-    pub(super) fn public(&mut self) -> Option<PublicKey> {
-        self.digest().map(PublicKey)
-    }
+fn read_request(reader: &mut Reader<'_>) -> Result<Request, Malformed> {
+    let name = read_text(reader, NAME_BYTES_MAX, is_name)?;
+    let address = read_text(reader, ADDRESS_BYTES_MAX, is_address)?;
+    let count = usize::from(reader.u8()?);
+    Malformed::unless(count <= TAGS_MAX)?;
+    let tags = (0..count).map(|_| read_text(reader, NAME_BYTES_MAX, is_name));
+    let tags: Vec<String> = tags.collect::<Result<_, _>>()?;
+    Malformed::unless(is_tags(&tags))?;
+    Ok(Request {
+        name,
+        address,
+        tags,
+        key: read_key(reader)?,
+    })
+}
 
-    fn member(&mut self) -> Option<MemberId> {
-        self.digest().map(MemberId)
-    }
-
-    pub(super) fn bytes(&mut self, most: usize) -> Option<&'a [u8]> {
-        let length = self.u32()? as usize;
-        self.take(length).filter(|_| length <= most)
-    }
-
-    pub(super) fn text(&mut self, most: usize, is_good: fn(&str) -> bool) -> Option<String> {
-        let text = std::str::from_utf8(self.bytes(most)?).ok()?;
-        is_good(text).then(|| text.to_owned())
-    }
-
-    fn key(&mut self) -> Option<KeyProof> {
-        Some(KeyProof {
-            key: self.public()?,
-            possession: Signature(self.array()?),
-            certified: Signature(self.array()?),
-        })
-    }
-
-    fn request(&mut self) -> Option<Request> {
-        let name = self.text(NAME_BYTES_MAX, is_name)?;
-        let address = self.text(ADDRESS_BYTES_MAX, is_address)?;
-        let count = usize::from(self.u8()?);
-        if count > TAGS_MAX {
-            return None;
-        }
-        let tags = (0..count).map(|_| self.text(NAME_BYTES_MAX, is_name));
-        let tags: Vec<String> = tags.collect::<Option<_>>()?;
-        let key = self.key()?;
-        is_tags(&tags).then_some(Request {
-            name,
-            address,
-            tags,
-            key,
-        })
-    }
-
-    fn u16(&mut self) -> Option<u16> {
-        self.array().map(u16::from_le_bytes)
-    }
-
-    fn step(&mut self) -> Option<Step> {
-        let copied = |bytes: &[u8]| Bytes::copy_from_slice(bytes);
-        match self.u8()? {
-            0 => Some(Step::Key(copied(self.bytes(KEY_BYTES)?))),
-            1 => Some(Step::Deal(copied(self.bytes(DEALINGS_BYTES_MAX)?))),
-            2 => {
-                let count = self.u16()?;
-                let mut complaints: Vec<Complaint> = Vec::new();
-                for _ in 0..count {
-                    let (dealer, opening) = (self.u16()?, copied(self.bytes(POINT_BYTES)?));
-                    // Complaints must be sorted by dealer, without duplicates.
-                    if complaints.last().is_some_and(|last| last.dealer >= dealer) {
-                        return None;
-                    }
-                    complaints.push(Complaint { dealer, opening });
-                }
-                Some(Step::Judge(complaints))
+fn read_step(reader: &mut Reader<'_>) -> Result<Step, Malformed> {
+    let copied = Bytes::copy_from_slice;
+    match reader.u8()? {
+        0 => Ok(Step::Key(copied(read_bytes(reader, KEY_BYTES)?))),
+        1 => Ok(Step::Deal(copied(read_bytes(reader, DEALINGS_BYTES_MAX)?))),
+        2 => {
+            let mut complaints: Vec<Complaint> = Vec::new();
+            for _ in 0..reader.u16()? {
+                let dealer = reader.u16()?;
+                // Complaints must be sorted by dealer, without duplicates.
+                Malformed::unless(complaints.last().is_none_or(|last| last.dealer < dealer))?;
+                let opening = Bytes::copy_from_slice(read_bytes(reader, POINT_BYTES)?);
+                complaints.push(Complaint { dealer, opening });
             }
-            _ => None,
+            Ok(Step::Judge(complaints))
         }
+        _ => Err(Malformed),
     }
+}
 
-    fn rules(&mut self) -> Option<ViewRules> {
-        let mut rules = ViewRules {
-            rotation_blocks: self.u32()?,
-            assemble_blocks: self.u32()?,
-            risk: Risk {
-                byzantine_ppm: self.u32()?,
-                crashed_ppm: self.u32()?,
-                one_in: NonZeroU64::new(self.u64()?)?,
-            },
-            everyone_below: EVERYONE_BELOW,
-        };
-        if !self.0.is_empty() {
-            rules.everyone_below = self.u32().filter(|other| *other != EVERYONE_BELOW)?;
-        }
-        Some(rules)
+fn read_rules(reader: &mut Reader<'_>) -> Result<ViewRules, Malformed> {
+    let mut rules = ViewRules {
+        rotation_blocks: reader.u32()?,
+        assemble_blocks: reader.u32()?,
+        risk: Risk {
+            byzantine_ppm: reader.u32()?,
+            crashed_ppm: reader.u32()?,
+            one_in: NonZeroU64::new(reader.u64()?).ok_or(Malformed)?,
+        },
+        everyone_below: EVERYONE_BELOW,
+    };
+    if !reader.is_empty() {
+        // The default value is encoded by omitting it, so that each value has one encoding.
+        rules.everyone_below = reader.u32()?;
+        Malformed::unless(rules.everyone_below != EVERYONE_BELOW)?;
     }
+    Ok(rules)
 }

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use bytes::{BufMut as _, Bytes};
 use consortium_committee::MemberId;
 use consortium_crypto::{Digest, Signature};
+use consortium_util::{Malformed, Reader};
 
 use crate::{TAGS_BYTES_MAX, TAGS_MAX, Tags};
 
@@ -225,110 +226,93 @@ pub(super) fn tags_of(lines: &[u8]) -> Tags {
 impl<'a> Message<'a> {
     /// Decodes a message. Returns `None` if it is malformed.
     pub(super) fn read(bytes: &'a [u8]) -> Option<Self> {
-        let mut reader = Reader(bytes);
-        match reader.u8()? {
-            PAYLOAD => Some(Self::Payload(None, reader.0)),
-            PAYLOAD_TO_PASS_ON => Some(Self::Payload(Some(reader.id()?), reader.0)),
-            kind => reader.packet(kind),
+        let reader = &mut Reader::new(bytes);
+        match reader.u8().ok()? {
+            PAYLOAD => Some(Self::Payload(None, reader.rest())),
+            PAYLOAD_TO_PASS_ON => Some(Self::Payload(Some(read_id(reader).ok()?), reader.rest())),
+            kind => read_packet(reader, kind).ok(),
         }
     }
 }
 
-/// A cursor over the undecoded rest of a message.
-struct Reader<'a>(&'a [u8]);
-
-impl<'a> Reader<'a> {
-    fn packet(&mut self, kind: u8) -> Option<Message<'a>> {
-        let head = Head {
-            by_link: kind & BY_LINK != 0,
-            incarnation: self.u64()?,
-            summary: self.u64()?,
-            body: self.body(kind & !BY_LINK)?,
-        };
-        let (mut offers, mut records) = (Vec::new(), Vec::new());
-        for _ in 0..self.count(OFFERS_MAX)? {
-            offers.push(Offer {
-                origin: self.id()?,
-                newest: self.u64()?,
-                bits: self.u64()?,
-            });
-        }
-        records.reserve_exact((self.0.len() / RECORD_BYTES_MIN).min(RECORDS_MAX));
-        while !self.0.is_empty() && records.len() < RECORDS_MAX {
-            records.push(self.record()?);
-        }
-        let is_all = self.0.is_empty();
-        is_all.then_some(Message::Packet(head, offers, records))
+fn read_packet<'a>(reader: &mut Reader<'_>, kind: u8) -> Result<Message<'a>, Malformed> {
+    let head = Head {
+        by_link: kind & BY_LINK != 0,
+        incarnation: reader.u64()?,
+        summary: reader.u64()?,
+        body: read_body(reader, kind & !BY_LINK)?,
+    };
+    let (mut offers, mut records) = (Vec::new(), Vec::new());
+    for _ in 0..read_count(reader, OFFERS_MAX)? {
+        offers.push(Offer {
+            origin: read_id(reader)?,
+            newest: reader.u64()?,
+            bits: reader.u64()?,
+        });
     }
+    records.reserve_exact((reader.rest().len() / RECORD_BYTES_MIN).min(RECORDS_MAX));
+    while !reader.is_empty() && records.len() < RECORDS_MAX {
+        records.push(read_record(reader)?);
+    }
+    Malformed::unless(reader.is_empty())?;
+    Ok(Message::Packet(head, offers, records))
+}
 
-    fn body(&mut self, kind: u8) -> Option<Body> {
-        Some(match kind {
-            0 => Body::Ping(self.u64()?),
-            1 => Body::PingFor(self.u64()?, self.id()?),
-            2 => Body::Ack(self.u64()?),
-            3 => Body::Nack(self.u64()?),
-            4 => Body::Follow(self.u64()?),
-            5 => {
-                let mut buckets = [0; BUCKETS];
-                for bucket in &mut buckets {
-                    *bucket = self.u64()?;
-                }
-                Body::Pull(Box::new(buckets))
+fn read_body(reader: &mut Reader<'_>, kind: u8) -> Result<Body, Malformed> {
+    Ok(match kind {
+        0 => Body::Ping(reader.u64()?),
+        1 => Body::PingFor(reader.u64()?, read_id(reader)?),
+        2 => Body::Ack(reader.u64()?),
+        3 => Body::Nack(reader.u64()?),
+        4 => Body::Follow(reader.u64()?),
+        5 => {
+            let mut buckets = [0; BUCKETS];
+            for bucket in &mut buckets {
+                *bucket = reader.u64()?;
             }
-            6 => Body::Pulled,
-            7 => Body::News,
-            8 => Body::Want,
-            _ => return None,
-        })
-    }
-
-    fn record(&mut self) -> Option<Record> {
-        let member = self.id()?;
-        let word = match self.u64()? {
-            0 => None,
-            incarnation => Some(Word {
-                incarnation,
-                has_left: self.count(1)? == 1,
-                tags: self.tags()?,
-                signature: Signature(self.array()?),
-            }),
-        };
-        let mut accusers = Vec::new();
-        for _ in 0..self.count(ACCUSERS_MAX)? {
-            accusers.push((self.id()?, Signature(self.array()?)));
+            Body::Pull(Box::new(buckets))
         }
-        Some(Record {
-            member,
-            word,
-            accusers,
-        })
-    }
+        6 => Body::Pulled,
+        7 => Body::News,
+        8 => Body::Want,
+        _ => return Err(Malformed),
+    })
+}
 
-    fn tags(&mut self) -> Option<Box<[u8]>> {
-        let length = usize::from(u16::from_le_bytes(self.array()?));
-        let tags = self.0.split_off(..length)?;
-        (length <= TAGS_BYTES_MAX + 2 * TAGS_MAX).then(|| tags.into())
+fn read_record(reader: &mut Reader<'_>) -> Result<Record, Malformed> {
+    let member = read_id(reader)?;
+    let word = match reader.u64()? {
+        0 => None,
+        incarnation => Some(Word {
+            incarnation,
+            has_left: read_count(reader, 1)? == 1,
+            tags: read_tags(reader)?,
+            signature: Signature(reader.array()?),
+        }),
+    };
+    let mut accusers = Vec::new();
+    for _ in 0..read_count(reader, ACCUSERS_MAX)? {
+        accusers.push((read_id(reader)?, Signature(reader.array()?)));
     }
+    Ok(Record {
+        member,
+        word,
+        accusers,
+    })
+}
 
-    fn count(&mut self, most: usize) -> Option<usize> {
-        Some(usize::from(self.u8()?)).filter(|count| *count <= most)
-    }
+fn read_tags(reader: &mut Reader<'_>) -> Result<Box<[u8]>, Malformed> {
+    let length = usize::from(reader.u16()?);
+    Malformed::unless(length <= TAGS_BYTES_MAX + 2 * TAGS_MAX)?;
+    reader.take(length).map(Box::from)
+}
 
-    fn id(&mut self) -> Option<MemberId> {
-        Some(MemberId(Digest(self.array()?)))
-    }
+fn read_count(reader: &mut Reader<'_>, max: usize) -> Result<usize, Malformed> {
+    let count = usize::from(reader.u8()?);
+    Malformed::unless(count <= max)?;
+    Ok(count)
+}
 
-    fn u64(&mut self) -> Option<u64> {
-        self.array().map(u64::from_le_bytes)
-    }
-
-    fn u8(&mut self) -> Option<u8> {
-        self.array().map(|[byte]| byte)
-    }
-
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (array, rest) = self.0.split_first_chunk()?;
-        self.0 = rest;
-        Some(*array)
-    }
+fn read_id(reader: &mut Reader<'_>) -> Result<MemberId, Malformed> {
+    Ok(MemberId(Digest(reader.array()?)))
 }
