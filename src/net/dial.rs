@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_util::Backoff;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -46,7 +47,7 @@ const BACK_BYTES: usize = 64;
 /// Keeps a connection to `link` open and sends the lane's queue over it, until the network stops.
 pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) {
     let mut stop = shared.stop.subscribe();
-    let mut backoff = Backoff::new(&shared, link.id, lane);
+    let mut backoff = JitteredBackoff::new(&shared, link.id, lane);
     let mut dialer = Dialer {
         connector: TlsConnector::from(shared.identity.client(link.key, lane)),
         names: Names::new(Arc::clone(&shared.system.look_up)),
@@ -400,19 +401,17 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Exponential backoff with jitter and an upper limit.
-pub(super) struct Backoff {
+/// Exponential backoff with jitter, so that peers that lost a connection together do not all dial
+/// again at the same moment.
+pub(super) struct JitteredBackoff {
     seed: Digest,
-    min: Duration,
-    max: Duration,
-    /// The number of consecutive failures.
-    failures: u32,
+    backoff: Backoff,
     /// The number of delays returned so far. It is an input to the jitter, so that each delay is
     /// different.
     waits: u64,
 }
 
-impl Backoff {
+impl JitteredBackoff {
     pub(super) fn new(shared: &Shared, peer: Digest, lane: Lane) -> Self {
         let mut hasher = Hasher::new(Domain::Audit);
         hasher
@@ -422,25 +421,19 @@ impl Backoff {
             .update(lane.name().as_bytes());
         Self {
             seed: hasher.finish(),
-            min: shared.limits.backoff_min,
-            max: shared.limits.backoff_max,
-            failures: 0,
+            backoff: Backoff::new(shared.limits.backoff_min, shared.limits.backoff_max),
             waits: 0,
         }
     }
 
     pub(super) fn reset(&mut self) {
-        self.failures = 0;
+        self.backoff.reset();
     }
 
     /// Returns the next delay, which is a pseudorandom value between half and all of the current
     /// backoff interval.
     pub(super) fn next(&mut self) -> Duration {
-        let step = self
-            .min
-            .saturating_mul(1 << self.failures.min(16))
-            .min(self.max);
-        self.failures += 1;
+        let step = self.backoff.next_delay();
         self.waits += 1;
         let drawn = Digest::of(
             Domain::Audit,

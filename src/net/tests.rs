@@ -760,7 +760,7 @@ fn waits_grow_to_the_cap_and_differ_by_seed() {
     let a = Member::start(options(1, a, vec![]));
     let limits = &a.net.shared.limits;
     let waits = |peer| {
-        let mut backoff = dial::Backoff::new(&a.net.shared, peer, Lane::Votes);
+        let mut backoff = dial::JitteredBackoff::new(&a.net.shared, peer, Lane::Votes);
         let waits: Vec<Duration> = (0..40).map(|_| backoff.next()).collect();
         backoff.reset();
         assert!(backoff.next() <= limits.backoff_min);

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use super::store::sync_dir;
+use consortium_util::fs::sync_dir;
 
 /// An open file on a [`Medium`].
 pub trait MediumFile: Send + Sync + 'static {

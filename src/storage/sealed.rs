@@ -6,7 +6,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::store::write_durably;
+use consortium_util::fs::replace_file;
 
 /// The size of the trailer: a CRC32C of the contents and the magic string.
 const TAIL_BYTES: usize = 12;
@@ -40,7 +40,7 @@ pub fn write_sealed(dir: &Path, name: &str, bytes: &[u8]) -> Result<(), SealedEr
     let mut sealed = bytes.to_vec();
     sealed.extend_from_slice(&crc32c::crc32c(bytes).to_le_bytes());
     sealed.extend_from_slice(MAGIC);
-    let written = fs::create_dir_all(dir).and_then(|()| write_durably(dir, name, &sealed));
+    let written = fs::create_dir_all(dir).and_then(|()| replace_file(&dir.join(name), &sealed));
     let path = dir.join(name);
     written.map_err(|source| SealedError::Io { path, source })
 }

@@ -10,7 +10,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use consortium_util::fs::{draft_path, replace_file};
+use consortium_util::fs::replace_file;
 
 const STORE_FILE: &str = "STORE";
 const LOCK_FILE: &str = "LOCK";
@@ -101,8 +101,8 @@ impl Store {
             }),
             // Writing a new ID is safe even if the old ID file was lost. An existing log then fails
             // to open, because its files contain the old ID.
-            Err(StoreError::Missing { .. }) => {
-                write_id(dir, fresh)?;
+            Err(StoreError::Missing { path }) => {
+                replace_file(&path, id_text(fresh).as_bytes()).map_err(failed(&path))?;
                 Ok(Self {
                     dir: dir.into(),
                     id: fresh,
@@ -219,21 +219,6 @@ fn unreadable(path: PathBuf, text: &[u8]) -> StoreError {
     }
 }
 
-fn write_id(dir: &Path, id: StoreId) -> Result<(), StoreError> {
-    write_durably(dir, STORE_FILE, id_text(id).as_bytes()).map_err(failed(&dir.join(STORE_FILE)))
-}
-
-/// Replaces a small file atomically and durably, by syncing a temporary file and renaming it.
-pub(super) fn write_durably(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    replace_file(&dir.join(name), bytes)
-}
-
-/// Returns the path of the temporary file that [`write_durably`] uses. A failed write leaves it
-/// behind.
-pub(super) fn draft(dir: &Path, name: &str) -> PathBuf {
-    draft_path(&dir.join(name))
-}
-
 /// Removes a file if it exists, and returns whether it did.
 pub(super) fn remove(path: &Path) -> io::Result<bool> {
     match fs::remove_file(path) {
@@ -241,11 +226,6 @@ pub(super) fn remove(path: &Path) -> io::Result<bool> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),
     }
-}
-
-/// Makes all creations, renames and removals in `dir` durable.
-pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
-    File::open(dir)?.sync_all()
 }
 
 fn failed(path: &Path) -> impl FnOnce(io::Error) -> StoreError {

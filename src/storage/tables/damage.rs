@@ -10,7 +10,9 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use super::super::store::{remove, sync_dir, write_durably};
+use consortium_util::fs::{replace_file, sync_dir};
+
+use super::super::store::remove;
 
 /// Contains a description of the damage.
 pub(super) const DAMAGED_FILE: &str = "DAMAGED";
@@ -21,7 +23,7 @@ const RECENT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Durably marks the tables in `dir` as damaged.
 pub(super) fn note(dir: &Path, what: &str) -> io::Result<()> {
-    write_durably(dir, DAMAGED_FILE, what.as_bytes())
+    replace_file(&dir.join(DAMAGED_FILE), what.as_bytes())
 }
 
 /// Returns the recorded description of the damage, if there is one.
@@ -69,7 +71,7 @@ pub fn remove_tables(dir: &Path) -> io::Result<usize> {
         }
     }
     let lines: String = remade.iter().map(|at| format!("{at}\n")).collect();
-    write_durably(dir, REMADE_FILE, lines.as_bytes())?;
+    replace_file(&dir.join(REMADE_FILE), lines.as_bytes())?;
     // Remove the mark last, after the write above has synced the deletions.
     remove(&dir.join(DAMAGED_FILE))?;
     sync_dir(dir)?;

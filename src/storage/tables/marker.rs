@@ -8,7 +8,8 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use super::super::store::write_durably;
+use consortium_util::fs::replace_file;
+
 use super::{TableError, failed};
 
 /// The name of the marker file.
@@ -58,7 +59,7 @@ pub(super) fn check(
             version,
             names: names.clone(),
         };
-        write_durably(dir, MARKER_FILE, marker.text().as_bytes())
+        replace_file(&dir.join(MARKER_FILE), marker.text().as_bytes())
             .map_err(failed(engine, "write the marker"))?;
     }
     Ok(names)

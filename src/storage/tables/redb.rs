@@ -9,8 +9,8 @@ use ::redb::{
     Database, DatabaseError, Durability, ReadableDatabase, StorageBackend, StorageError,
     TableDefinition,
 };
+use consortium_util::fs::sync_dir;
 
-use super::super::store::sync_dir;
 use super::checked::{Edit, Engine};
 use super::{Direction, Row, TableError, failed};
 

@@ -9,7 +9,9 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
-use super::super::store::{draft, remove, sync_dir, write_durably};
+use consortium_util::fs::{draft_path, replace_file, sync_dir};
+
+use super::super::store::remove;
 use super::damage::REMADE_FILE;
 use super::marker::MARKER_FILE;
 
@@ -47,13 +49,13 @@ pub(super) fn break_open(dir: &Path) -> io::Result<()> {
 pub(super) fn write(dir: &Path) -> io::Result<bool> {
     // Remove a temporary file left by a failed attempt. Otherwise the checksums would include that
     // file, which disappears when the seal is written.
-    remove(&draft(dir, SEAL_FILE))?;
+    remove(&draft_path(&dir.join(SEAL_FILE)))?;
     let mut files = BTreeMap::new();
     sum_folder(dir, "", &mut files)?;
     if files.values().map(|sums| sums.bytes).sum::<u64>() > SEALED_BYTES_MAX {
         return Ok(false);
     }
-    write_durably(dir, SEAL_FILE, text(&files).as_bytes())?;
+    replace_file(&dir.join(SEAL_FILE), text(&files).as_bytes())?;
     Ok(true)
 }
 

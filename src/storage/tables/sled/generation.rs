@@ -17,7 +17,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::super::super::store::{sync_dir, write_durably};
+use consortium_util::fs::{replace_file, sync_dir};
+
 use super::super::{TableError, failed};
 use super::ENGINE;
 
@@ -127,7 +128,7 @@ pub(super) fn remove(dir: &Path, generations: &[Generation]) -> io::Result<()> {
 
 /// Durably marks the database in `folder` as complete, which makes it the current one.
 pub(super) fn mark(folder: &Path, whole_bytes: u64) -> io::Result<()> {
-    write_durably(folder, WHOLE, text(whole_bytes).as_bytes())
+    replace_file(&folder.join(WHOLE), text(whole_bytes).as_bytes())
 }
 
 /// Durably removes any mark that a failed call to [`mark`] left behind.

@@ -17,8 +17,8 @@ use std::thread;
 use std::time::Duration;
 
 use ::sled::{Batch, Db};
+use consortium_util::fs::sync_dir;
 
-use super::super::super::store::sync_dir;
 use super::super::{TableError, failed, tells_damage};
 use super::ENGINE;
 
