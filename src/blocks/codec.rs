@@ -75,17 +75,17 @@ pub fn decode<'a, T: Serialize + Deserialize<'a>>(
 /// Returns whether `value` encodes to exactly `bytes`, without allocating a second copy.
 fn encodes_to<T: Serialize>(value: &T, bytes: &[u8]) -> bool {
     let config = bincode::config::standard().with_fixed_int_encoding();
-    let mut same = Same { rest: bytes };
+    let mut same = ComparingWriter { rest: bytes };
     let written = bincode::serde::encode_into_writer(value, &mut same, config);
     written.is_ok() && same.rest.is_empty()
 }
 
 /// A writer that compares its input with `rest` and fails at the first difference.
-struct Same<'a> {
+struct ComparingWriter<'a> {
     rest: &'a [u8],
 }
 
-impl Writer for Same<'_> {
+impl Writer for ComparingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
         match self.rest.strip_prefix(bytes) {
             Some(rest) => {

@@ -127,11 +127,11 @@ impl Evidence {
     /// Fails if the messages are not validly signed in `law.view` or do not violate a rule.
     pub fn check(&self, law: &Law<'_>) -> Result<(Seat, FaultKind), EvidenceError> {
         let is_guilty = match self {
-            Evidence::Votes(a, b) => is_twice(a, b),
+            Evidence::Votes(a, b) => is_equivocation(a, b),
             Evidence::Claims(a, b) => a.seat == b.seat && a.regency == b.regency && a != b,
             Evidence::Amnesia(vote, data) => forgets(vote, data),
-            Evidence::Proposal(vote, bytes) => is_bad(vote, bytes, law)?,
-            Evidence::Header(vote, certificate) => is_other(vote, certificate),
+            Evidence::Proposal(vote, bytes) => is_for_invalid_proposal(vote, bytes, law)?,
+            Evidence::Header(vote, certificate) => contradicts_certificate(vote, certificate),
         };
         if !is_guilty {
             return Err(EvidenceError::Innocent);
@@ -219,7 +219,7 @@ impl Evidence {
     }
 }
 
-fn is_twice(a: &Vote, b: &Vote) -> bool {
+fn is_equivocation(a: &Vote, b: &Vote) -> bool {
     let place = |vote: &Vote| {
         let ballot = vote.ballot;
         (
@@ -253,7 +253,7 @@ pub fn forgets(vote: &Vote, data: &StopData) -> bool {
     is_due && !is_kept
 }
 
-fn is_other(vote: &Vote, certificate: &Certificate) -> bool {
+fn contradicts_certificate(vote: &Vote, certificate: &Certificate) -> bool {
     let (ours, theirs) = (vote.ballot, certificate.ballot);
     ours.kind == Kind::Persist
         && theirs.kind == Kind::Persist
@@ -261,7 +261,11 @@ fn is_other(vote: &Vote, certificate: &Certificate) -> bool {
         && ours.digest != theirs.digest
 }
 
-fn is_bad(vote: &Vote, bytes: &[u8], law: &Law<'_>) -> Result<bool, EvidenceError> {
+fn is_for_invalid_proposal(
+    vote: &Vote,
+    bytes: &[u8],
+    law: &Law<'_>,
+) -> Result<bool, EvidenceError> {
     let ballot = vote.ballot;
     let proposal = codec::decode::<Proposal>(bytes, ENCODED_BYTES_MAX)?;
     if ballot.kind != Kind::Propose || proposal.digest() != ballot.digest {

@@ -248,8 +248,13 @@ impl TransactionProof {
         genesis: &Genesis,
         verifier: &Verifier,
     ) -> Result<Verified<Proved>, ProofError> {
-        let certified = (&self.header, &self.certificate, &self.views[..]);
-        let header = verify_header(certified, genesis, verifier)?;
+        let header = verify_header(
+            &self.header,
+            &self.certificate,
+            &self.views,
+            genesis,
+            verifier,
+        )?;
         let receipt = Receipt::from_bytes(&self.receipt)?;
         let log = &self.header.receipts;
         let (leaf, index) = (receipt.leaf(), receipt.sequence);
@@ -307,8 +312,13 @@ impl StateProof {
         genesis: &Genesis,
         verifier: &Verifier,
     ) -> Result<Verified<ProvedRoot>, ProofError> {
-        let certified = (&self.header, &self.certificate, &self.views[..]);
-        let header = verify_header(certified, genesis, verifier)?;
+        let header = verify_header(
+            &self.header,
+            &self.certificate,
+            &self.views,
+            genesis,
+            verifier,
+        )?;
         let root = self.header.state.ok_or(ProofError::NoState)?;
         Ok(vouch(ProvedRoot {
             height: self.header.height,
@@ -321,7 +331,9 @@ impl StateProof {
 /// Checks that `steps` lead from genesis to the header's view and that a quorum of that view
 /// certified the header. Returns the header's digest.
 fn verify_header(
-    (header, certificate, steps): (&Header, &Certificate, &[Step]),
+    header: &Header,
+    certificate: &Certificate,
+    steps: &[Step],
     genesis: &Genesis,
     verifier: &Verifier,
 ) -> Result<Digest, ProofError> {

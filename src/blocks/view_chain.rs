@@ -269,20 +269,20 @@ impl ViewChain {
         for step in steps {
             let view = self.newest().view.id().next();
             let wrong = |why| ViewChainError { view, why };
-            let looked = self.look(&self.newest().view, step);
+            let looked = self.check_structure(&self.newest().view, step);
             if looked.is_err() {
                 // This reconfiguration block is invalid, but the error must name the first invalid
                 // block. Verify the pending signatures of the earlier blocks first.
-                group.settle(verifier)?;
+                group.verify_signatures(verifier)?;
             }
             let (seated, checks) = looked.map_err(wrong)?;
             group.add(view, checks);
             if group.checks.len() >= GROUP {
-                group.settle(verifier)?;
+                group.verify_signatures(verifier)?;
             }
             self.seated.push(seated);
         }
-        group.settle(verifier)?;
+        group.verify_signatures(verifier)?;
         Ok(group.count)
     }
 
@@ -299,15 +299,19 @@ impl ViewChain {
         let wrong = |why| ViewChainError { view, why };
         let ending = self.get(got).ok_or(StepError::OtherView { got });
         let ending = &ending.map_err(wrong)?.view;
-        let (_, checks) = self.look(ending, step).map_err(wrong)?;
+        let (_, checks) = self.check_structure(ending, step).map_err(wrong)?;
         let mut group = Group::default();
         group.add(view, checks);
-        group.settle(verifier)
+        group.verify_signatures(verifier)
     }
 
     /// Runs the structural checks on the reconfiguration block `step`. Returns the view that
     /// follows `ending` and the signatures that remain to be verified.
-    fn look(&self, ending: &View, step: &Step) -> Result<(Seated, StepChecks), StepError> {
+    fn check_structure(
+        &self,
+        ending: &View,
+        step: &Step,
+    ) -> Result<(Seated, StepChecks), StepError> {
         let Step {
             header,
             body,
@@ -386,7 +390,7 @@ impl Group {
 
     /// Verifies and clears the collected signatures. The error names the first step with an invalid
     /// signature.
-    fn settle(&mut self, verifier: &Verifier) -> Result<(), ViewChainError> {
+    fn verify_signatures(&mut self, verifier: &Verifier) -> Result<(), ViewChainError> {
         let (parts, checks) = (
             std::mem::take(&mut self.parts),
             std::mem::take(&mut self.checks),

@@ -18,7 +18,7 @@ use super::{Check, PublicKey};
 /// The maximum number of keys with a table. Each table takes 640 KiB.
 const KEYS_MAX: usize = 32;
 /// The number of base-256 digits in a scalar.
-const PLACES: usize = 32;
+const DIGITS: usize = 32;
 /// The largest magnitude of a signed digit.
 const DIGIT_MAX: usize = 128;
 
@@ -40,14 +40,14 @@ impl UnpackedKeys {
     pub fn verdict(&self, check: &Check) -> Option<bool> {
         let unpack = || point(check.key.as_bytes()).map(|key| Multiples::of(-key));
         let minus_key = self.0.get(&check.key)?.get_or_init(unpack);
-        let rest = minus_key.as_ref().and_then(|table| rest(table, check));
+        let rest = minus_key.as_ref().and_then(|table| residual(table, check));
         Some(rest.is_some_and(|rest| rest.is_small_order()))
     }
 }
 
 /// Computes sB − kA − R, which has small order if and only if the signature is valid. Returns
 /// `None` if R is not a curve point or s is not reduced.
-fn rest(minus_key: &Multiples, check: &Check) -> Option<EdwardsPoint> {
+fn residual(minus_key: &Multiples, check: &Check) -> Option<EdwardsPoint> {
     let signature = &check.signature.0;
     let (r, s) = (signature.first_chunk()?, signature.last_chunk()?);
     let s = Option::from(Scalar::from_canonical_bytes(*s))?;
@@ -69,8 +69,8 @@ struct Multiples(Vec<EdwardsPoint>);
 
 impl Multiples {
     fn of(mut unit: EdwardsPoint) -> Self {
-        let mut table = Vec::with_capacity(PLACES * DIGIT_MAX);
-        for _ in 0..PLACES {
+        let mut table = Vec::with_capacity(DIGITS * DIGIT_MAX);
+        for _ in 0..DIGITS {
             let mut multiple = EdwardsPoint::default();
             for _ in 0..DIGIT_MAX {
                 multiple += unit;
@@ -85,7 +85,7 @@ impl Multiples {
     fn add_to(&self, sum: EdwardsPoint, scalar: &Scalar) -> EdwardsPoint {
         let mut carry = 0;
         // Load all terms before adding any, so that their cache misses overlap.
-        let terms: [_; PLACES] = std::array::from_fn(|place| {
+        let terms: [_; DIGITS] = std::array::from_fn(|place| {
             let digit = i16::from(scalar.as_bytes()[place]) + carry;
             carry = i16::from(digit > DIGIT_MAX as i16);
             let digit = digit - 256 * carry;

@@ -23,12 +23,12 @@ use tokio_rustls::server::TlsStream;
 
 use super::datagram::{Secret, Token};
 use super::frame::{
-    FRAME_CHARGE_BYTES, FrameError, FrameReader, HEADER_BYTES, Kind, WORD_BYTES, header, parse,
-    telling,
+    FRAME_CHARGE_BYTES, FrameError, FrameReader, HEADER_BYTES, Kind, NUMBER_BYTES, header,
+    number_frame, parse,
 };
 use super::link::{Direction, Link, Open};
 use super::stats::add;
-use super::tls::Agreed;
+use super::tls::Negotiated;
 use super::{Inbound, Lane, Refusal, Shared, lock, stopped, tls};
 
 /// The pause after `accept` fails, for example because the process is out of file descriptors.
@@ -41,7 +41,7 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
     // The reference is weak so that the TLS configuration does not keep the network alive.
     let allowed = move |key: &_| {
         list.upgrade()
-            .is_some_and(|shared| shared.book().by_key(key).is_some())
+            .is_some_and(|shared| shared.peer_list().by_key(key).is_some())
     };
     let acceptor = TlsAcceptor::from(shared.identity.server(allowed));
     let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
@@ -61,91 +61,93 @@ pub(super) async fn accept(shared: Arc<Shared>, listener: TcpListener) {
             oldest.abort();
             shared.refuse(Refusal::Crowded);
         }
-        let handshake = tokio::spawn(shake_hands(shared.clone(), acceptor.clone(), socket));
+        let handshake = tokio::spawn(run_handshake(shared.clone(), acceptor.clone(), socket));
         handshakes.push_back(handshake.abort_handle());
     }
 }
 
-async fn shake_hands(shared: Arc<Shared>, acceptor: TlsAcceptor, socket: TcpStream) {
+async fn run_handshake(shared: Arc<Shared>, acceptor: TlsAcceptor, socket: TcpStream) {
     // If this fails, the connection is slower but still works.
     let _slow = socket.set_nodelay(true);
-    let met = timeout(
+    let authenticated = timeout(
         shared.limits.handshake_timeout,
-        meet(&shared, &acceptor, socket),
+        authenticate(&shared, &acceptor, socket),
     );
-    let met = met.await.unwrap_or(Err(Refusal::Timeout));
-    if let Err(reason) = met.and_then(|met| register(&shared, met)) {
+    let authenticated = authenticated.await.unwrap_or(Err(Refusal::Timeout));
+    if let Err(reason) = authenticated.and_then(|authenticated| register(&shared, authenticated)) {
         shared.refuse(reason);
     }
 }
 
 /// A connection whose peer has been authenticated.
-struct Met {
+struct Authenticated {
     stream: TlsStream<TcpStream>,
     link: Arc<Link>,
-    agreed: Agreed,
+    negotiated: Negotiated,
 }
 
 /// Performs the handshake, and identifies the peer and the process that is using its key.
-async fn meet(
+async fn authenticate(
     shared: &Arc<Shared>,
     acceptor: &TlsAcceptor,
     socket: TcpStream,
-) -> Result<Met, Refusal> {
+) -> Result<Authenticated, Refusal> {
     let reason = |error| tls::reason(&error);
     let mut stream = acceptor.accept(socket).await.map_err(reason)?;
     let session = stream.get_ref().1;
     // TLS accepts a client that offers no ALPN protocol, so we have to reject it here.
-    let agreed = shared.identity.agreed(session.alpn_protocol());
-    let agreed = agreed.ok_or(Refusal::WrongChain)?;
-    let key = tls::shown_key(session.peer_certificates()).ok_or(Refusal::Malformed)?;
-    let link = shared.book().by_key(&key).cloned();
+    let negotiated = shared.identity.negotiated(session.alpn_protocol());
+    let negotiated = negotiated.ok_or(Refusal::WrongChain)?;
+    let key = tls::presented_key(session.peer_certificates()).ok_or(Refusal::Malformed)?;
+    let link = shared.peer_list().by_key(&key).cloned();
     let link = link.ok_or(Refusal::StrangerKey)?;
-    if agreed.tells {
+    if negotiated.has_notices {
         let mut head = [0; HEADER_BYTES];
         stream.read_exact(&mut head).await.map_err(reason)?;
-        let Ok((Kind::Life, WORD_BYTES)) = parse(head, agreed.lane) else {
+        let Ok((Kind::ProcessId, NUMBER_BYTES)) = parse(head, negotiated.lane) else {
             return Err(Refusal::Malformed);
         };
-        let life = stream.read_u64_le().await.map_err(reason)?;
-        if !lock(&link.lives).admit(life, shared.is_read(&link)) {
-            let refusal = header(Kind::Twin, agreed.lane, 0);
+        let process_id = stream.read_u64_le().await.map_err(reason)?;
+        if !lock(&link.processes).admit(process_id, shared.is_reading(&link)) {
+            let refusal = header(Kind::Twin, negotiated.lane, 0);
             stream.write_all(&refusal).await.map_err(reason)?;
             stream.shutdown().await.map_err(reason)?;
             return Err(Refusal::Twin);
         }
     }
-    Ok(Met {
+    Ok(Authenticated {
         stream,
         link,
-        agreed,
+        negotiated,
     })
 }
 
 /// Starts reading a connection, and closes the peer's previous connection for the same lane (class
 /// of traffic).
-fn register(shared: &Arc<Shared>, met: Met) -> Result<(), Refusal> {
-    let Met {
+fn register(shared: &Arc<Shared>, authenticated: Authenticated) -> Result<(), Refusal> {
+    let Authenticated {
         stream,
         link,
-        agreed,
-    } = met;
-    let Agreed { lane, tells, .. } = agreed;
+        negotiated,
+    } = authenticated;
+    let Negotiated {
+        lane, has_notices, ..
+    } = negotiated;
     // Report the new connection before taking the lock below. `Open::new` runs the caller's event
     // callback, which may change the peer list, and changing the list needs the same lock.
-    let open = Open::new(shared, &link, agreed, Direction::In);
+    let open = Open::new(shared, &link, negotiated, Direction::In);
     let mut inbound = lock(&shared.inbound);
     // Check that the peer was not removed from the peer list during the handshake. If it is removed
     // after this check, the removal waits for the lock that we hold, and then finds and aborts our
     // reader task.
-    match shared.book().by_key(&link.key) {
+    match shared.peer_list().by_key(&link.key) {
         Some(now) if Arc::ptr_eq(now, &link) => {}
         Some(_) | None => return Err(Refusal::StrangerKey),
     }
     link.retry();
     let mut token = None;
     if let (Some(datagrams), Lane::Votes) = (&shared.datagrams, lane) {
-        let secret = Secret::of(stream.get_ref().1).filter(|_| agreed.has_datagrams);
+        let secret = Secret::of(stream.get_ref().1).filter(|_| negotiated.has_datagrams);
         token = secret.as_ref().map(|secret| secret.token);
         datagrams.admit(&link, secret);
     }
@@ -153,7 +155,7 @@ fn register(shared: &Arc<Shared>, met: Met) -> Result<(), Refusal> {
         shared: shared.clone(),
         link: link.clone(),
         lane,
-        tells,
+        has_notices,
         token,
         stop: shared.stop.subscribe(),
         _open: open,
@@ -172,7 +174,7 @@ struct Reader {
     lane: Lane,
     /// Whether the connecting peer understands the optional frames that report our clock and warn
     /// of a duplicate identity (see `listener_notices`).
-    tells: bool,
+    has_notices: bool,
     /// The token that identifies this connection's datagrams, if it has any.
     token: Option<Token>,
     stop: watch::Receiver<bool>,
@@ -194,7 +196,7 @@ impl Reader {
 
     async fn read(&self, stream: TlsStream<TcpStream>) -> FrameError {
         let mut frames = FrameReader::new(stream, self.lane, self.shared.limits.silence_max);
-        if let Err(error) = self.answer(&mut frames, Kind::Welcome).await {
+        if let Err(error) = self.send_empty(&mut frames, Kind::Welcome).await {
             return error;
         }
         loop {
@@ -209,7 +211,7 @@ impl Reader {
         match kind {
             Kind::Payload => {
                 let at = self.link.lane(self.lane);
-                let credit = self.room(frames, length).await?;
+                let credit = self.reserve_memory(frames, length).await?;
                 let payload = frames.payload(length).await?;
                 add(&at.counters.received, 1);
                 add(&at.counters.received_bytes, length as u64);
@@ -222,9 +224,14 @@ impl Reader {
                 Ok(())
             }
             Kind::Ping => self.pong(frames).await,
-            // The connecting side must not send these frames here. It sends `Life` only during the
-            // handshake, and only the accepting side sends the others.
-            Kind::Pong | Kind::Welcome | Kind::Life | Kind::Clock | Kind::Twin | Kind::Receipt => {
+            // The connecting side must not send these frames here. It sends `ProcessId` only during
+            // the handshake, and only the accepting side sends the others.
+            Kind::Pong
+            | Kind::Welcome
+            | Kind::ProcessId
+            | Kind::Clock
+            | Kind::Twin
+            | Kind::Receipt => {
                 let kind = header(kind, self.lane, 0)[4];
                 Err(FrameError::Kind { kind })
             }
@@ -236,7 +243,7 @@ impl Reader {
     ///
     /// We wait before allocating the buffer, so the unread frame stays with its sender. Meanwhile
     /// we send pongs so that the sender does not time out.
-    async fn room(
+    async fn reserve_memory(
         &self,
         frames: &mut FrameReader<TlsStream<TcpStream>>,
         length: usize,
@@ -249,7 +256,7 @@ impl Reader {
             if let Ok(given) = timeout(self.shared.limits.ping_interval, &mut asked).await {
                 return Ok(given.expect("a peer's semaphore must never be closed"));
             }
-            self.answer(frames, Kind::Pong).await?;
+            self.send_empty(frames, Kind::Pong).await?;
         }
     }
 
@@ -258,10 +265,10 @@ impl Reader {
     /// another process is using its identity key.
     async fn pong(&self, frames: &mut FrameReader<TlsStream<TcpStream>>) -> Result<(), FrameError> {
         let mut bytes = header(Kind::Pong, self.lane, 0).to_vec();
-        if self.tells {
+        if self.has_notices {
             let now_us = (self.shared.system.wall_us)();
-            bytes.extend(telling(Kind::Clock, self.lane, now_us));
-            if lock(&self.link.lives).are_twins() {
+            bytes.extend(number_frame(Kind::Clock, self.lane, now_us));
+            if lock(&self.link.processes).has_duplicate() {
                 bytes.extend(header(Kind::Twin, self.lane, 0));
             }
         }
@@ -273,7 +280,7 @@ impl Reader {
         self.write(frames, &bytes).await
     }
 
-    async fn answer(
+    async fn send_empty(
         &self,
         frames: &mut FrameReader<TlsStream<TcpStream>>,
         kind: Kind,

@@ -21,7 +21,7 @@ use super::stats::add;
 use super::{Inbound, Lane, OverlayOptions, PeerId, Shared, lock, stopped};
 
 /// The first plaintext byte of a datagram that carries a payload. A probe is all zeros.
-const CARRIES: u8 = 1;
+const PAYLOAD_TAG: u8 = 1;
 /// The pause after receiving from the socket fails.
 const ERROR_PAUSE: Duration = Duration::from_millis(50);
 
@@ -96,7 +96,7 @@ pub struct DatagramStats {
 
 /// A key with its usage counters.
 #[derive(Default)]
-struct Counted {
+struct CountedKey {
     key: Key,
     /// The key's id. If no keyring is configured, an all-zero placeholder key is used, and its id
     /// is `None`. The secret from the TLS connection then protects the datagrams on its own.
@@ -106,7 +106,7 @@ struct Counted {
 }
 
 /// The state for receiving the datagrams that belong to one incoming connection.
-struct Inlet {
+struct ReceiveState {
     link: Arc<Link>,
     secret: Secret,
     window: Window,
@@ -118,10 +118,10 @@ pub(super) struct Datagrams {
     socket: UdpSocket,
     loss_percent: u8,
     /// The keyring. It is never empty, and is replaced as a whole.
-    keys: Mutex<Arc<[Arc<Counted>]>>,
+    keys: Mutex<Arc<[Arc<CountedKey>]>>,
     /// The state for receiving datagrams, indexed by the token that identifies their connection.
     /// Each peer has at most one entry.
-    inlets: Mutex<BTreeMap<Token, Inlet>>,
+    receive_states: Mutex<BTreeMap<Token, ReceiveState>>,
     fates: [AtomicU64; Fate::ALL.len()],
 }
 
@@ -147,7 +147,7 @@ pub(super) fn open(
         socket,
         loss_percent: options.loss_percent,
         keys: Mutex::default(),
-        inlets: Mutex::default(),
+        receive_states: Mutex::default(),
         fates: Default::default(),
     };
     datagrams.set_keyring(keyring);
@@ -160,10 +160,10 @@ impl Datagrams {
         let mut held = lock(&self.keys);
         let counted = |key: &Key| match held.iter().find(|held| held.id == Some(key.id())) {
             Some(held) => Arc::clone(held),
-            None => Arc::new(Counted {
+            None => Arc::new(CountedKey {
                 key: key.clone(),
                 id: Some(key.id()),
-                ..Counted::default()
+                ..CountedKey::default()
             }),
         };
         *held = match keyring.keys() {
@@ -180,7 +180,7 @@ impl Datagrams {
         let Some(path) = path.as_mut().filter(|path| fits && path.is_open()) else {
             return false;
         };
-        self.send_on(path, &[&[CARRIES], payload].concat());
+        self.send_on(path, &[&[PAYLOAD_TAG], payload].concat());
         true
     }
 
@@ -216,23 +216,25 @@ impl Datagrams {
     pub(super) fn admit(&self, link: &Arc<Link>, secret: Option<Secret>) {
         self.forget(link.id);
         let Some(secret) = secret else { return };
-        let inlet = Inlet {
+        let state = ReceiveState {
             link: Arc::clone(link),
             secret,
             window: Window::default(),
             taken: 0,
         };
-        lock(&self.inlets).insert(inlet.secret.token, inlet);
+        lock(&self.receive_states).insert(state.secret.token, state);
     }
 
     pub(super) fn forget(&self, peer: PeerId) {
-        lock(&self.inlets).retain(|_, inlet| inlet.link.id != peer);
+        lock(&self.receive_states).retain(|_, state| state.link.id != peer);
     }
 
     /// Returns the payload of the `Receipt` frame that follows a pong. It contains the number of
     /// datagrams accepted for `token` (u64), and then the ids of our keys.
     pub(super) fn receipt(&self, token: &Token) -> Vec<u8> {
-        let taken = lock(&self.inlets).get(token).map_or(0, |inlet| inlet.taken);
+        let taken = lock(&self.receive_states)
+            .get(token)
+            .map_or(0, |state| state.taken);
         let mut receipt = taken.to_le_bytes().to_vec();
         let keys = lock(&self.keys);
         receipt.extend(keys.iter().filter_map(|key| key.id).flat_map(|id| id.0));
@@ -243,27 +245,27 @@ impl Datagrams {
     fn take(&self, datagram: &[u8]) -> Result<Option<Inbound>, Fate> {
         let (token, counter) = head(datagram).ok_or(Fate::Malformed)?;
         let keys = Arc::clone(&lock(&self.keys));
-        let mut inlets = lock(&self.inlets);
-        let inlet = inlets.get_mut(&token).ok_or(Fate::Stranger)?;
-        if !inlet.window.is_fresh(counter) {
+        let mut receive_states = lock(&self.receive_states);
+        let state = receive_states.get_mut(&token).ok_or(Fate::Stranger)?;
+        if !state.window.is_fresh(counter) {
             return Err(Fate::Repeated);
         }
-        let open = |key: &Arc<Counted>| {
-            let opened = inlet.secret.open(&key.key, datagram);
+        let open = |key: &Arc<CountedKey>| {
+            let opened = state.secret.open(&key.key, datagram);
             opened.inspect(|_| add(&key.opened, 1))
         };
         let opened = keys.iter().find_map(open).ok_or(Fate::Unreadable)?;
-        inlet.window.mark(counter);
-        inlet.taken += 1;
-        if opened.first() != Some(&CARRIES) {
+        state.window.mark(counter);
+        state.taken += 1;
+        if opened.first() != Some(&PAYLOAD_TAG) {
             return Ok(None);
         }
         let charge = u32::try_from(datagram.len() + FRAME_CHARGE_BYTES);
         let charge = charge.expect("a datagram's length must fit into 32 bits");
-        let credits = Arc::clone(&inlet.link.lane(Lane::Votes).credits);
+        let credits = Arc::clone(&state.link.lane(Lane::Votes).credits);
         let credit = credits.try_acquire_many_owned(charge);
         Ok(Some(Inbound {
-            from: inlet.link.id,
+            from: state.link.id,
             lane: Lane::Votes,
             payload: bytes::Bytes::from(opened).slice(1..),
             _credit: credit.map_err(|_| Fate::Crowded)?,
@@ -276,7 +278,7 @@ impl Datagrams {
 
     pub(super) fn stats(&self) -> DatagramStats {
         let get = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        let of_key = |key: &Arc<Counted>| Some((key.id?, get(&key.sealed), get(&key.opened)));
+        let of_key = |key: &Arc<CountedKey>| Some((key.id?, get(&key.sealed), get(&key.opened)));
         let of_fate = |fate| (fate, get(&self.fates[fate as usize]));
         DatagramStats {
             fates: Fate::ALL.map(of_fate).into(),

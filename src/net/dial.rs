@@ -25,13 +25,13 @@ use tokio_rustls::client::TlsStream;
 
 use super::datagram::Secret;
 use super::datagram_path::Path;
-use super::frame::{HEADER_BYTES, Kind, header, parse, telling};
+use super::frame::{HEADER_BYTES, Kind, header, number_frame, parse};
 use super::happy_eyeballs::Race;
 use super::link::{Direction, Link, Open};
-use super::listener_notices::Back;
-use super::name_lookup::Names;
+use super::listener_notices::NoticeReader;
+use super::name_lookup::Resolver;
 use super::stats::add;
-use super::tls::Agreed;
+use super::tls::Negotiated;
 use super::{Lane, Refusal, Shared, lock, stopped, tls};
 
 /// The target size of one write to the socket. Small payloads are combined up to this size, and
@@ -42,7 +42,7 @@ const GATHER_BYTES: usize = 64 << 10;
 const COPY_BYTES_MAX: usize = 16 << 10;
 
 /// The size of the buffer for reading pongs and notices.
-const BACK_BYTES: usize = 64;
+const NOTICE_BUFFER_BYTES: usize = 64;
 
 /// Keeps a connection to `link` open and sends the lane's queue over it, until the network stops.
 pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) {
@@ -50,7 +50,7 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
     let mut backoff = JitteredBackoff::new(&shared, link.id, lane);
     let mut dialer = Dialer {
         connector: TlsConnector::from(shared.identity.client(link.key, lane)),
-        names: Names::new(Arc::clone(&shared.system.look_up)),
+        resolver: Resolver::new(Arc::clone(&shared.system.look_up)),
         last: None,
         shared: &shared,
         link: &link,
@@ -70,15 +70,16 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
             () = stopped(&mut stop) => return,
         };
         match opened {
-            Ok((stream, agreed)) => {
+            Ok((stream, negotiated)) => {
                 if lane == Lane::Votes {
-                    *lock(&link.path) = path(&stream, agreed);
-                    lock(&link.told).keys = None;
+                    *lock(&link.path) = path(&stream, negotiated);
+                    lock(&link.reports).keys = None;
                 }
                 backoff.reset();
                 add(&at.counters.connects, 1);
-                let _open = Open::new(&shared, &link, agreed, Direction::Out);
-                Writer::new(stream, (&shared, &link), Back::new(lane, agreed.tells))
+                let _open = Open::new(&shared, &link, negotiated, Direction::Out);
+                let notices = NoticeReader::new(lane, negotiated.has_notices);
+                Writer::new(stream, &shared, &link, notices)
                     .run(&mut stop)
                     .await;
             }
@@ -97,8 +98,8 @@ pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) 
 }
 
 /// Creates the UDP path for a new connection, if both ends support datagrams.
-fn path(stream: &TlsStream<TcpStream>, agreed: Agreed) -> Option<Path> {
-    let (socket, session) = agreed.has_datagrams.then(|| stream.get_ref())?;
+fn path(stream: &TlsStream<TcpStream>, negotiated: Negotiated) -> Option<Path> {
+    let (socket, session) = negotiated.has_datagrams.then(|| stream.get_ref())?;
     Some(Path::new(Secret::of(session)?, socket.peer_addr().ok()?))
 }
 
@@ -108,7 +109,7 @@ struct Dialer<'a> {
     link: &'a Link,
     lane: Lane,
     connector: TlsConnector,
-    names: Names,
+    resolver: Resolver,
     /// The address at which the last connection succeeded.
     last: Option<SocketAddr>,
 }
@@ -116,21 +117,21 @@ struct Dialer<'a> {
 impl Dialer<'_> {
     /// Tries the peer's addresses until one authenticates as the peer. Returns the connection and
     /// the negotiated features.
-    async fn open(&mut self) -> Result<(TlsStream<TcpStream>, Agreed), Refusal> {
+    async fn open(&mut self) -> Result<(TlsStream<TcpStream>, Negotiated), Refusal> {
         let (address, limit) = (self.link.address(), self.shared.limits.handshake_timeout);
         let (link, connector) = (self.link, &self.connector);
-        let (names, last) = (&mut self.names, &mut self.last);
+        let (resolver, last) = (&mut self.resolver, &mut self.last);
         let looking = async {
-            let found = names.find(&address).await;
+            let found = resolver.find(&address).await;
             let error = found.as_ref().err().map(ToString::to_string);
-            lock(&link.told).unknown = error;
+            lock(&link.reports).unknown = error;
             found
         };
         let mut race = Race::new(*last, looking, limit);
         let mut why = Refusal::Unreachable;
         while let Some((at, socket)) = race.next().await {
-            let greeted = greet(self.shared, (link, self.lane), connector, socket);
-            match timeout(limit, greeted).await {
+            let attempt = handshake(self.shared, link, self.lane, connector, socket);
+            match timeout(limit, attempt).await {
                 Ok(Ok(open)) => {
                     *last = Some(at);
                     return Ok(open);
@@ -142,7 +143,7 @@ impl Dialer<'_> {
         }
         // No address worked. If the name lookup succeeded, forget the address that worked last
         // time. If the lookup failed, keep that address, because it is still our best guess.
-        if lock(&link.told).unknown.is_none() {
+        if lock(&link.reports).unknown.is_none() {
             *last = None;
         }
         Err(why)
@@ -153,12 +154,13 @@ impl Dialer<'_> {
 ///
 /// In TLS 1.3, the client finishes its handshake before the server has checked the client's key.
 /// Only the welcome shows that we were accepted.
-async fn greet(
+async fn handshake(
     shared: &Shared,
-    (link, lane): (&Link, Lane),
+    link: &Link,
+    lane: Lane,
     connector: &TlsConnector,
     socket: TcpStream,
-) -> Result<(TlsStream<TcpStream>, Agreed), Refusal> {
+) -> Result<(TlsStream<TcpStream>, Negotiated), Refusal> {
     let reason = |error| tls::reason(&error);
     // If this fails, the connection is slower but still works.
     let _slow = socket.set_nodelay(true);
@@ -166,20 +168,22 @@ async fn greet(
         .connect(tls::any_name(), socket)
         .await
         .map_err(reason)?;
-    let agreed = shared.identity.agreed(stream.get_ref().1.alpn_protocol());
-    let agreed = agreed.filter(|agreed| agreed.lane == lane);
-    let agreed = agreed.ok_or(Refusal::WrongChain)?;
-    if agreed.tells {
-        let life = telling(Kind::Life, lane, shared.life);
-        stream.write_all(&life).await.map_err(reason)?;
+    let negotiated = shared
+        .identity
+        .negotiated(stream.get_ref().1.alpn_protocol());
+    let negotiated = negotiated.filter(|negotiated| negotiated.lane == lane);
+    let negotiated = negotiated.ok_or(Refusal::WrongChain)?;
+    if negotiated.has_notices {
+        let process_id = number_frame(Kind::ProcessId, lane, shared.process_id);
+        stream.write_all(&process_id).await.map_err(reason)?;
         stream.flush().await.map_err(reason)?;
     }
     let mut bytes = [0; HEADER_BYTES];
     stream.read_exact(&mut bytes).await.map_err(reason)?;
     match parse(bytes, lane) {
-        Ok((Kind::Welcome, _)) => Ok((stream, agreed)),
+        Ok((Kind::Welcome, _)) => Ok((stream, negotiated)),
         Ok((Kind::Twin, _)) => {
-            lock(&link.told).warn();
+            lock(&link.reports).warn();
             Err(Refusal::Twin)
         }
         Ok(_) | Err(_) => Err(Refusal::Malformed),
@@ -201,10 +205,10 @@ struct Writer<'a> {
     shared: &'a Shared,
     link: &'a Link,
     lane: Lane,
-    back: Back,
+    notices: NoticeReader,
     silence_max: Duration,
     /// When the outstanding ping was sent, if there is one.
-    asked: Option<Instant>,
+    ping_sent_at: Option<Instant>,
     gathered: Vec<u8>,
 }
 
@@ -214,34 +218,35 @@ struct Lost;
 impl<'a> Writer<'a> {
     fn new(
         stream: TlsStream<TcpStream>,
-        (shared, link): (&'a Shared, &'a Link),
-        back: Back,
+        shared: &'a Shared,
+        link: &'a Link,
+        notices: NoticeReader,
     ) -> Self {
         Self {
             stream,
             shared,
             link,
-            lane: back.lane(),
-            back,
+            lane: notices.lane(),
+            notices,
             silence_max: shared.limits.silence_max,
-            asked: None,
+            ping_sent_at: None,
             gathered: Vec::new(),
         }
     }
 
     async fn run(mut self, stop: &mut watch::Receiver<bool>) {
-        if self.carry(stop).await == Closed::Stopped {
+        if self.write_until_closed(stop).await == Closed::Stopped {
             // Tell the peer that we are closing deliberately. It does no harm if this fails.
             let _best_effort = timeout(self.silence_max, self.stream.shutdown()).await;
         }
     }
 
-    async fn carry(&mut self, stop: &mut watch::Receiver<bool>) -> Closed {
+    async fn write_until_closed(&mut self, stop: &mut watch::Receiver<bool>) -> Closed {
         // The first ping is sent immediately. Later pings of all connections are aligned, so that
         // an idle process wakes up only once per interval.
         let mut ticks = interval_at(self.shared.started, self.ping_interval());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let mut back = [0; BACK_BYTES];
+        let mut buffer = [0; NOTICE_BUFFER_BYTES];
         let at = self.link.lane(self.lane);
         loop {
             loop {
@@ -253,16 +258,16 @@ impl<'a> Writer<'a> {
             }
             tokio::select! {
                 biased;
-                heard = self.stream.read(&mut back) => match heard {
+                read = self.stream.read(&mut buffer) => match read {
                     // Any byte shows that the peer is alive, whatever it contains.
                     Ok(count) if count > 0 => {
-                        self.asked = None;
-                        self.hear(&back[..count]);
+                        self.ping_sent_at = None;
+                        self.on_notice_bytes(&buffer[..count]);
                     }
                     Ok(_) | Err(_) => return Closed::Lost,
                 },
                 _ = ticks.tick() => {
-                    if self.ask().await.is_err() {
+                    if self.send_ping().await.is_err() {
                         return Closed::Lost;
                     }
                 }
@@ -283,16 +288,16 @@ impl<'a> Writer<'a> {
         }
     }
 
-    fn hear(&mut self, read: &[u8]) {
+    fn on_notice_bytes(&mut self, read: &[u8]) {
         let now_us = (self.shared.system.wall_us)();
-        let mut told = lock(&self.link.told);
-        self.back.take(read, now_us, &mut told);
-        if let Some(taken) = told.taken.take()
+        let mut reports = lock(&self.link.reports);
+        self.notices.take(read, now_us, &mut reports);
+        if let Some(taken) = reports.taken.take()
             && let Some(path) = &mut *lock(&self.link.path)
         {
             path.ponged(taken);
         }
-        drop(told);
+        drop(reports);
         self.shared.changed.send_replace(());
     }
 
@@ -338,13 +343,13 @@ impl<'a> Writer<'a> {
     }
 
     /// Sends a ping unless one is outstanding. Fails if the outstanding ping has timed out.
-    async fn ask(&mut self) -> Result<(), Lost> {
-        match self.asked {
-            Some(asked) if asked.elapsed() > self.silence_max => Err(Lost),
+    async fn send_ping(&mut self) -> Result<(), Lost> {
+        match self.ping_sent_at {
+            Some(ping_sent_at) if ping_sent_at.elapsed() > self.silence_max => Err(Lost),
             Some(_) => Ok(()),
             None => {
-                self.asked = Some(Instant::now());
-                self.back.pinged();
+                self.ping_sent_at = Some(Instant::now());
+                self.notices.pinged();
                 if let (Some(datagrams), Lane::Votes) = (&self.shared.datagrams, self.lane)
                     && let Some(path) = &mut *lock(&self.link.path)
                 {
@@ -364,7 +369,7 @@ impl<'a> Writer<'a> {
                 match timeout(self.silence_max, self.stream.write(rest)).await {
                     Ok(Ok(count)) if count > 0 => rest = &rest[count..],
                     Ok(_) => return Err(Lost),
-                    Err(_) => self.is_there().await?,
+                    Err(_) => self.check_alive().await?,
                 }
             }
             // Yield so that encrypting a large payload does not delay votes on other connections.
@@ -382,18 +387,18 @@ impl<'a> Writer<'a> {
             match timeout(self.silence_max, self.stream.flush()).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(_)) => return Err(Lost),
-                Err(_) => self.is_there().await?,
+                Err(_) => self.check_alive().await?,
             }
         }
     }
 
     /// Succeeds if the peer has sent bytes that we have not read yet. Such bytes show that the peer
     /// is alive, even though it is not reading our data at the moment.
-    async fn is_there(&mut self) -> Result<(), Lost> {
-        let mut back = [0; BACK_BYTES];
-        match timeout(Duration::ZERO, self.stream.read(&mut back)).await {
+    async fn check_alive(&mut self) -> Result<(), Lost> {
+        let mut buffer = [0; NOTICE_BUFFER_BYTES];
+        match timeout(Duration::ZERO, self.stream.read(&mut buffer)).await {
             Ok(Ok(count)) if count > 0 => {
-                self.hear(&back[..count]);
+                self.on_notice_bytes(&buffer[..count]);
                 Ok(())
             }
             Ok(_) | Err(_) => Err(Lost),

@@ -1,6 +1,6 @@
 //! Distinguishes a peer that restarted from two processes that share one identity key.
 //!
-//! Each process picks a random number at startup (its *life*) and sends it when it dials. A new
+//! Each process picks a random number at startup and sends it when it dials. A new
 //! number is always admitted, because it normally means that the peer restarted. A restarted peer's
 //! old number never returns, so if the peer keeps switching between numbers that we have already
 //! seen, two processes are running, for example from a cloned disk. From then on, the process that
@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use consortium_crypto::{Digest, Domain};
 
 /// The number of processes that are remembered for each peer.
-const LIVES_MAX: usize = 4;
+const PROCESSES_MAX: usize = 4;
 /// We conclude that two processes share a key once an older process has reconnected this many times
 /// after a newer one appeared. A few such reconnections are normal after a restart, because
 /// handshakes from the dead process can arrive late.
@@ -32,7 +32,7 @@ pub(super) fn number(seed: u64, now_us: u64) -> u64 {
 
 /// The processes that have connected with one identity key.
 #[derive(Debug, Default)]
-pub(super) struct Lives {
+pub(super) struct Processes {
     /// The random numbers that identify the processes, in order of first appearance.
     seen: VecDeque<u64>,
     /// The process that was admitted last.
@@ -44,15 +44,15 @@ pub(super) struct Lives {
     refused: Option<Instant>,
 }
 
-impl Lives {
-    /// Returns whether to admit the process whose random id is `life`. `is_connected` says whether
-    /// the process that was admitted last still has a connection.
-    pub(super) fn admit(&mut self, life: u64, is_connected: bool) -> bool {
-        if self.present == Some(life) {
+impl Processes {
+    /// Returns whether to admit the process `process_id`. `is_connected` says whether the process
+    /// that was admitted last still has a connection.
+    pub(super) fn admit(&mut self, process_id: u64, is_connected: bool) -> bool {
+        if self.present == Some(process_id) {
             return true;
         }
-        let place = |life| self.seen.iter().position(|seen| *seen == life);
-        match (place(life), self.present.and_then(place)) {
+        let position = |process_id| self.seen.iter().position(|seen| *seen == process_id);
+        match (position(process_id), self.present.and_then(position)) {
             (Some(ours), Some(theirs)) if self.returns >= RETURNS_MIN && is_connected => {
                 if ours > theirs {
                     self.refused = Some(Instant::now());
@@ -62,18 +62,18 @@ impl Lives {
             (Some(_), _) => self.returns += 1,
             (None, _) => {
                 self.returns = 0;
-                self.seen.push_back(life);
-                if self.seen.len() > LIVES_MAX {
+                self.seen.push_back(process_id);
+                if self.seen.len() > PROCESSES_MAX {
                     self.seen.pop_front();
                 }
             }
         }
-        self.present = Some(life);
+        self.present = Some(process_id);
         true
     }
 
     /// Returns whether a second process with this identity was rejected recently.
-    pub(super) fn are_twins(&self) -> bool {
+    pub(super) fn has_duplicate(&self) -> bool {
         self.refused.is_some_and(|at| at.elapsed() < WARNED_FOR)
     }
 }
@@ -83,23 +83,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_starts_again_is_let_in_and_a_twin_is_not() {
-        let mut lives = Lives::default();
-        for life in [1, 1, 2, 2, 3, 4, 5, 6] {
-            assert!(lives.admit(life, true), "start {life}");
+    fn a_restarted_peer_is_admitted_and_a_duplicate_is_not() {
+        let mut processes = Processes::default();
+        for process_id in [1, 1, 2, 2, 3, 4, 5, 6] {
+            assert!(processes.admit(process_id, true), "start {process_id}");
         }
-        assert!(!lives.are_twins());
+        assert!(!processes.has_duplicate());
         // What the dead one had sent arrives late, on both lanes.
-        for life in [5, 6, 5, 6] {
-            assert!(lives.admit(life, true));
+        for process_id in [5, 6, 5, 6] {
+            assert!(processes.admit(process_id, true));
         }
-        assert!(lives.admit(5, true) && lives.admit(6, true), "no accident");
         assert!(
-            lives.admit(5, true) && !lives.admit(6, true),
+            processes.admit(5, true) && processes.admit(6, true),
+            "no accident"
+        );
+        assert!(
+            processes.admit(5, true) && !processes.admit(6, true),
             "5 came first"
         );
-        assert!(lives.are_twins());
-        assert!(lives.admit(5, true), "who has the place keeps it");
-        assert!(lives.admit(6, false), "until it is gone");
+        assert!(processes.has_duplicate());
+        assert!(processes.admit(5, true), "who has the place keeps it");
+        assert!(processes.admit(6, false), "until it is gone");
     }
 }

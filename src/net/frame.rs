@@ -20,7 +20,7 @@ pub const BULK_FRAME_BYTES_MAX: usize = 4 << 20;
 /// The size of the length and the kind.
 pub(super) const HEADER_BYTES: usize = 5;
 /// The payload size of a frame that contains one number.
-pub(super) const WORD_BYTES: usize = 8;
+pub(super) const NUMBER_BYTES: usize = 8;
 /// The fixed overhead that is added to a frame's payload size when the frame is counted against its
 /// sender's memory allowance. Without it, a peer could send unlimited empty frames.
 pub(super) const FRAME_CHARGE_BYTES: usize = 256;
@@ -45,7 +45,7 @@ pub(super) enum Kind {
     /// The connecting side's first frame, which contains a random number that identifies its
     /// process. This frame type and those below it are optional, and are sent only if both ends
     /// announced support in the handshake.
-    Life,
+    ProcessId,
     /// Follows a pong, and contains the listener's wall clock in microseconds.
     Clock,
     /// Warns that another process is connecting to the listener with the dialer's identity.
@@ -61,7 +61,7 @@ impl Kind {
         Kind::Ping,
         Kind::Pong,
         Kind::Welcome,
-        Kind::Life,
+        Kind::ProcessId,
         Kind::Clock,
         Kind::Twin,
         Kind::Receipt,
@@ -70,8 +70,8 @@ impl Kind {
     fn payload_bytes_max(self, lane: Lane) -> usize {
         match self {
             Kind::Payload => lane.frame_bytes_max(),
-            Kind::Life | Kind::Clock => WORD_BYTES,
-            Kind::Receipt => WORD_BYTES * (1 + KEYS_MAX),
+            Kind::ProcessId | Kind::Clock => NUMBER_BYTES,
+            Kind::Receipt => NUMBER_BYTES * (1 + KEYS_MAX),
             Kind::Ping | Kind::Pong | Kind::Welcome | Kind::Twin => 0,
         }
     }
@@ -83,7 +83,7 @@ impl Kind {
             (Kind::Ping, _) => 2,
             (Kind::Pong, _) => 3,
             (Kind::Welcome, _) => 4,
-            (Kind::Life, _) => 5,
+            (Kind::ProcessId, _) => 5,
             (Kind::Clock, _) => 6,
             (Kind::Twin, _) => 7,
             (Kind::Receipt, _) => 8,
@@ -125,9 +125,9 @@ pub(super) fn header(kind: Kind, lane: Lane, length: usize) -> [u8; HEADER_BYTES
 }
 
 /// Encodes a frame whose payload is the single number `word`.
-pub(super) fn telling(kind: Kind, lane: Lane, word: u64) -> [u8; HEADER_BYTES + WORD_BYTES] {
-    let mut bytes = [0; HEADER_BYTES + WORD_BYTES];
-    bytes[..HEADER_BYTES].copy_from_slice(&header(kind, lane, WORD_BYTES));
+pub(super) fn number_frame(kind: Kind, lane: Lane, word: u64) -> [u8; HEADER_BYTES + NUMBER_BYTES] {
+    let mut bytes = [0; HEADER_BYTES + NUMBER_BYTES];
+    bytes[..HEADER_BYTES].copy_from_slice(&header(kind, lane, NUMBER_BYTES));
     bytes[HEADER_BYTES..].copy_from_slice(&word.to_le_bytes());
     bytes
 }

@@ -133,23 +133,23 @@ impl Keyring {
     /// Returns a keyring in which the key `id` is first. Fails if that key is not installed.
     pub fn using(&self, id: KeyId) -> Result<Self, KeyringError> {
         let mut keys = self.0.clone();
-        keys[..=self.place(id)?].rotate_right(1);
+        keys[..=self.index_of(id)?].rotate_right(1);
         Ok(Self(keys))
     }
 
     /// Returns a keyring without the key `id`. Fails if that key is not installed or is the first.
     pub fn without(&self, id: KeyId) -> Result<Self, KeyringError> {
         let mut keys = self.0.clone();
-        match self.place(id)? {
+        match self.index_of(id)? {
             0 => return Err(KeyringError::InUse { id }),
-            place => keys.remove(place),
+            index => keys.remove(index),
         };
         Ok(Self(keys))
     }
 
-    fn place(&self, id: KeyId) -> Result<usize, KeyringError> {
-        let place = self.0.iter().position(|key| key.id() == id);
-        place.ok_or(KeyringError::Absent { id })
+    fn index_of(&self, id: KeyId) -> Result<usize, KeyringError> {
+        let index = self.0.iter().position(|key| key.id() == id);
+        index.ok_or(KeyringError::Absent { id })
     }
 }
 

@@ -222,9 +222,12 @@ impl Net {
             identity: identity.offering(overlay.name, datagrams.is_some()),
             overlay: overlay.name,
             datagrams,
-            life: self::duplicate_identity::number(options.seed, self::listener_notices::wall_us()),
+            process_id: self::duplicate_identity::number(
+                options.seed,
+                self::listener_notices::wall_us(),
+            ),
             system,
-            book: RwLock::default(),
+            peer_list: RwLock::default(),
             changes: Mutex::default(),
             inbound: Mutex::default(),
             dial_turns: dial_turns::DialTurns::new(),
@@ -258,15 +261,16 @@ impl Net {
 
     /// Queues `payload` for `to` without blocking.
     pub fn send(&self, to: PeerId, lane: Lane, payload: Bytes) -> Sent {
-        self.shared.send(&self.shared.book(), to, lane, payload)
+        self.shared
+            .send(&self.shared.peer_list(), to, lane, payload)
     }
 
     /// Queues `payload` for each peer in `to` without copying it, and returns how many queues
     /// accepted it.
     pub fn broadcast(&self, to: &[PeerId], lane: Lane, payload: Bytes) -> usize {
-        let book = self.shared.book();
+        let peer_list = self.shared.peer_list();
         let took = to.iter().filter(|id| {
-            let sent = self.shared.send(&book, **id, lane, payload.clone());
+            let sent = self.shared.send(&peer_list, **id, lane, payload.clone());
             matches!(sent, Sent::Queued | Sent::Displaced)
         });
         took.count()
@@ -287,13 +291,13 @@ impl Net {
     #[doc(hidden)]
     pub fn set_peers_and_restricted(&self, peers: Vec<Peer>, restricted: Vec<Peer>) {
         let _one_at_a_time = lock(&self.shared.changes);
-        let old = self.shared.book();
-        let mut book = Book::default();
+        let old = self.shared.peer_list();
+        let mut peer_list = PeerList::default();
         let mut fresh = Vec::new();
         let full_count = peers.len();
         for (position, peer) in peers.into_iter().chain(restricted).enumerate() {
             let is_restricted = position >= full_count;
-            if peer.key == self.shared.identity.public() || book.links.contains_key(&peer.id) {
+            if peer.key == self.shared.identity.public() || peer_list.links.contains_key(&peer.id) {
                 continue;
             }
             let kept = old.links.get(&peer.id).filter(|link| link.key == peer.key);
@@ -313,14 +317,15 @@ impl Net {
             if kept.is_none() {
                 fresh.push(link.clone());
             }
-            book.keys.insert(link.key, link.id);
-            book.links.insert(link.id, link);
+            peer_list.keys.insert(link.key, link.id);
+            peer_list.links.insert(link.id, link);
         }
         let gone: Vec<Arc<Link>> = old
             .links
             .values()
             .filter(|link| {
-                book.links
+                peer_list
+                    .links
                     .get(&link.id)
                     .is_none_or(|now| !Arc::ptr_eq(now, link))
             })
@@ -332,11 +337,11 @@ impl Net {
         // below.
         *self
             .shared
-            .book
+            .peer_list
             .write()
-            .unwrap_or_else(PoisonError::into_inner) = Arc::new(book);
+            .unwrap_or_else(PoisonError::into_inner) = Arc::new(peer_list);
         for link in gone {
-            self.shared.cut_off(&link);
+            self.shared.disconnect(&link);
         }
         // Only a few connection attempts run at once, so start the connections for votes before
         // those for bulk data.
@@ -351,8 +356,8 @@ impl Net {
     /// Queues `payload` for `to` even if that peer is restricted (a removed member).
     #[doc(hidden)]
     pub fn send_to_restricted(&self, to: PeerId, lane: Lane, payload: Bytes) {
-        let book = self.shared.book();
-        let link = book.links.get(&to);
+        let peer_list = self.shared.peer_list();
+        let link = peer_list.links.get(&to);
         if let Some(link) = link.filter(|_| payload.len() <= lane.frame_bytes_max()) {
             link.lane(lane).push(lane, payload);
         }
@@ -362,47 +367,52 @@ impl Net {
     /// (removed members).
     #[doc(hidden)]
     pub fn is_up(&self, peer: &PeerId) -> bool {
-        let book = self.shared.book();
-        book.links.get(peer).is_some_and(|link| link.is_up())
+        let peer_list = self.shared.peer_list();
+        peer_list.links.get(peer).is_some_and(|link| link.is_up())
     }
 
     /// Returns the peers whose connections for [`Lane::Votes`] are open in both directions.
     pub fn connected(&self) -> Vec<PeerId> {
-        let book = self.shared.book();
-        let up = book.all().filter(|link| link.is_up());
+        let peer_list = self.shared.peer_list();
+        let up = peer_list.all().filter(|link| link.is_up());
         up.map(|link| link.id).collect()
     }
 
     /// Returns how far each connected peer's clock is ahead of ours, in microseconds. Peers that
     /// have not reported their clock are omitted.
     pub fn clocks(&self) -> BTreeMap<PeerId, i64> {
-        let book = self.shared.book();
-        let up = book.all().filter(|link| link.is_up());
-        up.filter_map(|link| Some((link.id, lock(&link.told).ahead_us?)))
+        let peer_list = self.shared.peer_list();
+        let up = peer_list.all().filter(|link| link.is_up());
+        up.filter_map(|link| Some((link.id, lock(&link.reports).ahead_us?)))
             .collect()
     }
 
     /// Returns the peers that recently reported another process with our identity.
     pub fn twins(&self) -> Vec<PeerId> {
-        let book = self.shared.book();
-        let warning = book.all().filter(|link| lock(&link.told).is_warning());
+        let peer_list = self.shared.peer_list();
+        let warning = peer_list
+            .all()
+            .filter(|link| lock(&link.reports).is_warning());
         warning.map(|link| link.id).collect()
     }
 
     /// Returns the addresses whose last name lookup failed, each with the error.
     pub fn unknown_names(&self) -> BTreeMap<String, String> {
-        let book = self.shared.book();
-        let links = book.all();
+        let peer_list = self.shared.peer_list();
+        let links = peer_list.all();
         links
-            .filter_map(|link| Some((link.address(), lock(&link.told).unknown.clone()?)))
+            .filter_map(|link| Some((link.address(), lock(&link.reports).unknown.clone()?)))
             .collect()
     }
 
     /// Returns the counters. A peer's counters start when it is added to the list.
     pub fn stats(&self) -> Stats {
-        let book = self.shared.book();
+        let peer_list = self.shared.peer_list();
         Stats {
-            peers: book.all().map(|link| (link.id, link.stats())).collect(),
+            peers: peer_list
+                .all()
+                .map(|link| (link.id, link.stats()))
+                .collect(),
             refused: self.shared.refused.read(),
             failed: self.shared.failed.read(),
         }
@@ -454,12 +464,12 @@ impl std::fmt::Debug for Net {
 
 /// The peer list, indexed by id and by key.
 #[derive(Default)]
-struct Book {
+struct PeerList {
     links: BTreeMap<PeerId, Arc<Link>>,
     keys: BTreeMap<PublicKey, PeerId>,
 }
 
-impl Book {
+impl PeerList {
     /// Returns the links of all peers except the restricted ones (removed members).
     fn all(&self) -> impl Iterator<Item = &Arc<Link>> {
         self.links.values().filter(|link| !link.is_restricted())
@@ -485,7 +495,7 @@ struct System {
 impl Default for System {
     fn default() -> Self {
         Self {
-            look_up: self::name_lookup::by_system(),
+            look_up: self::name_lookup::system_resolver(),
             wall_us: Box::new(self::listener_notices::wall_us),
         }
     }
@@ -498,9 +508,9 @@ struct Shared {
     overlay: Option<&'static str>,
     datagrams: Option<Datagrams>,
     /// The number that distinguishes this process from others with the same identity.
-    life: u64,
+    process_id: u64,
     system: System,
-    book: RwLock<Arc<Book>>,
+    peer_list: RwLock<Arc<PeerList>>,
     /// Serialises changes to the peer list.
     changes: Mutex<()>,
     /// The task that reads each incoming connection, by peer and lane (class of traffic).
@@ -523,23 +533,26 @@ struct Shared {
 }
 
 impl Shared {
-    fn book(&self) -> Arc<Book> {
-        let book = self.book.read().unwrap_or_else(PoisonError::into_inner);
-        book.clone()
+    fn peer_list(&self) -> Arc<PeerList> {
+        let peer_list = self
+            .peer_list
+            .read()
+            .unwrap_or_else(PoisonError::into_inner);
+        peer_list.clone()
     }
 
-    fn send(&self, book: &Book, to: PeerId, lane: Lane, payload: Bytes) -> Sent {
+    fn send(&self, peer_list: &PeerList, to: PeerId, lane: Lane, payload: Bytes) -> Sent {
         if payload.len() > lane.frame_bytes_max() {
             return Sent::TooLarge;
         }
-        match book.get(&to) {
+        match peer_list.get(&to) {
             Some(link) => link.lane(lane).push(lane, payload),
             None => Sent::Stranger,
         }
     }
 
     /// Returns whether one of our tasks is still reading from an incoming connection of this peer.
-    fn is_read(&self, link: &Link) -> bool {
+    fn is_reading(&self, link: &Link) -> bool {
         let inbound = lock(&self.inbound);
         let mut readers = Lane::ALL
             .iter()
@@ -552,7 +565,7 @@ impl Shared {
         self.changed.send_replace(());
     }
 
-    fn cut_off(&self, link: &Link) {
+    fn disconnect(&self, link: &Link) {
         link.abort();
         let mut inbound = lock(&self.inbound);
         if let Some(datagrams) = &self.datagrams {

@@ -13,11 +13,11 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::task::AbortHandle;
 
 use super::datagram_path::Path;
-use super::duplicate_identity::Lives;
-use super::listener_notices::Told;
+use super::duplicate_identity::Processes;
+use super::listener_notices::PeerReports;
 use super::queue::Queue;
 use super::stats::{Counters, PeerStats, add};
-use super::tls::Agreed;
+use super::tls::Negotiated;
 use super::{Event, Lane, Limits, Peer, PeerId, Sent, Shared, lock};
 
 /// The state of one peer.
@@ -26,21 +26,27 @@ pub(super) struct Link {
     pub(super) key: PublicKey,
     address: Mutex<String>,
     lanes: [LinkLane; 2],
-    /// The number of open connections that carry [`Lane::Votes`], as (outgoing, incoming).
-    open: Mutex<(u32, u32)>,
+    open: Mutex<OpenCounts>,
     up: AtomicBool,
     is_connected: AtomicBool,
     /// Whether the peer is a former member. See [`super::Net::set_peers_and_restricted`].
     is_restricted: AtomicBool,
     dialers: Mutex<Vec<AbortHandle>>,
     /// The processes that have connected with the peer's key.
-    pub(super) lives: Mutex<Lives>,
+    pub(super) processes: Mutex<Processes>,
     /// What the peer last reported to us, such as its clock and its key ids.
-    pub(super) told: Mutex<Told>,
+    pub(super) reports: Mutex<PeerReports>,
     /// Whether the peer announced the same gossip overlay as ours in its last handshake.
     pub(super) shares_overlay: AtomicBool,
     /// The UDP path to the peer, if it supports datagrams.
     pub(super) path: Mutex<Option<Path>>,
+}
+
+/// The number of open connections that carry [`Lane::Votes`].
+#[derive(Default)]
+struct OpenCounts {
+    outgoing: u32,
+    incoming: u32,
 }
 
 /// The state of one lane (class of traffic) of a peer.
@@ -102,8 +108,8 @@ impl Link {
             is_connected: AtomicBool::new(false),
             is_restricted: AtomicBool::new(false),
             dialers: Mutex::default(),
-            lives: Mutex::default(),
-            told: Mutex::default(),
+            processes: Mutex::default(),
+            reports: Mutex::default(),
             shares_overlay: AtomicBool::new(false),
             path: Mutex::default(),
         }
@@ -195,10 +201,10 @@ impl Open {
     pub(super) fn new(
         shared: &Arc<Shared>,
         link: &Arc<Link>,
-        agreed: Agreed,
+        negotiated: Negotiated,
         direction: Direction,
     ) -> Self {
-        let (lane, shares) = (agreed.lane, agreed.shares_overlay);
+        let (lane, shares) = (negotiated.lane, negotiated.shares_overlay);
         link.shares_overlay.store(shares, Ordering::Release);
         let open = Self {
             shared: shared.clone(),
@@ -206,24 +212,24 @@ impl Open {
             lane,
             direction,
         };
-        open.tell(|count| count + 1);
+        open.update_count(|count| count + 1);
         open
     }
 
-    fn tell(&self, step: impl Fn(u32) -> u32) {
+    fn update_count(&self, step: impl Fn(u32) -> u32) {
         if self.lane == Lane::Votes {
             // Hold the lock during the callback, so that the up and down events are reported in
             // order.
             let mut open = lock(&self.link.open);
             match self.direction {
-                Direction::Out => open.0 = step(open.0),
-                Direction::In => open.1 = step(open.1),
+                Direction::Out => open.outgoing = step(open.outgoing),
+                Direction::In => open.incoming = step(open.incoming),
             }
-            let is_connected = *open != (0, 0);
+            let is_connected = open.outgoing > 0 || open.incoming > 0;
             self.link
                 .is_connected
                 .store(is_connected, Ordering::Release);
-            let up = open.0 > 0 && open.1 > 0;
+            let up = open.outgoing > 0 && open.incoming > 0;
             if self.link.up.swap(up, Ordering::AcqRel) != up {
                 let id = self.link.id;
                 (self.shared.notice)(if up { Event::Up(id) } else { Event::Down(id) });
@@ -235,6 +241,6 @@ impl Open {
 
 impl Drop for Open {
     fn drop(&mut self) {
-        self.tell(|count| count - 1);
+        self.update_count(|count| count - 1);
     }
 }

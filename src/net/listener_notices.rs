@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::Lane;
-use super::frame::{HEADER_BYTES, Kind, WORD_BYTES, parse};
+use super::frame::{HEADER_BYTES, Kind, NUMBER_BYTES, parse};
 use super::keyring::KeyId;
 
 /// The maximum number of unanswered pings that we record. A ping is answered when the peer sends
@@ -31,7 +31,7 @@ pub(super) fn wall_us() -> u64 {
 
 /// The latest information from and about one peer.
 #[derive(Debug, Default)]
-pub(super) struct Told {
+pub(super) struct PeerReports {
     /// How far the peer's clock is ahead of ours, in microseconds.
     pub(super) ahead_us: Option<i64>,
     /// When the peer last warned of a second process with our identity.
@@ -45,7 +45,7 @@ pub(super) struct Told {
     pub(super) keys: Option<Vec<KeyId>>,
 }
 
-impl Told {
+impl PeerReports {
     /// Records the peer's warning that another process is using our identity.
     pub(super) fn warn(&mut self) {
         self.twin = Some(Instant::now());
@@ -58,22 +58,22 @@ impl Told {
 }
 
 /// Parses the frames that come back on one outgoing connection.
-pub(super) struct Back {
+pub(super) struct NoticeReader {
     lane: Lane,
     /// Whether the peer sends notices (its clock, warnings and datagram counts) and we are still
     /// parsing them.
-    tells: bool,
+    has_notices: bool,
     bytes: Vec<u8>,
     /// The send times of the unanswered pings.
     pings: VecDeque<Instant>,
 }
 
-impl Back {
-    pub(super) fn new(lane: Lane, tells: bool) -> Self {
+impl NoticeReader {
+    pub(super) fn new(lane: Lane, has_notices: bool) -> Self {
         let (bytes, pings) = (Vec::new(), VecDeque::new());
         Self {
             lane,
-            tells,
+            has_notices,
             bytes,
             pings,
         }
@@ -86,43 +86,43 @@ impl Back {
 
     /// Records that a ping is being sent.
     pub(super) fn pinged(&mut self) {
-        self.tells &= self.pings.len() < PINGS_MAX;
-        if self.tells {
+        self.has_notices &= self.pings.len() < PINGS_MAX;
+        if self.has_notices {
             self.pings.push_back(Instant::now());
         }
     }
 
-    /// Parses the bytes that were `read` and updates `told`. `now_us` is our current wall clock.
-    pub(super) fn take(&mut self, read: &[u8], now_us: u64, told: &mut Told) {
-        if !self.tells {
+    /// Parses the bytes that were `read` and updates `reports`. `now_us` is our current wall clock.
+    pub(super) fn take(&mut self, read: &[u8], now_us: u64, reports: &mut PeerReports) {
+        if !self.has_notices {
             return;
         }
         self.bytes.extend_from_slice(read);
         while let Some((head, rest)) = self.bytes.split_first_chunk::<HEADER_BYTES>() {
             let Ok((kind, length)) = parse(*head, self.lane) else {
-                self.tells = false;
+                self.has_notices = false;
                 return;
             };
             let Some(payload) = rest.get(..length) else {
                 return; // The frame is incomplete.
             };
-            match (kind, <[u8; WORD_BYTES]>::try_from(payload)) {
+            match (kind, <[u8; NUMBER_BYTES]>::try_from(payload)) {
                 (Kind::Clock, Ok(word)) => {
                     let shown = u64::from_le_bytes(word);
                     let round_trip = self.pings.pop_front().map(|at| at.elapsed());
                     if let Some(took) = round_trip.filter(|took| *took <= ROUND_TRIP_MAX) {
-                        told.ahead_us = Some(ahead_us(shown, now_us, took));
+                        reports.ahead_us = Some(ahead_us(shown, now_us, took));
                     }
                 }
-                (Kind::Twin, _) => told.warn(),
+                (Kind::Twin, _) => reports.warn(),
                 (Kind::Receipt, _) => {
                     let mut words = payload.as_chunks().0.iter().copied();
-                    told.taken = words.next().map(u64::from_le_bytes);
-                    told.keys = Some(words.map(KeyId).collect());
+                    reports.taken = words.next().map(u64::from_le_bytes);
+                    reports.keys = Some(words.map(KeyId).collect());
                 }
                 (Kind::Pong, _) => {}
-                (Kind::Payload | Kind::Ping | Kind::Welcome | Kind::Life | Kind::Clock, _) => {
-                    self.tells = false;
+                (Kind::Payload | Kind::Ping | Kind::Welcome | Kind::ProcessId | Kind::Clock, _) => {
+                    self.has_notices = false;
                     return;
                 }
             }

@@ -14,21 +14,28 @@ use tokio::task::{JoinHandle, spawn_blocking};
 pub(super) type LookUp = Arc<dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync>;
 
 /// Returns the system's resolver.
-pub(super) fn by_system() -> LookUp {
+pub(super) fn system_resolver() -> LookUp {
     Arc::new(|name| Ok(name.to_socket_addrs()?.collect()))
 }
 
 /// The lookups of one dialer.
-pub(super) struct Names {
+pub(super) struct Resolver {
     look_up: LookUp,
-    /// The name and task of a lookup whose result has not been collected.
-    under_way: Option<(String, JoinHandle<io::Result<Vec<SocketAddr>>>)>,
+    pending: Option<PendingLookup>,
 }
 
-impl Names {
+/// A lookup whose result has not been collected.
+struct PendingLookup {
+    name: String,
+    task: JoinHandle<io::Result<Vec<SocketAddr>>>,
+}
+
+impl Resolver {
     pub(super) fn new(look_up: LookUp) -> Self {
-        let under_way = None;
-        Self { look_up, under_way }
+        Self {
+            look_up,
+            pending: None,
+        }
     }
 
     /// Resolves `name`. If the future is dropped, the next call resumes the same lookup.
@@ -39,18 +46,17 @@ impl Names {
             return Ok(vec![address]);
         }
         // A lookup that finished while nobody was waiting may be stale, so it is not reused.
-        let is_of_use =
-            |(of, task): &(String, JoinHandle<_>)| of.as_str() == name && !task.is_finished();
-        let (_, task) = match self.under_way.take().filter(is_of_use) {
-            Some(under_way) => self.under_way.insert(under_way),
-            None => {
-                let (look_up, asked) = (Arc::clone(&self.look_up), name.to_owned());
-                let task = spawn_blocking(move || look_up(&asked));
-                self.under_way.insert((name.to_owned(), task))
+        self.pending
+            .take_if(|pending| pending.name != name || pending.task.is_finished());
+        let pending = self.pending.get_or_insert_with(|| {
+            let (look_up, owned_name) = (Arc::clone(&self.look_up), name.to_owned());
+            PendingLookup {
+                name: name.to_owned(),
+                task: spawn_blocking(move || look_up(&owned_name)),
             }
-        };
-        let found = task.await;
-        self.under_way = None;
+        });
+        let found = (&mut pending.task).await;
+        self.pending = None;
         found.unwrap_or_else(|_| Err(io::Error::other("the name lookup was interrupted")))
     }
 }

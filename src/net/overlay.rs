@@ -55,8 +55,8 @@ impl Net {
     /// Returns whether `peer` runs our overlay.
     #[doc(hidden)]
     pub fn shares_overlay(&self, peer: &PeerId) -> bool {
-        let book = self.shared.book();
-        self.shared.overlay.is_none() || book.get(peer).is_some_and(|link| self.shares(link))
+        let peer_list = self.shared.peer_list();
+        self.shared.overlay.is_none() || peer_list.get(peer).is_some_and(|link| self.shares(link))
     }
 
     fn shares(&self, link: &Link) -> bool {
@@ -67,8 +67,8 @@ impl Net {
     /// fits into a datagram, and UDP is known to reach the peer. Otherwise it uses TCP.
     #[doc(hidden)]
     pub fn send_overlay(&self, to: PeerId, lane: Lane, payload: Bytes, may_be_lost: bool) {
-        let book = self.shared.book();
-        let Some(link) = book.get(&to).filter(|link| self.shares(link)) else {
+        let peer_list = self.shared.peer_list();
+        let Some(link) = peer_list.get(&to).filter(|link| self.shares(link)) else {
             return;
         };
         let datagrams = self.shared.datagrams.as_ref().filter(|_| may_be_lost);
@@ -78,7 +78,7 @@ impl Net {
         // Do not queue for a disconnected peer, because it may return with a different overlay.
         if self.shared.overlay.is_none() || link.is_connected() {
             datagrams.inspect(|datagrams| datagrams.count(Fate::Diverted));
-            self.shared.send(&book, to, lane, payload);
+            self.shared.send(&peer_list, to, lane, payload);
         }
     }
 
@@ -107,10 +107,10 @@ impl Net {
                 (true, true, false) => Route::Link,
                 (true, true, true) => Route::Datagrams,
             };
-            let keys = lock(&link.told).keys.clone().filter(|_| link.is_up());
+            let keys = lock(&link.reports).keys.clone().filter(|_| link.is_up());
             (link.id, PeerRoute { route, keys })
         };
-        let book = self.shared.book();
-        book.all().map(|link| of(link)).collect()
+        let peer_list = self.shared.peer_list();
+        peer_list.all().map(|link| of(link)).collect()
     }
 }

@@ -378,7 +378,7 @@ proptest! {
             });
         }
         let shown = CertificateDer::from(bytes);
-        assert!(tls::shown_key(Some(&[shown.clone(), shown])).is_none());
+        assert!(tls::presented_key(Some(&[shown.clone(), shown])).is_none());
     }
 }
 
@@ -497,8 +497,8 @@ fn a_host_that_takes_nothing_holds_a_bounded_amount() {
     }
     let room = b.net.shared.limits.inbound_bytes_max / FRAME_CHARGE_BYTES;
     let mut held: Vec<Inbound> = (0..room).map(|_| b.next()).collect();
-    let book = b.net.shared.book();
-    let credits = &book.links[&id(1)].lane(Lane::Votes).credits;
+    let peer_list = b.net.shared.peer_list();
+    let credits = &peer_list.links[&id(1)].lane(Lane::Votes).credits;
     assert_eq!(credits.available_permits(), 0);
     assert!(b.inbox.try_recv().is_err());
     held.clear();

@@ -47,12 +47,12 @@ const SPKI_PREFIX: [u8; 12] = [
 
 /// The lane (class of traffic) and the optional features that a handshake negotiated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Agreed {
+pub(super) struct Negotiated {
     /// The lane (class of traffic) that the connection carries.
     pub(super) lane: Lane,
     /// Whether both ends support the frames that identify a process, report its clock and warn of a
     /// duplicate identity.
-    pub(super) tells: bool,
+    pub(super) has_notices: bool,
     /// Whether both ends offered the same overlay.
     pub(super) shares_overlay: bool,
     /// Whether both ends support datagrams.
@@ -126,13 +126,13 @@ impl Identity {
     }
 
     /// Decodes the negotiated ALPN name. Returns `None` if it is missing or is not one of ours.
-    pub(super) fn agreed(&self, protocol: Option<&[u8]>) -> Option<Agreed> {
+    pub(super) fn negotiated(&self, protocol: Option<&[u8]>) -> Option<Negotiated> {
         Lane::ALL.into_iter().find_map(|lane| {
             let mut names = self.protocols(lane).into_iter().rev();
             let offers = names.position(|name| protocol == Some(name.as_slice()))?;
-            Some(Agreed {
+            Some(Negotiated {
                 lane,
-                tells: offers > 0,
+                has_notices: offers > 0,
                 shares_overlay: offers > 1,
                 has_datagrams: offers > 2,
             })
@@ -189,7 +189,7 @@ pub(super) fn any_name() -> ServerName<'static> {
 }
 
 /// Returns the key that the other end presented, if it is a single Ed25519 key.
-pub(super) fn shown_key(shown: Option<&[CertificateDer<'_>]>) -> Option<PublicKey> {
+pub(super) fn presented_key(shown: Option<&[CertificateDer<'_>]>) -> Option<PublicKey> {
     let [one] = shown? else { return None };
     let key = one.as_ref().strip_prefix(SPKI_PREFIX.as_slice())?;
     Some(PublicKey(Digest(key.try_into().ok()?)))
@@ -241,7 +241,7 @@ impl Expected {
         if !others.is_empty() {
             return Err(CertificateError::BadEncoding.into());
         }
-        let key = shown_key(Some(std::slice::from_ref(shown)));
+        let key = presented_key(Some(std::slice::from_ref(shown)));
         let key = key.ok_or(CertificateError::BadEncoding)?;
         if (self.allowed)(&key) {
             Ok(())

@@ -62,18 +62,18 @@ impl FileHeader {
 
     /// Decodes a header, or returns `None` if the magic number or checksum is wrong.
     pub(super) fn decode(bytes: &[u8; FILE_HEADER_BYTES as usize]) -> Option<Self> {
-        let crc = word(bytes, 60);
+        let crc = u32_at(bytes, 60);
         if bytes[..8] != MAGIC || crc32c::crc32c(&bytes[..60]) != crc {
             return None;
         }
         let mut store = [0; 16];
         store.copy_from_slice(&bytes[16..32]);
         Some(Self {
-            version: word(bytes, 8),
-            capacity: word(bytes, 12),
+            version: u32_at(bytes, 8),
+            capacity: u32_at(bytes, 12),
             store: StoreId(store),
-            file: u64::from(word(bytes, 32)) | u64::from(word(bytes, 36)) << 32,
-            previous_end: word(bytes, 40),
+            file: u64::from(u32_at(bytes, 32)) | u64::from(u32_at(bytes, 36)) << 32,
+            previous_end: u32_at(bytes, 40),
         })
     }
 }
@@ -130,13 +130,13 @@ impl FrameHeader {
     /// Decodes the frame header at `offset`, or returns `None` if it is corrupt or was written for
     /// another position.
     pub(super) fn decode(salt: Salt, offset: u32, bytes: &[u8]) -> Option<Self> {
-        let length = word(bytes, 0);
+        let length = u32_at(bytes, 0);
         let header = Self {
             length: length & !MARK_BIT,
-            durable: word(bytes, 4),
+            durable: u32_at(bytes, 4),
             kind: bytes[8],
             is_mark: length & MARK_BIT != 0,
-            crc: word(bytes, 12),
+            crc: u32_at(bytes, 12),
         };
         let expected = check(salt, offset, &header.fields()).to_le_bytes();
         let shape = !header.is_mark || (header.length == 0 && header.durable == offset);
@@ -154,7 +154,7 @@ impl FrameHeader {
     }
 }
 
-fn word(bytes: &[u8], at: usize) -> u32 {
+fn u32_at(bytes: &[u8], at: usize) -> u32 {
     u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }
 
@@ -180,8 +180,10 @@ pub(super) fn frame_bytes(length: usize) -> u64 {
 /// Appends to `out` the frame for a record that will be written at `offset`.
 pub(super) fn encode(
     salt: Salt,
-    (offset, durable): (u32, u32),
-    (kind, payload): (u8, &[u8]),
+    offset: u32,
+    durable: u32,
+    kind: u8,
+    payload: &[u8],
     out: &mut Vec<u8>,
 ) {
     let length = u32::try_from(payload.len()).expect("a record's length must fit in a u32");

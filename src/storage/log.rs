@@ -184,8 +184,14 @@ impl<M: Medium> Log<M> {
         }
         let active = &mut self.active;
         let offset = active.end;
-        let place = (offset, active.durable);
-        frame::encode(active.salt, place, (kind, payload), &mut self.buffer);
+        frame::encode(
+            active.salt,
+            offset,
+            active.durable,
+            kind,
+            payload,
+            &mut self.buffer,
+        );
         active.end += bytes as u32;
         assert!(
             active.end <= active.capacity,
@@ -342,7 +348,9 @@ impl<M: Medium> Log<M> {
         let started = start(
             &*self.medium,
             &self.pool,
-            (self.store, number, self.active.end),
+            self.store,
+            number,
+            self.active.end,
             frame_bytes,
         );
         let active = match started {
@@ -374,7 +382,9 @@ impl<M: Medium> Log<M> {
 pub(super) fn start<M: Medium>(
     medium: &M,
     pool: &Pool<M>,
-    (store, number, previous_end): (StoreId, u64, u32),
+    store: StoreId,
+    number: u64,
+    previous_end: u32,
     frame_bytes: u64,
 ) -> Result<Active<M::File>, LogError> {
     let capacity = pool.options().bytes_for(number, frame_bytes);

@@ -40,13 +40,13 @@ use object_store::{
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
-use self::address::{Place, place};
+use self::address::{Location, parse_address};
 use self::environment::Environment;
-use self::refusal::{Again, Refusal};
+use self::refusal::{Refusal, Retry};
 use self::transport::Unanswered;
 
 /// The time limit for one operation, including retries, so that a stalled transfer is abandoned.
-const ACT_TIMEOUT: Duration = Duration::from_secs(600);
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long to wait for another archiver's lock. The holder only needs it for one write.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The polling interval for a file lock. We poll because a blocking wait would stall the async
@@ -54,7 +54,7 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// The number of compare-and-swap attempts before `advance` fails.
-const LOOKS_MAX: usize = 16;
+const SWAP_ATTEMPTS_MAX: usize = 16;
 
 /// The mode in which an archive is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,12 +77,12 @@ pub struct Objects {
     runtime: Runtime,
     /// Called before each operation, so that a test can simulate a concurrent writer.
     #[cfg(any(test, feature = "testing"))]
-    before: Option<Box<Before>>,
+    before: Option<Box<TestHook>>,
 }
 
 /// A test hook that receives the name of the operation and of the object.
 #[cfg(any(test, feature = "testing"))]
-type Before = dyn Fn(&'static str, &str) + Send + Sync;
+type TestHook = dyn Fn(&'static str, &str) + Send + Sync;
 
 /// An entry in a listing of objects.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -172,15 +172,15 @@ impl Objects {
             address: without_secrets(address),
             what,
         };
-        let (scheme, prefix) = match place(address).map_err(wrong)? {
-            Place::Folder(path) => return Self::folder(&path, access),
-            Place::Cloud(scheme, prefix) => (scheme, prefix),
+        let (scheme, prefix) = match parse_address(address).map_err(wrong)? {
+            Location::Folder(path) => return Self::folder(&path, access),
+            Location::Cloud(scheme, prefix) => (scheme, prefix),
         };
         let store = clouds::open(&scheme, address, environment);
         let store = store.map_err(|error| {
             let next = "check the address, and the settings in docs/operate/archive.md";
             let refusal = Refusal::of(&error);
-            let refusal = refusal.unwrap_or_else(|| Refusal::lasting(told(&error), next));
+            let refusal = refusal.unwrap_or_else(|| Refusal::permanent(error_text(&error), next));
             ObjectsError::Refused {
                 act: "reach",
                 name: without_secrets(address),
@@ -243,8 +243,8 @@ impl Objects {
 
     /// Installs a hook that is called before each operation.
     #[cfg(any(test, feature = "testing"))]
-    pub fn tell_before(&mut self, told: impl Fn(&'static str, &str) + Send + Sync + 'static) {
-        self.before = Some(Box::new(told));
+    pub fn tell_before(&mut self, text: impl Fn(&'static str, &str) + Send + Sync + 'static) {
+        self.before = Some(Box::new(text));
     }
 
     /// Lists the objects under `folder` recursively, sorted by name.
@@ -385,7 +385,7 @@ impl Objects {
         mut gives_way: impl FnMut() -> Result<bool, ObjectsError>,
     ) -> Result<bool, ObjectsError> {
         let key = self.key(name)?;
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..SWAP_ATTEMPTS_MAX {
             // Get the version before `gives_way` reads the contents, so that a change in between
             // makes the swap fail.
             let seen = self.act("look at", name, self.version(&key))?;
@@ -399,7 +399,9 @@ impl Objects {
         Err(ObjectsError::Failed {
             act: "write",
             name: name.into(),
-            what: format!("another writer changed the object during each of {LOOKS_MAX} attempts"),
+            what: format!(
+                "another writer changed the object during each of {SWAP_ATTEMPTS_MAX} attempts"
+            ),
         })
     }
 
@@ -492,7 +494,7 @@ impl Objects {
         let name = Key::parse(name).map_err(|error| ObjectsError::Failed {
             act: "name",
             name: name.into(),
-            what: told(&error),
+            what: error_text(&error),
         })?;
         Ok(self.prefix.parts().chain(name.parts()).collect())
     }
@@ -512,15 +514,15 @@ impl Objects {
         };
         match self
             .runtime
-            .block_on(async { timeout(ACT_TIMEOUT, doing).await })
+            .block_on(async { timeout(OPERATION_TIMEOUT, doing).await })
         {
             Ok(Ok(done)) => Ok(done),
             Ok(Err(Error::NotFound { .. })) => Err(ObjectsError::Missing { name: name.into() }),
             Ok(Err(error)) => Err(match Refusal::of(&error) {
-                None => failed(told(&error)),
+                None => failed(error_text(&error)),
                 Some(Refusal {
-                    again, what, next, ..
-                }) if again != Again::Never => failed(format!("{what}; {next}")),
+                    retry, what, next, ..
+                }) if retry != Retry::Never => failed(format!("{what}; {next}")),
                 Some(Refusal { what, next, .. }) => ObjectsError::Refused {
                     act,
                     name: name.into(),
@@ -528,7 +530,10 @@ impl Objects {
                     next,
                 },
             }),
-            Err(_) => Err(failed(format!("timeout after {} s", ACT_TIMEOUT.as_secs()))),
+            Err(_) => Err(failed(format!(
+                "timeout after {} s",
+                OPERATION_TIMEOUT.as_secs()
+            ))),
         }
     }
 }
@@ -567,24 +572,24 @@ async fn lock(file: File) -> io::Result<File> {
 }
 
 /// Formats an error and its causes on one line, with secrets removed.
-fn told(error: &dyn std::error::Error) -> String {
-    let mut told = error.to_string();
+fn error_text(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(error) = cause {
         let what = error.to_string();
-        if !told.contains(&what) {
-            told = format!("{told}: {what}");
+        if !text.contains(&what) {
+            text = format!("{text}: {what}");
         }
         cause = error.source();
     }
     // A parse error quotes the unexpected value, which may be a secret from a malformed credentials
     // file.
-    if let (Some(from), Some(to)) = (told.find("string \""), told.rfind("\", expected"))
+    if let (Some(from), Some(to)) = (text.find("string \""), text.rfind("\", expected"))
         && from < to
     {
-        told.replace_range(from + "string ".len()..=to, "…");
+        text.replace_range(from + "string ".len()..=to, "…");
     }
-    let words = told.split_whitespace().map(|word| {
+    let words = text.split_whitespace().map(|word| {
         if word.contains("://") {
             without_secrets(word)
         } else {

@@ -32,7 +32,7 @@ use super::medium::{Directory, Medium, MediumFile};
 /// A new pack is started when the current one reaches this size.
 const PACK_BYTES: u64 = 64 << 20;
 /// After a crash, only this many of the newest pack files can contain unsynced writes.
-const UNSETTLED_MAX: usize = 2;
+const UNSYNCED_PACKS_MAX: usize = 2;
 
 /// An error from the segment store.
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +64,7 @@ pub enum PackError {
 
 /// The location of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+struct Location {
     pack: u64,
     offset: u64,
     bytes: u32,
@@ -81,7 +81,7 @@ struct Pack<F> {
 }
 
 struct State<F> {
-    segments: BTreeMap<Digest, Place>,
+    segments: BTreeMap<Digest, Location>,
     /// In read-only mode, the corrupt segments in the newest packs. They may be unfinished writes
     /// rather than damage.
     doubtful: BTreeSet<Digest>,
@@ -97,7 +97,7 @@ struct State<F> {
 
 impl<F> State<F> {
     /// Fails if an earlier sync failed.
-    fn whole(&self) -> Result<(), PackError> {
+    fn check_not_failed(&self) -> Result<(), PackError> {
         if self.is_broken {
             Err(failed("packs", "continue")(io::Error::other(
                 "an earlier sync failed, so it is unknown which data is on disk",
@@ -162,7 +162,7 @@ impl<M: Medium> Packs<M> {
         for digest in unfinished(&state, go_on)? {
             state.segments.remove(&digest);
         }
-        settle(&medium, &state)?;
+        sync_inherited(&medium, &state)?;
         let state = Mutex::new(state);
         Ok(Self { medium, state })
     }
@@ -231,7 +231,7 @@ impl<M: Medium> Packs<M> {
     ///
     /// Fails like [`Packs::sync`].
     pub fn sync_aside(&self) -> Result<(), PackError> {
-        self.state().whole()?;
+        self.state().check_not_failed()?;
         let synced = self.try_sync_aside();
         self.state().is_broken |= synced.is_err();
         synced
@@ -307,7 +307,7 @@ impl<M: Medium> Packs<M> {
         if state.writing.is_some_and(|number| sparse.contains(&number)) {
             state.writing = None;
         }
-        let moving: Vec<(Digest, Place)> = { state.segments.iter() }
+        let moving: Vec<(Digest, Location)> = { state.segments.iter() }
             .filter(|(digest, place)| sparse.contains(&place.pack) && live.contains(digest))
             .map(|(digest, place)| (*digest, *place))
             .collect();
@@ -347,7 +347,7 @@ impl<M: Medium> Packs<M> {
     pub fn forget_damaged(&self, go_on: &dyn Fn() -> bool) -> Result<usize, PackError> {
         let mut damaged = BTreeSet::new();
         for digest in self.digests() {
-            ask(go_on)?;
+            check_cancelled(go_on)?;
             if self.read(&digest).is_err() {
                 damaged.insert(digest);
             }
@@ -374,7 +374,7 @@ impl<M: Medium> Packs<M> {
         digest: &Digest,
         segment: &[u8],
     ) -> Result<(), PackError> {
-        state.whole()?;
+        state.check_not_failed()?;
         let number = self.open_pack(state)?;
         let pack = state.packs.get_mut(&number);
         let pack = pack.expect("the pack file that is being written must be open");
@@ -389,7 +389,7 @@ impl<M: Medium> Packs<M> {
         let written = pack.file.write_at(offset, &record);
         written.map_err(failed(&pack_name(number), "write"))?;
         pack.end += record.len() as u64;
-        let place = Place {
+        let place = Location {
             pack: number,
             offset,
             bytes,
@@ -428,7 +428,7 @@ impl<M: Medium> Packs<M> {
         other: Option<u64>,
         state: &mut State<M::File>,
     ) -> Result<(), PackError> {
-        state.whole()?;
+        state.check_not_failed()?;
         let synced = self.try_sync_all_but(other, state);
         state.is_broken |= synced.is_err();
         synced
@@ -472,7 +472,7 @@ fn load<M: Medium>(medium: &M, go_on: &dyn Fn() -> bool) -> Result<State<M::File
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| pack_number(name)).collect();
     numbers.sort_unstable();
     for number in numbers {
-        ask(go_on)?;
+        check_cancelled(go_on)?;
         let name = pack_name(number);
         let file = medium.open(&name).map_err(failed(&name, "open"))?;
         let end = scan(&file, number, &mut state.segments)?;
@@ -492,13 +492,13 @@ fn unfinished<F: MediumFile>(
     state: &State<F>,
     go_on: &dyn Fn() -> bool,
 ) -> Result<BTreeSet<Digest>, PackError> {
-    let newest: BTreeMap<u64, &F> = unsettled(state).collect();
+    let newest: BTreeMap<u64, &F> = possibly_unsynced(state).collect();
     let mut damaged = BTreeSet::new();
     for (digest, place) in &state.segments {
         let Some(file) = newest.get(&place.pack) else {
             continue;
         };
-        ask(go_on)?;
+        check_cancelled(go_on)?;
         if read(*file, place, digest).is_err() {
             damaged.insert(*digest);
         }
@@ -507,7 +507,7 @@ fn unfinished<F: MediumFile>(
 }
 
 /// Returns [`PackError::Ended`] if the caller has cancelled.
-fn ask(go_on: &dyn Fn() -> bool) -> Result<(), PackError> {
+fn check_cancelled(go_on: &dyn Fn() -> bool) -> Result<(), PackError> {
     if go_on() {
         Ok(())
     } else {
@@ -517,8 +517,8 @@ fn ask(go_on: &dyn Fn() -> bool) -> Result<(), PackError> {
 
 /// Syncs the pack files that the previous process may have left unsynced. This is needed because
 /// `sync` promises that all segments are durable, but syncs only the files that this process wrote.
-fn settle<M: Medium>(medium: &M, state: &State<M::File>) -> Result<(), PackError> {
-    for (number, file) in unsettled(state) {
+fn sync_inherited<M: Medium>(medium: &M, state: &State<M::File>) -> Result<(), PackError> {
+    for (number, file) in possibly_unsynced(state) {
         let synced = file.sync();
         synced.map_err(failed(&pack_name(number), "sync"))?;
     }
@@ -526,8 +526,8 @@ fn settle<M: Medium>(medium: &M, state: &State<M::File>) -> Result<(), PackError
     synced.map_err(failed("directory", "sync"))
 }
 
-fn unsettled<F: MediumFile>(state: &State<F>) -> impl Iterator<Item = (u64, &F)> {
-    let newest = state.packs.iter().rev().take(UNSETTLED_MAX);
+fn possibly_unsynced<F: MediumFile>(state: &State<F>) -> impl Iterator<Item = (u64, &F)> {
+    let newest = state.packs.iter().rev().take(UNSYNCED_PACKS_MAX);
     newest.map(|(number, pack)| (*number, &*pack.file))
 }
 
@@ -550,7 +550,7 @@ fn pack_number(name: &str) -> Option<u64> {
 fn scan<F: MediumFile>(
     file: &F,
     number: u64,
-    segments: &mut BTreeMap<Digest, Place>,
+    segments: &mut BTreeMap<Digest, Location>,
 ) -> Result<Option<u64>, PackError> {
     let name = pack_name(number);
     let size = file.size().map_err(failed(&name, "get the size"))?;
@@ -576,7 +576,7 @@ fn scan<F: MediumFile>(
         if offset + record_bytes(bytes) > size {
             break;
         }
-        let place = Place {
+        let place = Location {
             pack: number,
             offset,
             bytes,
@@ -587,7 +587,7 @@ fn scan<F: MediumFile>(
     Ok(Some(offset))
 }
 
-fn read<F: MediumFile>(file: &F, place: &Place, digest: &Digest) -> Result<Bytes, PackError> {
+fn read<F: MediumFile>(file: &F, place: &Location, digest: &Digest) -> Result<Bytes, PackError> {
     let name = pack_name(place.pack);
     let damaged = |what| PackError::Damaged {
         file: name.clone(),

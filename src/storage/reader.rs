@@ -67,7 +67,8 @@ impl<M: Medium> LogReader<M> {
     pub(super) fn new(
         medium: Arc<M>,
         store: StoreId,
-        (first, end): (u64, Position),
+        first: u64,
+        end: Position,
         file: Arc<M::File>,
     ) -> Self {
         let open = BTreeMap::from([(end.file, file)]);

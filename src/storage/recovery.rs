@@ -25,7 +25,7 @@ use super::spare_files::Pool;
 use super::store::StoreId;
 
 /// The number of bytes replayed between two checks for cancellation.
-const ASK_BYTES: u32 = 1 << 20;
+const CANCEL_CHECK_BYTES: u32 = 1 << 20;
 
 /// Selects the records to replay when a log is opened.
 #[derive(Clone, Copy)]
@@ -44,7 +44,7 @@ impl Reading<'_> {
     };
 
     /// Returns [`LogError::Ended`] if the caller has cancelled.
-    fn ask(self) -> Result<(), LogError> {
+    fn check_cancelled(self) -> Result<(), LogError> {
         if (self.go_on)() {
             Ok(())
         } else {
@@ -87,10 +87,11 @@ impl Log<Directory> {
     /// Like [`Log::open`], but replays only the files that `reading` selects.
     pub fn open_from(
         reading: Reading<'_>,
-        (dir, store): (&Path, StoreId),
+        location: (&Path, StoreId),
         options: Options,
         visit: impl FnMut(Record<'_>),
     ) -> Result<(Self, Recovered), LogError> {
+        let (dir, store) = location;
         let shown = dir.display().to_string();
         let medium = Directory::create(dir).map_err(failed(&shown, "create the directory"))?;
         Self::open_from_on(reading, Arc::new(medium), (store, options), visit)
@@ -112,9 +113,10 @@ impl<M: Medium> Log<M> {
     pub fn open_from_on(
         reading: Reading<'_>,
         medium: Arc<M>,
-        (store, options): (StoreId, Options),
+        settings: (StoreId, Options),
         mut visit: impl FnMut(Record<'_>),
     ) -> Result<(Self, Recovered), LogError> {
+        let (store, options) = settings;
         let options = options.clamped();
         let names = medium.names().map_err(failed("directory", "list"))?;
         let mut records = 0;
@@ -122,14 +124,14 @@ impl<M: Medium> Log<M> {
             records += 1;
             visit(record);
         };
-        let files = read_headers(&*medium, &names, (Some(store), reading))?;
+        let files = read_headers(&*medium, &names, Some(store), reading)?;
         let last = scan_files(&*medium, &files, reading, &mut count)?;
-        reading.ask()?;
+        reading.check_cancelled()?;
         let next = files.last().map_or(1, |header| header.file + 1);
-        let pool = Pool::open(Arc::clone(&medium), options, (&names, next))?;
+        let pool = Pool::open(Arc::clone(&medium), options, &names, next)?;
         let (active, torn) = match last {
             Some((header, scan)) => reopen(&*medium, header, scan)?,
-            None => (start(&*medium, &pool, (store, 1, 0), 0)?, None),
+            None => (start(&*medium, &pool, store, 1, 0, 0)?, None),
         };
         // A killed process may have left directory entries that are not yet durable.
         medium.sync_names().map_err(failed("directory", "sync"))?;
@@ -138,8 +140,8 @@ impl<M: Medium> Log<M> {
             offset: active.end,
         };
         let first_file = files.first().map_or(active.number, |header| header.file);
-        let place = (first_file, end);
-        let reader = LogReader::new(Arc::clone(&medium), store, place, Arc::clone(&active.file));
+        let file = Arc::clone(&active.file);
+        let reader = LogReader::new(Arc::clone(&medium), store, first_file, end, file);
         let recovered = Recovered {
             is_new: files.is_empty(),
             records,
@@ -170,13 +172,14 @@ impl<M: Medium> Log<M> {
 pub(super) fn read_headers<M: Medium>(
     medium: &M,
     names: &[String],
-    (store, reading): (Option<StoreId>, Reading<'_>),
+    store: Option<StoreId>,
+    reading: Reading<'_>,
 ) -> Result<Vec<FileHeader>, LogError> {
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| log_number(name)).collect();
     numbers.sort_unstable();
     let mut headers: Vec<FileHeader> = Vec::with_capacity(numbers.len());
     for file in numbers {
-        reading.ask()?;
+        reading.check_cancelled()?;
         if let Some(before) = headers.last()
             && before.file + 1 != file
         {
@@ -190,7 +193,7 @@ pub(super) fn read_headers<M: Medium>(
 }
 
 /// Reads and checks the header of one log file. The file may be shorter than the header states (see
-/// [`is_cut`]).
+/// [`is_truncated`]).
 pub(super) fn read_header<M: Medium>(
     medium: &M,
     file: u64,
@@ -236,12 +239,12 @@ fn size_of<M: Medium>(medium: &M, header: &FileHeader) -> Result<u64, LogError> 
 /// Returns whether truncation may have removed records from the last log file, whose actual size is
 /// `size`. A shortened file is known to be complete only if its last record is followed by a mark
 /// frame (the empty frame that is written after each sync).
-pub(super) fn is_cut(size: u64, header: &FileHeader, scan: &Scan) -> bool {
+pub(super) fn is_truncated(size: u64, header: &FileHeader, scan: &Scan) -> bool {
     size < u64::from(header.capacity) && !scan.is_marked
 }
 
-/// The error text for a file for which [`is_cut`] is true.
-pub(super) const CUT: &str = "the file is truncated and may have lost records";
+/// The error text for a file for which [`is_truncated`] is true.
+pub(super) const TRUNCATED: &str = "the file is truncated and may have lost records";
 
 /// Reads a whole log file, restoring any trailing zeros that a copy omitted.
 pub(super) fn read_whole<M: Medium>(medium: &M, header: &FileHeader) -> Result<Vec<u8>, LogError> {
@@ -291,13 +294,13 @@ fn scan_files<M: Medium>(
     let below = headers.partition_point(|header| header.file < reading.file);
     let below = below.min(headers.len().saturating_sub(1));
     for (index, header) in headers.iter().enumerate().skip(below) {
-        reading.ask()?;
+        reading.check_cancelled()?;
         let file = header.file;
         let data = read_whole(medium, header)?;
         let salt = Salt::new(header.store, file);
         let (mut asked, mut goes_on) = (0, true);
         let mut give = |offset: u32, kind, payload: &[u8]| {
-            if offset - asked >= ASK_BYTES {
+            if offset - asked >= CANCEL_CHECK_BYTES {
                 asked = offset;
                 goes_on = goes_on && (reading.go_on)();
             }
@@ -319,8 +322,8 @@ fn scan_files<M: Medium>(
         }
         if known_end(headers, index).is_none() {
             let size = size_of(medium, header)?;
-            if is_cut(size, header, &scan) {
-                let (offset, what) = (size as u32, CUT);
+            if is_truncated(size, header, &scan) {
+                let (offset, what) = (size as u32, TRUNCATED);
                 return Err(LogError::Damaged { file, offset, what });
             }
         }

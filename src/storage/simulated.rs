@@ -198,7 +198,7 @@ impl SimulatedDisk {
 
 impl Disk {
     /// Counts a modifying operation, or fails it if the power has been cut.
-    fn act(&mut self) -> io::Result<()> {
+    fn count_operation(&mut self) -> io::Result<()> {
         if self.power_lost
             || self
                 .faults
@@ -311,7 +311,7 @@ impl Medium for SimulatedDisk {
 
     fn create(&self, name: &str) -> io::Result<SimulatedFile> {
         let mut disk = self.disk();
-        disk.act()?;
+        disk.count_operation()?;
         if disk.names.contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -328,7 +328,7 @@ impl Medium for SimulatedDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut disk = self.disk();
-        disk.act()?;
+        disk.count_operation()?;
         disk.inode(from)?;
         disk.change(NameChange::Rename(from.into(), to.into()));
         Ok(())
@@ -336,7 +336,7 @@ impl Medium for SimulatedDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let mut disk = self.disk();
-        disk.act()?;
+        disk.count_operation()?;
         disk.inode(name)?;
         disk.change(NameChange::Remove(name.into()));
         Ok(())
@@ -344,7 +344,7 @@ impl Medium for SimulatedDisk {
 
     fn sync_names(&self) -> io::Result<()> {
         let mut disk = self.disk();
-        disk.act()?;
+        disk.count_operation()?;
         disk.name_changes.clear();
         disk.durable_names = disk.names.clone();
         // Free the contents of deleted files, so that long simulations do not run out of memory.
@@ -374,7 +374,7 @@ impl MediumFile for SimulatedFile {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut disk = self.disk.disk();
-        disk.act()?;
+        disk.count_operation()?;
         let end = offset + bytes.len() as u64;
         let grown = end.saturating_sub(disk.inodes[self.inode].written.len() as u64);
         if grown > 0
@@ -393,7 +393,7 @@ impl MediumFile for SimulatedFile {
 
     fn sync(&self) -> io::Result<()> {
         let mut disk = self.disk.disk();
-        disk.act()?;
+        disk.count_operation()?;
         if disk
             .faults
             .sync_after

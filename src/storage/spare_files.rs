@@ -53,7 +53,8 @@ impl<M: Medium> Pool<M> {
     pub(super) fn open(
         medium: Arc<M>,
         options: Options,
-        (names, number): (&[String], u64),
+        names: &[String],
+        number: u64,
     ) -> Result<Self, LogError> {
         let bytes = options.bytes_of(number);
         let mut found = Names {

@@ -12,7 +12,7 @@ use super::error::{LogError, failed};
 use super::frame::{self, FILE_HEADER_BYTES, FileHeader, FrameDamage, Salt, Scan, is_zero};
 use super::log::{Position, Record, log_name, log_number};
 use super::medium::{Directory, Medium, MediumFile};
-use super::recovery::{CUT, is_cut, read_header};
+use super::recovery::{TRUNCATED, is_truncated, read_header};
 use super::store::StoreId;
 
 /// The size of one read.
@@ -103,12 +103,12 @@ pub(super) fn verify_on<M: Medium>(
         if next.is_some_and(|next| next != file + 1) {
             check.problem(log_name(file + 1), 0, "the file is missing".into(), false);
         }
-        check.forgive(medium, &log_name(*file), before);
+        check.discard_if_gone(medium, &log_name(*file), before);
     }
     for name in names.iter().filter(|name| name.ends_with(".ready")) {
         let before = check.report.problems.len();
         check.spare(medium, name);
-        check.forgive(medium, name, before);
+        check.discard_if_gone(medium, name, before);
     }
     Ok(DetailedReport {
         report: check.report,
@@ -136,7 +136,7 @@ impl Check<'_> {
     /// If the file no longer exists, discards the problems that were found in it, which start at
     /// index `before`. They are not real, because a running writer pruned or renamed the file while
     /// we read it.
-    fn forgive<M: Medium>(&mut self, medium: &M, name: &str, before: usize) {
+    fn discard_if_gone<M: Medium>(&mut self, medium: &M, name: &str, before: usize) {
         if medium.open(name).is_err_and(|error| is_gone(&error)) {
             self.report.problems.truncate(before);
         }
@@ -172,12 +172,12 @@ impl Check<'_> {
         }
         let mut start = FILE_HEADER_BYTES;
         loop {
-            let scan = self.stretch(file, &data, start, is_last);
+            let scan = self.scan_from(file, &data, start, is_last);
             // If a flaw was reported, do not also report the records after it as missing.
             let end = scan.flaw.map_or(scan.end, |_| u32::MAX);
             let Some(at) = scan.flaw.and_then(|flaw| flaw.resume) else {
-                if is_last && header.is_ok_and(|header| is_cut(there, &header, &scan)) {
-                    self.problem(name.clone(), there, CUT.into(), false);
+                if is_last && header.is_ok_and(|header| is_truncated(there, &header, &scan)) {
+                    self.problem(name.clone(), there, TRUNCATED.into(), false);
                 }
                 if known_end.is_some_and(|known| known > end) {
                     let what = "records are missing at the end of this file";
@@ -190,7 +190,7 @@ impl Check<'_> {
     }
 
     /// Visits the records from `start` up to the next flaw, and reports that flaw.
-    fn stretch(&mut self, file: u64, data: &[u8], start: u32, is_last: bool) -> Scan {
+    fn scan_from(&mut self, file: u64, data: &[u8], start: u32, is_last: bool) -> Scan {
         let salt = Salt::new(self.store, file);
         let Self { visit, report, .. } = self;
         let scan = frame::scan(salt, data, start, &mut |offset, kind, payload| {

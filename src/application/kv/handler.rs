@@ -80,11 +80,8 @@ pub struct State<'a> {
     bytes: u64,
 }
 
-/// The block time and the signer of an operation.
-type Asked<'a> = (u64, &'a Signer);
-
 impl<'a> State<'a> {
-    fn new(kv: &'a Kv, (timestamp_us, signer): Asked<'a>) -> Self {
+    fn new(kv: &'a Kv, timestamp_us: u64, signer: &'a Signer) -> Self {
         Self {
             kv,
             timestamp_us,
@@ -125,7 +122,7 @@ impl<'a> State<'a> {
         let (key, value) = (key.as_ref(), value.into());
         let fits = KEY.check(key.len()).and_then(|()| VALUE.check(value.len()));
         fits.map_err(|error| refused(UNFIT, error.to_string()))?;
-        let bytes = self.bytes - self.counts(key) + entry_bytes(key, &value);
+        let bytes = self.bytes - self.counted_bytes(key) + entry_bytes(key, &value);
         if bytes > self.kv.state_bytes_max {
             return Err(refused(FULL, "the ledger's state is full".to_owned()));
         }
@@ -138,13 +135,13 @@ impl<'a> State<'a> {
     /// Removes `key`, if it exists.
     pub fn remove(&mut self, key: impl AsRef<[u8]>) {
         let key = key.as_ref();
-        self.bytes -= self.counts(key);
+        self.bytes -= self.counted_bytes(key);
         self.changes.insert(Bytes::copy_from_slice(key), None);
     }
 
     /// Returns how much the current entry for `key` counts towards the state's size limit, or 0 if
     /// there is none.
-    fn counts(&self, key: &[u8]) -> u64 {
+    fn counted_bytes(&self, key: &[u8]) -> u64 {
         let value = match self.changes.get(key) {
             Some(changed) => changed.as_ref().map(ValueRef::Shared),
             None => self.kv.value(&key_path(key), key),
@@ -186,13 +183,19 @@ fn unreadable(error: serde_json::Error) -> CheckError {
 }
 
 /// Executes one operation atomically on `kv`.
-fn apply<H: Handler>(handler: &H, kv: &mut Kv, operation: &[u8], asked: Asked<'_>) -> Outcome {
+fn apply<H: Handler>(
+    handler: &H,
+    kv: &mut Kv,
+    operation: &[u8],
+    timestamp_us: u64,
+    signer: &Signer,
+) -> Outcome {
     let Ok(operation) = read(handler, operation) else {
         // This should not happen, because correct members reject an invalid operation before it
         // enters a block.
         return refused(UNFIT, "it is no operation".to_owned());
     };
-    let mut state = State::new(kv, asked);
+    let mut state = State::new(kv, timestamp_us, signer);
     match handler.apply(operation, &mut state) {
         Ok(bytes) => {
             let changes = state.changes;
@@ -223,9 +226,14 @@ impl<H: Handler> Application for Handled<H> {
     fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
         let (Self { handler, kv }, mut index) = (self, 0);
         kv.execute_by(block, |kv, operation| {
-            let asked = (block.timestamp_us, signers.of(index));
             index += 1;
-            apply(handler, kv, operation, asked)
+            apply(
+                handler,
+                kv,
+                operation,
+                block.timestamp_us,
+                signers.of(index),
+            )
         })
     }
 

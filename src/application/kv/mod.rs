@@ -381,25 +381,25 @@ impl Application for Kv {
     }
 
     fn load(&mut self, entries: TableEntries<'_>, height: u64) -> Result<(), RestoreError> {
-        let mut filling = Filling::new(self.state_bytes_max);
+        let mut builder = StateBuilder::new(self.state_bytes_max);
         for entry in entries {
             let (key, value) = entry?;
-            filling.add(key, value)?;
+            builder.add(key, value)?;
         }
-        self.replace(filling.finish()?, height);
+        self.replace(builder.finish()?, height);
         Ok(())
     }
 }
 
 /// How many entries are buffered before they are inserted into the map together. Tests use a small
 /// number, so that their few entries fill the buffer.
-const FILLING_MAX: usize = if cfg!(test) { 100 } else { 1 << 16 };
+const BUFFERED_ENTRIES_MAX: usize = if cfg!(test) { 100 } else { 1 << 16 };
 
 /// The maximum total size of the buffered entries, including the overhead that is counted for each.
-const FILLING_BYTES_MAX: u64 = 32 << 20;
+const BUFFERED_BYTES_MAX: u64 = 32 << 20;
 
 /// Builds a map from stored entries, and rejects duplicates and entries that exceed a limit.
-struct Filling {
+struct StateBuilder {
     map: Map,
     state_bytes_max: u64,
     /// The buffered entries, in input order.
@@ -409,7 +409,7 @@ struct Filling {
     bytes: u64,
 }
 
-impl Filling {
+impl StateBuilder {
     fn new(state_bytes_max: u64) -> Self {
         Self {
             map: Map::new(),
@@ -426,7 +426,7 @@ impl Filling {
         let (path, value) = (key_path(&key), Some(value));
         self.edits.push(Edit::new(path, key, value));
         let waiting = self.bytes - state_bytes(&self.map);
-        if self.edits.len() == FILLING_MAX || waiting > FILLING_BYTES_MAX {
+        if self.edits.len() == BUFFERED_ENTRIES_MAX || waiting > BUFFERED_BYTES_MAX {
             self.apply()?;
         }
         let max = self.state_bytes_max;

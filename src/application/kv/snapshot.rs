@@ -14,7 +14,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use super::super::map::{KEY, KEY_BYTES_MAX, Map, VALUE, VALUE_BYTES_MAX, key_path};
 use super::super::read::{ReadError, check_end, cursor_over};
 use super::super::{Chunks, RestoreError};
-use super::Filling;
+use super::StateBuilder;
 
 /// The format version, which is the first byte of a snapshot.
 pub const SNAPSHOT_VERSION: u8 = 1;
@@ -54,10 +54,10 @@ pub(super) fn write(
 pub(super) fn read(chunks: Chunks<'_>, state_bytes_max: u64) -> Result<(Map, u64), RestoreError> {
     let mut stream = Stream {
         chunks,
-        held: BytesMut::new(),
+        buffer: BytesMut::new(),
     };
     stream.fill(HEAD_BYTES)?;
-    let mut head = cursor_over(&stream.held);
+    let mut head = cursor_over(&stream.buffer);
     let version = head.u8()?;
     if version != SNAPSHOT_VERSION {
         return Err(ReadError::Unknown {
@@ -67,8 +67,8 @@ pub(super) fn read(chunks: Chunks<'_>, state_bytes_max: u64) -> Result<(Map, u64
         .into());
     }
     let (height, count) = (head.u64()?, head.u64()?);
-    stream.held.advance(HEAD_BYTES);
-    let mut filling = Filling::new(state_bytes_max);
+    stream.buffer.advance(HEAD_BYTES);
+    let mut builder = StateBuilder::new(state_bytes_max);
     let mut last = None;
     for index in 0..count {
         let (key, value) = stream.entry()?;
@@ -77,11 +77,11 @@ pub(super) fn read(chunks: Chunks<'_>, state_bytes_max: u64) -> Result<(Map, u64
             return Err(RestoreError::Order { index });
         }
         last = path;
-        filling.add(key, value)?;
+        builder.add(key, value)?;
     }
     stream.fill(1)?;
-    check_end(&stream.held)?;
-    Ok((filling.finish()?, height))
+    check_end(&stream.buffer)?;
+    Ok((builder.finish()?, height))
 }
 
 /// A buffered reader over a snapshot's chunks.
@@ -89,29 +89,29 @@ struct Stream<'a> {
     chunks: Chunks<'a>,
     /// The buffered bytes that have not been read yet. The buffer is always smaller than one entry
     /// plus one chunk.
-    held: BytesMut,
+    buffer: BytesMut,
 }
 
 impl Stream<'_> {
     /// Buffers chunks until `count` bytes are available or the input ends.
     fn fill(&mut self, count: usize) -> Result<(), RestoreError> {
-        while self.held.len() < count {
+        while self.buffer.len() < count {
             let Some(chunk) = self.chunks.next() else {
                 break;
             };
-            self.held.extend_from_slice(&chunk?);
+            self.buffer.extend_from_slice(&chunk?);
         }
         Ok(())
     }
 
     fn entry(&mut self) -> Result<(Bytes, Bytes), RestoreError> {
         self.fill(ENTRY_BYTES_MAX)?;
-        let mut cursor = cursor_over(&self.held);
+        let mut cursor = cursor_over(&self.buffer);
         // Copy the bytes, so that an entry does not keep a whole chunk in memory.
         let key = Bytes::copy_from_slice(KEY.read(&mut cursor)?);
         let value = Bytes::copy_from_slice(VALUE.read(&mut cursor)?);
         let left = cursor.rest().len();
-        self.held.advance(self.held.len() - left);
+        self.buffer.advance(self.buffer.len() - left);
         Ok((key, value))
     }
 }

@@ -13,10 +13,10 @@
 //! - The trie's shape depends only on the set of keys, so the root depends only on the contents.
 //! - Bit indexes strictly increase from the root down.
 
-mod lent;
 mod node;
 mod part;
 mod proof;
+mod value_cache;
 
 #[cfg(test)]
 mod tests;
@@ -24,11 +24,11 @@ mod tests;
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
-use self::lent::Lent;
 pub use self::node::value_digest;
 pub(crate) use self::node::{Edit, ValueRef, key_path};
-use self::node::{Node, Trie, empty_hash, held_digest, merge, side};
+use self::node::{Node, Trie, empty_hash, merge, side, stored_digest};
 pub use self::proof::{MapProof, PROOF_BYTES_MAX, ProofError};
+use self::value_cache::ValueCache;
 use super::read::Bound;
 
 /// The maximum length of a key in bytes. Decoders reject longer keys.
@@ -52,7 +52,7 @@ pub(crate) const VALUE: Bound = Bound {
 #[derive(Clone, Debug, Default)]
 pub struct Map {
     root: Option<Node>,
-    lent: Lent,
+    value_cache: ValueCache,
 }
 
 impl Map {
@@ -81,7 +81,7 @@ impl Map {
     pub fn get(&self, key: &[u8]) -> Option<&Bytes> {
         let path = key_path(key);
         Some(match self.value_at(&path, key)? {
-            ValueRef::Slice(value) => self.lent.get(&path, value),
+            ValueRef::Slice(value) => self.value_cache.get(&path, value),
             ValueRef::Shared(value) => value,
         })
     }
@@ -127,7 +127,7 @@ impl Map {
             is_same
         });
         self.root = merge(self.root.as_ref(), &edits);
-        self.lent = Lent::default();
+        self.value_cache = ValueCache::default();
     }
 
     /// Returns the root digest. Only nodes that have changed since the last call are hashed.
@@ -163,7 +163,12 @@ impl Map {
         if found == key {
             return MapProof::present(value.unwrap_or(held), steps);
         }
-        MapProof::other(path, key_path(&found), held_digest(&held, is_digest), steps)
+        MapProof::other(
+            path,
+            key_path(&found),
+            stored_digest(&held, is_digest),
+            steps,
+        )
     }
 
     /// Splits the map into subtrees, in the order of the keys' digests. Each subtree is as large as

@@ -107,7 +107,7 @@ impl Edit {
 
 /// Returns the digest of an entry's value. `held` is what the entry stores: the value itself, or
 /// its digest if `is_digest` is set.
-pub(super) fn held_digest(held: &[u8], is_digest: bool) -> Digest {
+pub(super) fn stored_digest(held: &[u8], is_digest: bool) -> Digest {
     match held.try_into() {
         Ok(digest) if is_digest => Digest(digest),
         Ok(_) | Err(_) => value_digest(held),
@@ -176,7 +176,7 @@ impl Node {
             Node::Part(part) => part.hash(),
             Node::Leaf(leaf) => *leaf
                 .hash
-                .get_or_init(|| leaf_hash(&leaf.path, &held_digest(&leaf.value, leaf.is_digest))),
+                .get_or_init(|| leaf_hash(&leaf.path, &stored_digest(&leaf.value, leaf.is_digest))),
         }
     }
 
@@ -195,7 +195,7 @@ impl Node {
     }
 
     /// Returns the key digest (path) of an arbitrary entry in the subtree.
-    fn some_path(&self) -> Digest {
+    fn any_path(&self) -> Digest {
         let mut node = self;
         loop {
             match node {
@@ -208,16 +208,16 @@ impl Node {
 
     /// Compares the key digest `path` with the common prefix of all key digests in this subtree.
     /// Returns the first bit that differs, or `None` if `path` starts with that prefix.
-    fn parting(&self, path: &Digest) -> Option<u8> {
+    fn diverging_bit(&self, path: &Digest) -> Option<u8> {
         match self {
             Node::Branch(branch) => {
                 let bit = match (branch.prefix ^ prefix(path)).leading_zeros() {
-                    32 if branch.bit > 32 => first_difference(path, &self.some_path())?,
+                    32 if branch.bit > 32 => first_difference(path, &self.any_path())?,
                     bit => bit as u8,
                 };
                 (bit < branch.bit).then_some(bit)
             }
-            Node::Part(_) | Node::Leaf(_) => first_difference(path, &self.some_path()),
+            Node::Part(_) | Node::Leaf(_) => first_difference(path, &self.any_path()),
         }
     }
 }
@@ -262,12 +262,15 @@ pub(super) fn merge(node: Option<&Node>, edits: &[Edit]) -> Option<Node> {
         Some(Node::Part(part)) => return build(&part.edited(edits)),
         // Find the earliest bit in which an edited key's digest differs from this node's common
         // prefix. The edits are sorted, so it is enough to check the first and the last.
-        Some(node) => (node, [first, last].map(|edit| node.parting(&edit.path))),
+        Some(node) => (
+            node,
+            [first, last].map(|edit| node.diverging_bit(&edit.path)),
+        ),
     };
     let split = |bit| edits.split_at(edits.partition_point(|edit| side(&edit.path, bit) == 0));
     if let Some(bit) = parting.into_iter().flatten().min() {
         let (low, high) = split(bit);
-        let is_high = side(&node.some_path(), bit) == 1;
+        let is_high = side(&node.any_path(), bit) == 1;
         let (left, right) = if is_high {
             (None, Some(node))
         } else {
@@ -363,7 +366,7 @@ impl Trie {
         match &self.node {
             Node::Branch(branch) => Some((branch.bit, branch.children.each_ref().map(Self::new))),
             Node::Part(part) if self.places.len() > 1 => {
-                let (bit, high) = part.top(&self.places);
+                let (bit, high) = part.split_point(&self.places);
                 let side = |places| Self {
                     node: self.node.clone(),
                     places,

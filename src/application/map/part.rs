@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use consortium_crypto::Digest;
 
-use super::node::{Edit, branch_hash, first_difference, held_digest, key_path, leaf_hash, side};
+use super::node::{Edit, branch_hash, first_difference, key_path, leaf_hash, side, stored_digest};
 
 /// The maximum number of entries that are packed into one allocation. With a higher limit, each
 /// change copies more bytes. With a lower one, the trie needs more branch nodes.
@@ -26,19 +26,19 @@ const ENTRY_BYTES_MAX: usize = 256;
 
 /// The size of the header: the part's hash, the size of its keys and values (u16), and the number
 /// of entries (u8).
-const HEAD: usize = 32 + 2 + 1;
+const HEAD_BYTES: usize = 32 + 2 + 1;
 
 /// The size of an entry's slot. A slot contains the first 32 bits of the key's digest, and the
 /// start and end offsets of the key (u16 each).
-const PLACE: usize = 4 + 2 + 2;
+const SLOT_BYTES: usize = 4 + 2 + 2;
 
 /// A flag in a key's end offset, which says that only the value's digest is stored.
 const IS_DIGEST: usize = 1 << 15;
 
 /// A block of zeros. A new `Part` starts as a copy of a slice of this block. Without the block,
 /// creating a `Part` would need a second allocation for a temporary buffer.
-static BLANK: [u8; HEAD + ENTRIES_MAX * (PLACE + 32) + BYTES_MAX] =
-    [0; HEAD + ENTRIES_MAX * (PLACE + 32) + BYTES_MAX];
+static BLANK: [u8; HEAD_BYTES + ENTRIES_MAX * (SLOT_BYTES + 32) + BYTES_MAX] =
+    [0; HEAD_BYTES + ENTRIES_MAX * (SLOT_BYTES + 32) + BYTES_MAX];
 
 /// A small subtree, packed into one allocation. Its entries are sorted by key digest.
 ///
@@ -103,7 +103,7 @@ impl<'a> Entry<'a> {
     }
 
     pub(super) fn hash(&self) -> Digest {
-        leaf_hash(&self.path(), &held_digest(self.value, self.is_digest))
+        leaf_hash(&self.path(), &stored_digest(self.value, self.is_digest))
     }
 
     /// Returns the first bit in which the paths of two entries differ.
@@ -134,17 +134,18 @@ impl Part {
     pub(super) fn new(entries: &[Entry<'_>]) -> Self {
         let count = entries.len();
         let bytes: usize = entries.iter().map(Entry::bytes).sum();
-        let mut part: Arc<[u8]> = BLANK[..HEAD + count * (PLACE + 32) - 32 + bytes].into();
+        let mut part: Arc<[u8]> =
+            BLANK[..HEAD_BYTES + count * (SLOT_BYTES + 32) - 32 + bytes].into();
         let all = Arc::get_mut(&mut part).expect("a new map node must have only one reference");
-        let (head, rest) = all.split_at_mut(HEAD);
-        let (places, rest) = rest.split_at_mut(count * PLACE);
+        let (head, rest) = all.split_at_mut(HEAD_BYTES);
+        let (slots, rest) = rest.split_at_mut(count * SLOT_BYTES);
         let (forks, mut free) = rest.split_at_mut((count - 1) * 32);
         let mut from = 0;
-        for (entry, place) in entries.iter().zip(places.as_chunks_mut::<PLACE>().0) {
+        for (entry, slot) in entries.iter().zip(slots.as_chunks_mut::<SLOT_BYTES>().0) {
             let to = from + entry.key.len() + usize::from(entry.is_digest) * IS_DIGEST;
-            place[..4].copy_from_slice(&entry.prefix.to_le_bytes());
-            place[4..6].copy_from_slice(&(from as u16).to_le_bytes());
-            place[6..].copy_from_slice(&(to as u16).to_le_bytes());
+            slot[..4].copy_from_slice(&entry.prefix.to_le_bytes());
+            slot[4..6].copy_from_slice(&(from as u16).to_le_bytes());
+            slot[6..].copy_from_slice(&(to as u16).to_le_bytes());
             for bytes in [entry.key, entry.value] {
                 let (taken, left) = free.split_at_mut(bytes.len());
                 taken.copy_from_slice(bytes);
@@ -180,30 +181,37 @@ impl Part {
             .expect("the offset must be within the packed subtree")
     }
 
-    /// Returns the hash of the branch point between the entries at `place - 1` and `place`.
-    fn fork(&self, place: usize) -> &[u8; 32] {
-        self.at(HEAD + self.len() * PLACE + (place - 1) * 32)
+    /// Returns the hash of the branch point between the entries at `index - 1` and `index`.
+    fn fork(&self, index: usize) -> &[u8; 32] {
+        self.at(HEAD_BYTES + self.len() * SLOT_BYTES + (index - 1) * 32)
     }
 
-    fn prefix(&self, place: usize) -> u32 {
-        u32::from_le_bytes(*self.at(HEAD + place * PLACE))
+    fn prefix(&self, index: usize) -> u32 {
+        u32::from_le_bytes(*self.at(HEAD_BYTES + index * SLOT_BYTES))
     }
 
-    /// Returns the entry at index `place`.
-    pub(super) fn entry(&self, place: usize) -> Entry<'_> {
+    /// Returns the entry at `index`.
+    pub(super) fn entry(&self, index: usize) -> Entry<'_> {
         let count = self.len();
         let length = |at| usize::from(u16::from_le_bytes(*self.at(at)));
-        let (from, to) = (HEAD + place * PLACE + 4, HEAD + place * PLACE + 6);
-        let end = if place + 1 < count { from + PLACE } else { 32 };
-        let entries = &self.0[HEAD + count * (PLACE + 32) - 32..];
+        let (from, to) = (
+            HEAD_BYTES + index * SLOT_BYTES + 4,
+            HEAD_BYTES + index * SLOT_BYTES + 6,
+        );
+        let end = if index + 1 < count {
+            from + SLOT_BYTES
+        } else {
+            32
+        };
+        let entries = &self.0[HEAD_BYTES + count * (SLOT_BYTES + 32) - 32..];
         let between = length(to) & !IS_DIGEST;
         Entry {
-            prefix: self.prefix(place),
+            prefix: self.prefix(index),
             key: &entries[length(from)..between],
             value: &entries[between..length(end)],
             is_digest: length(to) != between,
             edit: None,
-            fork: (place > 0).then(|| self.fork(place)),
+            fork: (index > 0).then(|| self.fork(index)),
             is_changed: false,
         }
     }
@@ -215,36 +223,42 @@ impl Part {
 
     /// Returns all entries in path order.
     pub(super) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
-        (0..self.len()).map(|place| self.entry(place))
+        (0..self.len()).map(|index| self.entry(index))
     }
 
     /// Returns the value of `key`, whose digest is `path`.
     pub(super) fn value(&self, path: &Digest, key: &[u8]) -> Option<&[u8]> {
         let prefix = prefix(path);
-        let alike = (0..self.len()).filter(|place| self.prefix(*place) == prefix);
-        let mut alike = alike.map(|place| self.entry(place));
-        Some(alike.find(|entry| entry.key == key)?.value)
+        let candidates = (0..self.len()).filter(|index| self.prefix(*index) == prefix);
+        let mut candidates = candidates.map(|index| self.entry(index));
+        Some(candidates.find(|entry| entry.key == key)?.value)
     }
 
-    /// Finds the root branch point of the subtree formed by the entries at `places`. Returns the
-    /// index of the digest bit that the branch point tests, and the index of the first entry on its
-    /// right side.
-    pub(super) fn top(&self, places: &Range<usize>) -> (u8, usize) {
-        let (first, last) = (self.entry(places.start), self.entry(places.end - 1));
+    /// Finds where the entries at `indexes` divide into a left and a right subtree.
+    ///
+    /// The entries are sorted by key digest, so they all agree up to the first bit in which the
+    /// first and the last digest differ. Entries with a 0 at that bit go left, and the others go
+    /// right. Returns the position of the bit, and the index of the first entry that goes right.
+    /// For example, the digests 100, 101 and 110 at indexes 0 to 2 give bit 1 and index 2.
+    pub(super) fn split_point(&self, indexes: &Range<usize>) -> (u8, usize) {
+        let (first, last) = (self.entry(indexes.start), self.entry(indexes.end - 1));
         let bit = first.difference(&last);
-        let mut places = places.clone();
-        let high = places.find(|place| self.entry(*place).side(bit) == 1);
+        let mut indexes = indexes.clone();
+        let right_start = indexes.find(|index| self.entry(*index).side(bit) == 1);
         (
             bit,
-            high.expect("the last entry must have a 1 at the branch's bit"),
+            right_start.expect("the last entry must have a 1 at the branch's bit"),
         )
     }
 
-    /// Returns the hash of the entries at `places`, which must form a complete subtree.
-    pub(super) fn hash_of(&self, places: &Range<usize>) -> Digest {
-        match places.len() {
-            1 => self.entry(places.start).hash(),
-            _ => Digest(*self.fork(self.top(places).1)),
+    /// Returns the Merkle hash of the entries at `indexes`.
+    ///
+    /// The range must be the whole part, or one of the halves that repeated calls of
+    /// [`Part::split_point`] produce. Other ranges are not subtrees, so no hash is stored for them.
+    pub(super) fn hash_of(&self, indexes: &Range<usize>) -> Digest {
+        match indexes.len() {
+            1 => self.entry(indexes.start).hash(),
+            _ => Digest(*self.fork(self.split_point(indexes).1)),
         }
     }
 
@@ -252,20 +266,21 @@ impl Part {
     pub(super) fn edited<'a>(&'a self, edits: &'a [Edit]) -> Vec<Entry<'a>> {
         let mut entries: Vec<Entry<'_>> = Vec::with_capacity(self.len() + edits.len());
         let mut old = self.entries().peekable();
-        // Removing an entry invalidates the hashes of its ancestors. Every such ancestor is also an
-        // ancestor of the previous or the next entry, so it is enough to mark those two neighbours
-        // as changed.
-        let mut is_beside_gone = false;
+        // `hash_forks` recomputes only the hashes above entries that are marked as changed, but a
+        // removed entry is no longer there to carry the mark. We mark the nearest old entry on each
+        // side of it instead. That is enough because a subtree is a contiguous run of entries, so
+        // a subtree that lost the entry and kept any old one contains one of these neighbours.
+        let mut follows_removal = false;
         for edit in edits {
             while let Some(mut entry) = old.next_if(|entry| entry.is_before(edit)) {
-                entry.is_changed = mem::take(&mut is_beside_gone);
+                entry.is_changed = mem::take(&mut follows_removal);
                 entries.push(entry);
             }
             let replaced = old.next_if(|entry| entry.key == edit.key);
             if let Some(entry) = Entry::set(edit) {
                 entries.push(entry);
             } else if replaced.is_some() {
-                is_beside_gone = true;
+                follows_removal = true;
                 let mut before = entries.iter_mut().rev();
                 if let Some(neighbour) = before.find(|entry| entry.edit.is_none()) {
                     neighbour.is_changed = true;
@@ -273,7 +288,7 @@ impl Part {
             }
         }
         for mut entry in old {
-            entry.is_changed = mem::take(&mut is_beside_gone);
+            entry.is_changed = mem::take(&mut follows_removal);
             entries.push(entry);
         }
         entries
@@ -282,7 +297,7 @@ impl Part {
 
 /// A subtree whose hash `hash_forks` has already computed. Its root is either a branch point (fork)
 /// or a single entry.
-struct Below {
+struct Subtree {
     /// For a branch point, the index of the first entry in its right subtree. For a single entry,
     /// its own index.
     at: usize,
@@ -291,23 +306,23 @@ struct Below {
 }
 
 /// A branch point whose left subtree is complete, and whose right subtree is still being read.
-struct Low {
-    below: Below,
+struct OpenFork {
+    left: Subtree,
     /// The bit that the fork tests.
     bit: u8,
     /// The index of the first entry in the right subtree.
-    high: usize,
+    right_start: usize,
 }
 
 /// Computes the hash of the branch point (fork) between each pair of neighbouring `entries`, and
 /// writes these hashes into `forks`. Returns the root hash of the subtree. A branch point with no
 /// change below it keeps its old hash.
 fn hash_forks(entries: &[Entry<'_>], forks: &mut [[u8; 32]]) -> Digest {
-    let hash = |below: &Below, forks: &[[u8; 32]]| {
-        if below.is_fork {
-            Digest(forks[below.at - 1])
+    let hash = |subtree: &Subtree, forks: &[[u8; 32]]| {
+        if subtree.is_fork {
+            Digest(forks[subtree.at - 1])
         } else {
-            entries[below.at].hash()
+            entries[subtree.at].hash()
         }
     };
     // A stack of the branch points whose right subtree is still being read. Each branch point tests
@@ -315,37 +330,37 @@ fn hash_forks(entries: &[Entry<'_>], forks: &mut [[u8; 32]]) -> Digest {
     // the next entry differs from the previous one at a lower bit index than a branch point tests,
     // that entry lies outside the branch point's subtree. The subtree is then complete and can be
     // hashed.
-    let mut open: Vec<Low> = Vec::with_capacity(ENTRIES_MAX);
-    let mut above = Digest::ZERO;
-    for (place, entry) in entries.iter().enumerate() {
-        let next = entries.get(place + 1);
+    let mut open: Vec<OpenFork> = Vec::with_capacity(ENTRIES_MAX);
+    let mut root = Digest::ZERO;
+    for (index, entry) in entries.iter().enumerate() {
+        let next = entries.get(index + 1);
         let next = next.map(|next| entry.difference(next));
-        let mut below = Below {
-            at: place,
+        let mut subtree = Subtree {
+            at: index,
             is_fork: false,
             is_changed: entry.is_changed,
         };
-        while let Some(low) = open.pop_if(|low| next.is_none_or(|next| next < low.bit)) {
-            let is_changed = low.below.is_changed || below.is_changed;
-            let known = entries[low.high].fork.filter(|_| !is_changed);
-            forks[low.high - 1] = known.copied().unwrap_or_else(|| {
-                let sides = [hash(&low.below, forks), hash(&below, forks)];
-                branch_hash(low.bit, sides.each_ref()).0
+        while let Some(fork) = open.pop_if(|fork| next.is_none_or(|next| next < fork.bit)) {
+            let is_changed = fork.left.is_changed || subtree.is_changed;
+            let known = entries[fork.right_start].fork.filter(|_| !is_changed);
+            forks[fork.right_start - 1] = known.copied().unwrap_or_else(|| {
+                let sides = [hash(&fork.left, forks), hash(&subtree, forks)];
+                branch_hash(fork.bit, sides.each_ref()).0
             });
-            below = Below {
-                at: low.high,
+            subtree = Subtree {
+                at: fork.right_start,
                 is_fork: true,
                 is_changed,
             };
         }
         match next {
-            Some(bit) => open.push(Low {
-                below,
+            Some(bit) => open.push(OpenFork {
+                left: subtree,
                 bit,
-                high: place + 1,
+                right_start: index + 1,
             }),
-            None => above = hash(&below, forks),
+            None => root = hash(&subtree, forks),
         }
     }
-    above
+    root
 }

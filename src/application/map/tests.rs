@@ -282,16 +282,16 @@ fn keys_whose_paths_begin_alike_are_told_apart() {
 fn a_value_is_copied_once_while_the_map_stays_as_it_is() {
     let mut map = map(&numbers(100));
     let all: Vec<_> = (0..100).map(|i| format!("key {i}")).collect();
-    let lent: Vec<&Bytes> = all
+    let values: Vec<&Bytes> = all
         .iter()
         .filter_map(|key| map.get(key.as_bytes()))
         .collect();
     for (i, key) in all.iter().enumerate() {
-        assert_eq!(lent[i], &format!("value {i}"));
+        assert_eq!(values[i], &format!("value {i}"));
         let again = map.get(key.as_bytes()).expect("it is there");
-        assert!(std::ptr::eq(again, lent[i]));
+        assert!(std::ptr::eq(again, values[i]));
     }
-    assert_eq!(map.clone().get(b"key 7"), Some(lent[7]));
+    assert_eq!(map.clone().get(b"key 7"), Some(values[7]));
     map.insert("key 7".into(), "other".into());
     assert_eq!(map.get(b"key 7"), Some(&"other".into()));
     assert_eq!(map.get(b"no such key"), None);

@@ -45,7 +45,7 @@ pub(super) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
         })?,
         Query::Spaces(range) => spaces(walk, range, &mut page.spaces)?,
         Query::History { key, from, limit } => {
-            history(walk, key, (*from, *limit), &mut page.entries)?
+            history(walk, key, *from, *limit, &mut page.entries)?
         }
     };
     Ok(page)
@@ -102,7 +102,8 @@ fn spaces(walk: &Walk, range: &Range, found: &mut Vec<Space>) -> Result<Option<N
 fn history(
     walk: &Walk,
     key: &Bytes,
-    (from, limit): (Option<u64>, u16),
+    from: Option<u64>,
+    limit: u16,
     found: &mut Vec<Entry>,
 ) -> Result<Option<Next>, Missing> {
     let Some(head) = head(walk, key)? else {

@@ -111,7 +111,8 @@ impl Draft {
     /// retention rules.
     pub(super) fn write(
         &mut self,
-        (key, space): (&[u8], Option<&Space>),
+        key: &[u8],
+        space: Option<&Space>,
         head: Option<Head>,
         next: Version,
     ) {
@@ -169,7 +170,8 @@ impl Draft {
     /// and processes at most `EXPIRED_MAX + operations` keys.
     pub(super) fn expire<'a>(
         &mut self,
-        (now_us, operations): (u64, usize),
+        now_us: u64,
+        operations: usize,
         space_of: impl Fn(&[u8]) -> Option<&'a Space>,
     ) {
         let mut due = Vec::new();
@@ -183,12 +185,12 @@ impl Draft {
                 rows::read_due(&row).expect("an expiry row that parsed once must parse again");
             self.set(row.clone(), None);
             if let Some(head) = self.head(key) {
-                self.expire_key((key, space_of(key)), head, now_us);
+                self.expire_key(key, space_of(key), head, now_us);
             }
         }
     }
 
-    fn expire_key(&mut self, (key, space): (&[u8], Option<&Space>), mut head: Head, now_us: u64) {
+    fn expire_key(&mut self, key: &[u8], space: Option<&Space>, mut head: Head, now_us: u64) {
         let keep = keep(space);
         let mut next = self.expiry(key, &head, keep);
         for _ in 0..DROPPED_MAX {

@@ -40,25 +40,25 @@ pub(super) struct Step<'a> {
 
 impl Step<'_> {
     pub(super) fn run(mut self, bytes: &[u8]) -> Outcome {
-        let done = if Operation::is_meant(bytes) {
+        let done = if Operation::has_records_tag(bytes) {
             let read = Operation::from_bytes(bytes).ok();
-            read.map(|read| self.act(read))
+            read.map(|read| self.execute_records(read))
         } else {
             let read = kv::Operation::from_bytes(bytes).ok();
-            read.map(|read| self.act_as_kv(read))
+            read.map(|read| self.execute_kv(read))
         };
         match done {
             Some(Ok(bytes)) => outcome(kv::Code::Done, bytes),
             Some(Err(refusal)) => refusal,
-            None => bare(kv::Code::Malformed),
+            None => bare_outcome(kv::Code::Malformed),
         }
     }
 
-    fn act_as_kv(&mut self, operation: kv::Operation<'_>) -> Result<Bytes, Outcome> {
+    fn execute_kv(&mut self, operation: kv::Operation<'_>) -> Result<Bytes, Outcome> {
         let (key, new) = match operation {
-            kv::Operation::Raw { .. } => return Err(bare(kv::Code::Raw)),
+            kv::Operation::Raw { .. } => return Err(bare_outcome(kv::Code::Raw)),
             kv::Operation::Get { key } => {
-                return self.get(key).ok_or_else(|| bare(kv::Code::Absent));
+                return self.get(key).ok_or_else(|| bare_outcome(kv::Code::Absent));
             }
             kv::Operation::Delete { key } => (key, None),
             kv::Operation::Put { key, value: new }
@@ -67,9 +67,9 @@ impl Step<'_> {
         if is_reserved(key) {
             return Err(reserved::refusal());
         }
-        let head = self.allowed(key, new)?;
+        let head = self.check_write(key, new)?;
         let present = value(&head);
-        let told = match operation {
+        let result_text = match operation {
             kv::Operation::CompareAndSet { old, .. } if present != old => {
                 let digest = present.map(|value| value_digest(value).0.to_vec());
                 return Err(outcome(
@@ -78,7 +78,7 @@ impl Step<'_> {
                 ));
             }
             kv::Operation::Delete { .. } if present.is_none() => {
-                return Err(bare(kv::Code::Absent));
+                return Err(bare_outcome(kv::Code::Absent));
             }
             kv::Operation::Put { .. } if present.is_some() => &[1][..],
             kv::Operation::Put { .. } => &[0],
@@ -88,7 +88,7 @@ impl Step<'_> {
             | kv::Operation::Raw { .. } => &[],
         };
         self.write(key, head, new.map(Bytes::copy_from_slice));
-        Ok(Bytes::from_static(told))
+        Ok(Bytes::from_static(result_text))
     }
 
     /// Returns the value of `key`. All results of a block are in memory at once, so repeated reads
@@ -107,28 +107,31 @@ impl Step<'_> {
         Some(value)
     }
 
-    fn act(&mut self, operation: Operation) -> Result<Bytes, Outcome> {
+    fn execute_records(&mut self, operation: Operation) -> Result<Bytes, Outcome> {
         let (signer, signers) = (self.signer, self.signers);
         match operation {
             Operation::Transact(transaction) => return self.transact(transaction),
             Operation::CreateSpace(prefix, rules) => {
                 reserved::check_space(&prefix, signer)?;
-                let space = self.spaces.created((prefix, rules), signer, signers)?;
+                let space = self.spaces.created(prefix, rules, signer, signers)?;
                 self.clear(&space.prefix)?;
                 self.set_space(space);
             }
             Operation::ChangeSpace(prefix, change) => {
-                let space = self.spaces.changed((&prefix, &change), signer, signers)?;
+                let space = self.spaces.changed(&prefix, &change, signer, signers)?;
                 self.set_space(space);
             }
             Operation::RemoveSpace(prefix) => {
                 let was_written = self.heads(&prefix, 1).pop().is_some();
-                self.spaces.remove((&prefix, was_written), signer)?;
+                self.spaces.remove(&prefix, was_written, signer)?;
                 self.draft.set(rows::row(SPACE, &prefix), None);
             }
             Operation::Forget(key) => {
                 self.spaces.check_forget(&key, signer)?;
-                let mut head = self.draft.head(&key).ok_or(bare(kv::Code::Absent))?;
+                let mut head = self
+                    .draft
+                    .head(&key)
+                    .ok_or(bare_outcome(kv::Code::Absent))?;
                 head.forgotten = head.version.number;
                 self.draft.set_head(&key, &head);
             }
@@ -138,7 +141,7 @@ impl Step<'_> {
 
     fn transact(&mut self, transaction: Transaction) -> Result<Bytes, Outcome> {
         for (key, new) in &transaction.changes {
-            self.allowed(key, new.as_deref())?;
+            self.check_write(key, new.as_deref())?;
         }
         // Check each distinct condition only once, because a check may have to read a long value.
         // For each key, `held` lists the conditions that were already found true. These lists stay
@@ -163,8 +166,8 @@ impl Step<'_> {
                 ));
             }
         }
-        let is_told = transaction.changes.iter().any(|(key, _)| is_reserved(key));
-        let mut told = String::new();
+        let reports_effects = transaction.changes.iter().any(|(key, _)| is_reserved(key));
+        let mut result_text = String::new();
         // Read each entry again instead of keeping it from the checks above. Keeping the entries
         // could hold thousands of long values in memory.
         for (key, new) in transaction.changes {
@@ -174,15 +177,15 @@ impl Step<'_> {
             if effect != Effect::Nothing {
                 self.write(&key, head, new);
             }
-            if is_told {
-                write!(told, "{effect} ").expect("writing to a String must not fail");
+            if reports_effects {
+                write!(result_text, "{effect} ").expect("writing to a String must not fail");
             }
         }
-        Ok(Bytes::copy_from_slice(told.trim_end().as_bytes()))
+        Ok(Bytes::copy_from_slice(result_text.trim_end().as_bytes()))
     }
 
     /// Checks that the signer may set `key` to `new`, and returns the key's newest version.
-    fn allowed(&self, key: &[u8], new: Option<&[u8]>) -> Result<Option<Head>, Outcome> {
+    fn check_write(&self, key: &[u8], new: Option<&[u8]>) -> Result<Option<Head>, Outcome> {
         let head = self.draft.head(key);
         if let Some(space) = self.spaces.of(key) {
             space.check_writer(self.signer)?;
@@ -191,7 +194,7 @@ impl Step<'_> {
             return Err(reserved::refusal());
         }
         if new.is_some() && self.draft.is_full() {
-            Err(bare(kv::Code::Full))
+            Err(bare_outcome(kv::Code::Full))
         } else {
             Ok(head)
         }
@@ -208,7 +211,7 @@ impl Step<'_> {
             value,
             is_forgotten: false,
         };
-        self.draft.write((key, self.spaces.of(key)), head, next);
+        self.draft.write(key, self.spaces.of(key), head, next);
     }
 
     /// Prepares `prefix` to become a space (an owned key prefix). Fails if any key under it has a
@@ -254,6 +257,6 @@ fn value(head: &Option<Head>) -> Option<&[u8]> {
     head.as_ref()?.version.value.as_deref()
 }
 
-fn bare(code: kv::Code) -> Outcome {
+fn bare_outcome(code: kv::Code) -> Outcome {
     outcome(code, Bytes::new())
 }

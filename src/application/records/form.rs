@@ -17,7 +17,7 @@ pub enum FormError {
 }
 
 /// Fails with the message `rule` unless `holds` is true.
-pub(super) fn demand(holds: bool, rule: &'static str) -> Result<(), FormError> {
+pub(super) fn require(holds: bool, rule: &'static str) -> Result<(), FormError> {
     holds.then_some(()).ok_or(FormError::Rule(rule))
 }
 

@@ -269,7 +269,7 @@ impl Answer {
                     let side = |entry: &Option<Entry>| entry.as_ref().map(Entry::to_json);
                     let (before, after) = (side(&difference.before), side(&difference.after));
                     let mut both = Map::new();
-                    text(&mut both, ("key", "key_encoding"), &difference.key);
+                    text(&mut both, "key", "key_encoding", &difference.key);
                     both.insert("before".into(), before.into());
                     both.insert("after".into(), after.into());
                     both
@@ -279,7 +279,7 @@ impl Answer {
         };
         page.insert(name.into(), items);
         match &self.next {
-            Some(Next::Key(key)) => text(&mut page, ("next", "next_encoding"), key),
+            Some(Next::Key(key)) => text(&mut page, "next", "next_encoding", key),
             Some(Next::Version(number)) => drop(page.insert("next".into(), (*number).into())),
             None => drop(page.insert("next".into(), Value::Null)),
         }
@@ -291,13 +291,13 @@ impl Entry {
     /// Converts the entry to JSON. The field `state` is the value of [`Entry::state`].
     pub fn to_json(&self) -> Value {
         let mut entry = Map::new();
-        text(&mut entry, ("key", "key_encoding"), &self.key);
+        text(&mut entry, "key", "key_encoding", &self.key);
         entry.insert("state".into(), self.state().into());
         let Some(version) = &self.version else {
             return entry.into();
         };
         match &version.value {
-            Some(value) => text(&mut entry, ("value", "encoding"), value),
+            Some(value) => text(&mut entry, "value", "encoding", value),
             None => drop(entry.insert("value".into(), Value::Null)),
         }
         entry.insert("version".into(), version.number.into());
@@ -337,9 +337,9 @@ impl Space {
     }
 }
 
-/// Inserts `bytes` as text in the field `name`, and its encoding in the field `how`.
-fn text(object: &mut Map<String, Value>, (name, how): (&str, &str), bytes: &[u8]) {
+/// Inserts `bytes` as text in the field `name`, and its encoding in the field `encoding_field`.
+fn text(object: &mut Map<String, Value>, name: &str, encoding_field: &str, bytes: &[u8]) {
     let encoding = Encoding::of(&[bytes]);
     object.insert(name.into(), encoding.write(bytes).into());
-    object.insert(how.into(), json!(encoding));
+    object.insert(encoding_field.into(), json!(encoding));
 }

@@ -133,7 +133,7 @@ impl Records {
 /// ([`Operation`]). They delegate any other input to the `kv` application.
 impl Application for Records {
     fn check(&self, operation: &[u8]) -> Result<(), CheckError> {
-        if Operation::is_meant(operation) {
+        if Operation::has_records_tag(operation) {
             Operation::from_bytes(operation).map(drop).map_err(refused)
         } else {
             Kv::new().check(operation)
@@ -154,8 +154,9 @@ impl Application for Records {
             let time = Bytes::copy_from_slice(&block.timestamp_us.to_le_bytes());
             draft.set(rows::SUCCEEDED.into(), Some(time));
         }
-        let now = (block.timestamp_us, block.operations.len());
-        draft.expire(now, |key| spaces.of(key));
+        draft.expire(block.timestamp_us, block.operations.len(), |key| {
+            spaces.of(key)
+        });
         let mut returned = BTreeMap::new();
         let results = block.operations.iter().enumerate().map(|(index, bytes)| {
             let signer = signers.of(index);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use super::super::kv;
 use super::super::map::{KEY, VALUE};
 use super::super::read::{Bound, Cursor, check_end, cursor_over};
-use super::form::{FormError, copy, demand, read_some, unknown, write_some};
+use super::form::{FormError, copy, read_some, require, unknown, write_some};
 use super::space::{Mode, Rules, Who};
 
 /// The lowest tag of a `records` operation. The tags of `kv` are all below it.
@@ -153,7 +153,7 @@ impl Transaction {
     fn check_keys(&self) -> Result<(), FormError> {
         let mut keys = BTreeSet::new();
         let is_each_once = self.changes.iter().all(|(key, _)| keys.insert(key));
-        demand(is_each_once, "the transaction changes a key twice")
+        require(is_each_once, "the transaction changes a key twice")
     }
 }
 
@@ -186,7 +186,7 @@ impl SpaceChange {
 impl Operation {
     /// Returns whether `bytes` has the tag of a `records` operation, as opposed to a `kv`
     /// operation.
-    pub(super) fn is_meant(bytes: &[u8]) -> bool {
+    pub(super) fn has_records_tag(bytes: &[u8]) -> bool {
         bytes.first() >= Some(&TRANSACT)
     }
 

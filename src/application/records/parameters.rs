@@ -67,7 +67,7 @@ impl Query {
             Some("hex") => true,
             Some(_) => return Err("encoding must be utf8 or hex".into()),
         };
-        let mut given = Given { parameters, is_hex };
+        let mut given = Unconsumed { parameters, is_hex };
         let query = match name {
             "record" => Self::Get(given.bytes("key")?, given.parsed("at")?),
             "list" => Self::List(given.range()?, given.parsed("at")?),
@@ -93,12 +93,12 @@ impl Query {
 }
 
 /// The parameters that have not been consumed yet.
-struct Given {
+struct Unconsumed {
     parameters: BTreeMap<String, String>,
     is_hex: bool,
 }
 
-impl Given {
+impl Unconsumed {
     fn parsed<T: FromStr<Err: Display>>(&mut self, name: &str) -> Result<Option<T>, String> {
         let parsed = self.parameters.remove(name).map(|text| text.parse());
         parsed.transpose().map_err(|why| format!("{name}: {why}"))

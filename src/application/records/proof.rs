@@ -19,7 +19,7 @@ use super::super::read::{Bound, cursor_over};
 use super::super::tree::{Page, Walk};
 use super::answer::answer;
 use super::draft::State;
-use super::form::{FormError, demand, unknown};
+use super::form::{FormError, require, unknown};
 use super::query::{Answer, Query};
 
 /// The first byte of a query proof. A map proof starts with `01`.
@@ -97,7 +97,7 @@ fn parts(proof: &Bytes) -> Result<(Query, &[u8], Vec<Page>), FormError> {
     // Compare the query with the digest stored in the proof, to detect an edited query in a proof
     // file. Without the digest, an edit could go unnoticed, because the same tree pages can also
     // answer a similar query, such as one with another limit.
-    demand(
+    require(
         digest == query_digest(query),
         "the query does not match its digest",
     )?;

@@ -10,7 +10,7 @@ use consortium_blocks::time;
 
 use super::super::map::{KEY, KEY_BYTES_MAX};
 use super::super::read::{Bound, Cursor, check_end, cursor_over};
-use super::form::{FormError, copy, demand, read_some, unknown};
+use super::form::{FormError, copy, read_some, require, unknown};
 use super::rows::Version;
 use super::space::Space;
 
@@ -140,7 +140,7 @@ pub enum Query {
 
 impl Query {
     /// Returns whether `bytes` has the tag of a query, as opposed to a `kv` read request.
-    pub(super) fn is_meant(bytes: &[u8]) -> bool {
+    pub(super) fn has_records_tag(bytes: &[u8]) -> bool {
         bytes.first() >= Some(&GET)
     }
 
@@ -268,7 +268,7 @@ impl Query {
 }
 
 fn limit(limit: u16) -> Result<u16, FormError> {
-    demand((1..=LIMIT_MAX).contains(&limit), "limit must be 1 to 1000").map(|()| limit)
+    require((1..=LIMIT_MAX).contains(&limit), "limit must be 1 to 1000").map(|()| limit)
 }
 
 fn write_moment(moment: Option<Moment>, out: &mut Vec<u8>) {

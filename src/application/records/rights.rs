@@ -43,7 +43,8 @@ impl Spaces {
     /// the prefix has no entries.
     pub(super) fn created(
         &self,
-        (prefix, rules): (Bytes, Rules),
+        prefix: Bytes,
+        rules: Rules,
         signer: &Signer,
         signers: &Signers,
     ) -> Result<Space, Outcome> {
@@ -71,7 +72,7 @@ impl Spaces {
             owner,
             rules,
         };
-        match flaw(&space, &space.rules.writers, signers) {
+        match invalid_reason(&space, &space.rules.writers, signers) {
             Some(why) => Err(refused(Code::BadRules, why)),
             None => Ok(space),
         }
@@ -80,7 +81,8 @@ impl Spaces {
     /// Validates a change by `signer`, and returns the resulting space.
     pub(super) fn changed(
         &self,
-        (prefix, change): (&[u8], &SpaceChange),
+        prefix: &[u8],
+        change: &SpaceChange,
         signer: &Signer,
         signers: &Signers,
     ) -> Result<Space, Outcome> {
@@ -98,7 +100,7 @@ impl Spaces {
         rules.keep.seconds = change.keep_seconds.unwrap_or(rules.keep.seconds);
         let is_looser = rules.mode < before.rules.mode || !rules.keep.covers(before.rules.keep);
         let named = change.add_writers.iter().chain(&change.owner);
-        if let Some(why) = flaw(&space, named, signers) {
+        if let Some(why) = invalid_reason(&space, named, signers) {
             return Err(before.refused(Code::BadRules, &why));
         }
         if is_looser && *signer != Signer::Vote {
@@ -111,7 +113,8 @@ impl Spaces {
     /// entries.
     pub(super) fn remove(
         &mut self,
-        (prefix, was_written): (&[u8], bool),
+        prefix: &[u8],
+        was_written: bool,
         signer: &Signer,
     ) -> Result<(), Outcome> {
         let space = self.owned(prefix, signer)?;
@@ -143,7 +146,7 @@ impl Spaces {
 
 /// Returns the reason why `space` is invalid, if it is. `named` lists the writers and owner that
 /// are being added.
-fn flaw<'a>(
+fn invalid_reason<'a>(
     space: &Space,
     named: impl IntoIterator<Item = &'a Who>,
     signers: &Signers,
@@ -154,15 +157,15 @@ fn flaw<'a>(
         }
         // Reject a client name that contains `/`, `,` or `#`, because no client can have such a
         // name. Also reject the all-zero key, because anyone can sign for it.
-        let is_odd = matches!(who, Who::Client(_, name) if name.contains(['/', ',', '#']));
-        if is_odd || *who == Who::Key(PublicKey(Digest::ZERO)) {
+        let is_impossible = matches!(who, Who::Client(_, name) if name.contains(['/', ',', '#']));
+        if is_impossible || *who == Who::Key(PublicKey(Digest::ZERO)) {
             return Some(format!("nobody can be {who}"));
         }
     }
     let rules = &space.rules;
-    let is_there = |who: &Who| who.member().is_none_or(|name| signers.is_member(name));
+    let exists = |who: &Who| who.member().is_none_or(|name| signers.is_member(name));
     let flaws = [
-        (!rules.writers.iter().any(is_there), "nobody could write"),
+        (!rules.writers.iter().any(exists), "nobody could write"),
         (rules.writers.len() > WRITERS_MAX, "more than 32 writers"),
         (space.owner == Who::Everybody, "everybody cannot own"),
         (
@@ -170,7 +173,7 @@ fn flaw<'a>(
             "a salted digest cannot grow",
         ),
     ];
-    let found = flaws.into_iter().find(|(is_so, _)| *is_so);
+    let found = flaws.into_iter().find(|(applies, _)| *applies);
     found.map(|(_, why)| why.to_owned())
 }
 

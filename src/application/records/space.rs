@@ -13,7 +13,7 @@ use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
 use super::super::read::{Bound, Cursor, ReadError, check_end, cursor_over};
-use super::form::{FormError, demand, read_flag, unknown};
+use super::form::{FormError, read_flag, require, unknown};
 
 /// The maximum number of writers of one space.
 pub const WRITERS_MAX: usize = 32;
@@ -102,7 +102,7 @@ impl Who {
 
     /// Writes the count (u8) and then each principal, sorted by their text.
     pub(super) fn write_all(all: &BTreeSet<Self>, out: &mut Vec<u8>) -> Result<(), FormError> {
-        demand(all.len() <= WRITERS_MAX, TOO_MANY)?;
+        require(all.len() <= WRITERS_MAX, TOO_MANY)?;
         out.push(all.len() as u8);
         let mut all: Vec<&Self> = all.iter().collect();
         all.sort_by_cached_key(ToString::to_string);
@@ -111,11 +111,11 @@ impl Who {
 
     pub(super) fn read_all(cursor: &mut Cursor<'_>) -> Result<BTreeSet<Self>, FormError> {
         let count = usize::from(cursor.u8()?);
-        demand(count <= WRITERS_MAX, TOO_MANY)?;
+        require(count <= WRITERS_MAX, TOO_MANY)?;
         let all = (0..count).map(|_| Self::read(cursor));
         let all = all.collect::<Result<Vec<_>, _>>()?;
         let ascend = all.is_sorted_by(|one, next| one.to_string() < next.to_string());
-        demand(ascend, "writers must be sorted and must not be repeated")?;
+        require(ascend, "writers must be sorted and must not be repeated")?;
         Ok(all.into_iter().collect())
     }
 }

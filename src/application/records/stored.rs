@@ -22,7 +22,7 @@ use super::space::Space;
 const VERSION: u8 = 1;
 
 /// How many keys are buffered before they are inserted into the map together.
-const FILLING_MAX: usize = if cfg!(test) { 100 } else { 1 << 16 };
+const BUFFERED_ENTRIES_MAX: usize = if cfg!(test) { 100 } else { 1 << 16 };
 
 pub(super) fn write(
     state: &State,
@@ -44,13 +44,13 @@ pub(super) fn restore(
 ) -> Result<(u64, State, Spaces), RestoreError> {
     let mut stream = Stream {
         chunks,
-        held: BytesMut::new(),
+        buffer: BytesMut::new(),
     };
     let height = stream.read(|cursor| match cursor.u8()? {
         VERSION => cursor.u64(),
         value => Err(unknown("snapshot version", value)),
     })?;
-    let mut filling = Filling::new(cache);
+    let mut builder = StateBuilder::new(cache);
     loop {
         let (key, body) = stream.read(|cursor| {
             let (key, body) = read_row(cursor)?;
@@ -60,10 +60,10 @@ pub(super) fn restore(
             check_end(&body)?;
             break;
         }
-        filling.add(key, body)?;
+        builder.add(key, body)?;
     }
     stream.end()?;
-    let (state, spaces) = filling.finish();
+    let (state, spaces) = builder.finish();
     Ok((height, state, spaces))
 }
 
@@ -73,27 +73,27 @@ pub(super) fn load(
     entries: TableEntries<'_>,
     cache: &mut Cache,
 ) -> Result<(State, Spaces), RestoreError> {
-    let mut filling = Filling::new(cache);
+    let mut builder = StateBuilder::new(cache);
     while let Some((key, body)) = entries.next().transpose()? {
-        if key <= filling.last {
+        if key <= builder.last {
             let (seen, rest) = (
-                filling.all_so_far(),
+                builder.into_entries(),
                 entries.collect::<io::Result<Vec<_>>>()?,
             );
             let mut all: Vec<_> = seen.into_iter().chain([(key, body)]).chain(rest).collect();
             all.sort_unstable();
-            let mut filling = Filling::new(cache);
+            let mut builder = StateBuilder::new(cache);
             all.into_iter()
-                .try_for_each(|(key, body)| filling.add(key, body))?;
-            return Ok(filling.finish());
+                .try_for_each(|(key, body)| builder.add(key, body))?;
+            return Ok(builder.finish());
         }
-        filling.add(key, body)?;
+        builder.add(key, body)?;
     }
-    Ok(filling.finish())
+    Ok(builder.finish())
 }
 
 /// Builds the state from entries in ascending key order.
-struct Filling<'a> {
+struct StateBuilder<'a> {
     loader: Loader<'a>,
     /// The tree's page boundaries (fences) that have been read so far. They are kept so that
     /// loading can start over if the input turns out to be unsorted. This is cheap, because there
@@ -106,7 +106,7 @@ struct Filling<'a> {
     count: u64,
 }
 
-impl<'a> Filling<'a> {
+impl<'a> StateBuilder<'a> {
     fn new(cache: &'a mut Cache) -> Self {
         Self {
             loader: Loader::new(cache),
@@ -139,7 +139,7 @@ impl<'a> Filling<'a> {
             key_of_fence if Loader::is_fence(key_of_fence) => self.fences.push(key.clone()),
             _ => {}
         }
-        if self.edits.len() == FILLING_MAX {
+        if self.edits.len() == BUFFERED_ENTRIES_MAX {
             self.map.apply(std::mem::take(&mut self.edits));
         }
         (self.last, self.count) = (key.clone(), self.count + 1);
@@ -148,7 +148,7 @@ impl<'a> Filling<'a> {
     }
 
     /// Returns all entries that have been added.
-    fn all_so_far(self) -> Vec<(Bytes, Bytes)> {
+    fn into_entries(self) -> Vec<(Bytes, Bytes)> {
         let rows = self.loader.finish().entries();
         let rows = rows.filter(|(key, _)| !Loader::is_fence(key));
         let fences = self.fences.into_iter().map(|key| (key, Bytes::new()));
@@ -166,7 +166,7 @@ struct Stream<'a> {
     chunks: Chunks<'a>,
     /// The buffered bytes that have not been read yet. The buffer is always smaller than one row
     /// plus one chunk.
-    held: BytesMut,
+    buffer: BytesMut,
 }
 
 impl Stream<'_> {
@@ -176,14 +176,14 @@ impl Stream<'_> {
         read: impl Fn(&mut Cursor<'_>) -> Result<T, ReadError>,
     ) -> Result<T, RestoreError> {
         loop {
-            let mut cursor = cursor_over(&self.held);
+            let mut cursor = cursor_over(&self.buffer);
             match read(&mut cursor) {
                 Err(ReadError::Short) => {
                     let chunk = self.chunks.next().ok_or(ReadError::Short)??;
-                    self.held.extend_from_slice(&chunk);
+                    self.buffer.extend_from_slice(&chunk);
                 }
                 done => {
-                    self.held.advance(self.held.len() - cursor.rest().len());
+                    self.buffer.advance(self.buffer.len() - cursor.rest().len());
                     return Ok(done?);
                 }
             }
@@ -191,7 +191,7 @@ impl Stream<'_> {
     }
 
     fn end(self) -> Result<(), RestoreError> {
-        check_end(&self.held)?;
+        check_end(&self.buffer)?;
         for chunk in self.chunks {
             check_end(&chunk?)?;
         }

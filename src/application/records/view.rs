@@ -44,7 +44,7 @@ impl Reader for View {
         if let Some(rows) = super::wanted::answer(&self.state.tree, request) {
             return Ok(rows);
         }
-        if Query::is_meant(request) {
+        if Query::has_records_tag(request) {
             return proof::prove(&self.state, request).map_err(malformed);
         }
         let kv::Operation::Get { key } = kv::Operation::from_bytes(request).map_err(malformed)?
@@ -66,7 +66,7 @@ impl Reader for View {
 
     fn read_bytes(&self, operation: &[u8]) -> usize {
         let of_key = |key: &[u8]| self.state.tree.long_row_bytes(&rows::row(ENTRY, key));
-        if !Operation::is_meant(operation) {
+        if !Operation::has_records_tag(operation) {
             let operation = kv::Operation::from_bytes(operation).ok();
             return operation.and_then(|it| it.read_key()).map_or(0, of_key);
         }

@@ -104,7 +104,7 @@ impl Editor<'_> {
             .len()
             .div_ceil(children.len().div_ceil(CHILDREN_MAX));
         for (index, children) in children.chunks(share).enumerate() {
-            let (low, node) = (children[0].low.clone(), Node::above(children));
+            let (low, node) = (children[0].low.clone(), Node::parent_of(children));
             if index > 0 {
                 let key = fence(node.level(), &low);
                 self.fences.push((key, Some(Bytes::new())));
@@ -127,7 +127,7 @@ impl Editor<'_> {
                 let [one, other] = both.map(Node::whole_page);
                 self.cache.leaf(Page::leaf(one.rows().chain(other.rows())))
             } else {
-                Node::above(&both.map(Node::children).concat())
+                Node::parent_of(&both.map(Node::children).concat())
             };
             self.fences.push((fence(level, &child.low), None));
         }

@@ -46,14 +46,14 @@ impl<'a> Loader<'a> {
             let fences = self.fences.entry(key[1]).or_default();
             return fences.push_back(key.slice(2..));
         }
-        while let Some(next) = self.pass(0, Some(&key)) {
+        while let Some(next) = self.take_fence(0, Some(&key)) {
             self.close(next);
         }
         self.rows.push((key, body));
     }
 
     pub(crate) fn finish(mut self) -> Tree {
-        while let Some(next) = self.pass(0, None) {
+        while let Some(next) = self.take_fence(0, None) {
             self.close(next);
         }
         self.close(Bytes::new());
@@ -61,12 +61,12 @@ impl<'a> Loader<'a> {
         while nodes.len() > 1 {
             let level = nodes[0].node.level().checked_add(1);
             let is_one = |_: &Child, next: &Child| {
-                let fence = level.and_then(|level| self.pass(level, Some(&next.low)));
+                let fence = level.and_then(|level| self.take_fence(level, Some(&next.low)));
                 fence.is_none()
             };
             let above = |children: &[Child]| Child {
                 low: children[0].low.clone(),
-                node: Node::above(children),
+                node: Node::parent_of(children),
             };
             nodes = nodes.chunk_by(is_one).map(above).collect();
         }
@@ -75,7 +75,7 @@ impl<'a> Loader<'a> {
     }
 
     /// Removes and returns the next page boundary of `level`, unless it is above `key`.
-    fn pass(&mut self, level: u8, key: Option<&Bytes>) -> Option<Bytes> {
+    fn take_fence(&mut self, level: u8, key: Option<&Bytes>) -> Option<Bytes> {
         let fences = self.fences.get_mut(&level)?;
         fences.pop_front_if(|low| key.is_none_or(|key| *low <= *key))
     }

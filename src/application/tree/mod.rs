@@ -105,7 +105,7 @@ impl Tree {
         fences.chain(leaves(vec![self.root.clone()]).flat_map(|page| {
             let rows = page
                 .rows()
-                .map(|(key, body)| (page.own(key), page.own(body)));
+                .map(|(key, body)| (page.slice_ref(key), page.slice_ref(body)));
             rows.collect::<Vec<_>>()
         }))
     }

@@ -34,11 +34,11 @@ pub(super) struct Leaf {
     hash: Digest,
     /// The total size of its rows.
     bytes: usize,
-    place: RwLock<Place>,
+    place: RwLock<Location>,
 }
 
 #[derive(Debug)]
-enum Place {
+enum Location {
     Memory(Page),
     Store(Box<dyn Stored>),
 }
@@ -89,7 +89,7 @@ impl Leaf {
         Arc::new(Self {
             hash: page.hash(),
             bytes: page.row_bytes().len(),
-            place: RwLock::new(Place::Memory(page)),
+            place: RwLock::new(Location::Memory(page)),
         })
     }
 
@@ -100,7 +100,7 @@ impl Leaf {
             let in_use = Mutex::default();
             stored = Box::new(SharedReads { stored, in_use });
         }
-        *self.place.write().unwrap_or_else(PoisonError::into_inner) = Place::Store(stored);
+        *self.place.write().unwrap_or_else(PoisonError::into_inner) = Location::Store(stored);
         Ok(())
     }
 
@@ -108,8 +108,8 @@ impl Leaf {
     /// continue without its state. A restart rebuilds the state from the local database.
     fn page(&self) -> Page {
         match &*self.place.read().unwrap_or_else(PoisonError::into_inner) {
-            Place::Memory(page) => page.clone(),
-            Place::Store(stored) => {
+            Location::Memory(page) => page.clone(),
+            Location::Store(stored) => {
                 let bytes = stored
                     .read()
                     .expect("a page of records must be readable from disk");
@@ -121,7 +121,7 @@ impl Leaf {
 
 impl Node {
     /// Creates the parent of `children`, which must not be empty.
-    pub(super) fn above(children: &[Child]) -> Self {
+    pub(super) fn parent_of(children: &[Child]) -> Self {
         let hashes: Vec<Digest> = children.iter().map(|child| child.node.hash()).collect();
         let rows = children.iter().zip(&hashes);
         let page = Page::inner(rows.map(|(child, hash)| (&child.low[..], &hash.0[..])));
@@ -179,7 +179,7 @@ impl Node {
             return Vec::new();
         };
         let child = |((low, _), node): (_, &Node)| Child {
-            low: inner.page.own(low),
+            low: inner.page.slice_ref(low),
             node: node.clone(),
         };
         inner.page.rows().zip(&inner.below).map(child).collect()

@@ -87,7 +87,7 @@ impl Page {
     }
 
     /// Converts a slice of this page to [`Bytes`] without copying.
-    pub(super) fn own(&self, part: &[u8]) -> Bytes {
+    pub(super) fn slice_ref(&self, part: &[u8]) -> Bytes {
         self.0.slice_ref(part)
     }
 
@@ -99,7 +99,8 @@ impl Page {
 }
 
 /// Returns the encoded size of a row.
-pub(super) fn row_bytes((key, body): Row<'_>) -> usize {
+pub(super) fn row_bytes(row: Row<'_>) -> usize {
+    let (key, body) = row;
     2 + key.len() + 4 + body.len()
 }
 

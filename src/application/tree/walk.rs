@@ -121,7 +121,7 @@ pub(super) fn get(
         let page = open(node)?;
         if page.is_leaf() {
             let row = page.rows().find(|row| row.0 == key);
-            return Ok(row.map(|(_, body)| page.own(body)));
+            return Ok(row.map(|(_, body)| page.slice_ref(body)));
         }
         node = node.below().get(page.child_of(key)).ok_or(Missing)?;
     }
@@ -137,7 +137,7 @@ pub(super) fn scan(
     let page = open(node)?;
     if page.is_leaf() {
         for (key, body) in page.rows().skip_while(|(key, _)| *key < from) {
-            if !each(page.own(key), page.own(body))? {
+            if !each(page.slice_ref(key), page.slice_ref(body))? {
                 return Ok(false);
             }
         }

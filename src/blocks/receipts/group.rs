@@ -74,14 +74,15 @@ impl GroupProof {
     /// Verifies the results that a member reported for a group of transactions. Returns, for each
     /// transaction, the digest of the block that executed it.
     ///
-    /// `told` contains the member's reports, `client` is the key that signed the transactions, and
-    /// `certified` is the digest of the certified header.
+    /// `signed` contains the client's key and the digest of the group that it signed. `told`
+    /// contains the member's reports, and `certified` is the digest of the certified header.
     pub fn check(
         &self,
-        (client, group): (&PublicKey, &Digest),
+        signed: (&PublicKey, &Digest),
         told: &[Told],
         certified: &Digest,
     ) -> Result<Vec<Digest>, GroupProofError> {
+        let (client, group) = signed;
         let [first, .., last] = &self.headers[..] else {
             return Err(GroupProofError::Headers);
         };

@@ -26,13 +26,14 @@ impl<N: Nodes> ReceiptTree<N> {
             return Err(ReceiptError::Range { asked, size });
         }
         let mut path = Vec::new();
-        self.walk((0, size), places, &mut path)?;
+        self.walk(0, size, places, &mut path)?;
         Ok(path)
     }
 
     fn walk(
         &self,
-        (from, to): (u64, u64),
+        from: u64,
+        to: u64,
         places: &[u64],
         path: &mut Vec<Digest>,
     ) -> Result<(), ReceiptError> {
@@ -41,8 +42,8 @@ impl<N: Nodes> ReceiptTree<N> {
         } else if to - from > 1 {
             let middle = from + split(to - from);
             let (left, right) = places.split_at(places.partition_point(|place| *place < middle));
-            self.walk((from, middle), left, path)?;
-            self.walk((middle, to), right, path)?;
+            self.walk(from, middle, left, path)?;
+            self.walk(middle, to, right, path)?;
         }
         Ok(())
     }
@@ -57,13 +58,14 @@ pub fn verify_several(root: &Digest, size: u64, leaves: &[(u64, Digest)], path: 
         return false;
     }
     let mut rest = path.iter();
-    folded((0, size), leaves, &mut rest) == Some(*root) && rest.next().is_none()
+    subtree_hash(0, size, leaves, &mut rest) == Some(*root) && rest.next().is_none()
 }
 
 /// Computes the hash of the subtree over the leaves `from..to`. The recursion is at most 64 levels
 /// deep.
-fn folded(
-    (from, to): (u64, u64),
+fn subtree_hash(
+    from: u64,
+    to: u64,
     leaves: &[(u64, Digest)],
     path: &mut Iter<'_, Digest>,
 ) -> Option<Digest> {
@@ -73,8 +75,8 @@ fn folded(
         leaves => {
             let middle = from + split(to - from);
             let (left, right) = leaves.split_at(leaves.partition_point(|leaf| leaf.0 < middle));
-            let left = folded((from, middle), left, path)?;
-            Some(node_hash(&left, &folded((middle, to), right, path)?))
+            let left = subtree_hash(from, middle, left, path)?;
+            Some(node_hash(&left, &subtree_hash(middle, to, right, path)?))
         }
     }
 }

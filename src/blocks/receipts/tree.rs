@@ -101,7 +101,8 @@ impl From<Frontier> for (u64, Vec<Digest>) {
 
 impl TryFrom<(u64, Vec<Digest>)> for Frontier {
     type Error = ReceiptError;
-    fn try_from((size, nodes): (u64, Vec<Digest>)) -> Result<Self, ReceiptError> {
+    fn try_from(parts: (u64, Vec<Digest>)) -> Result<Self, ReceiptError> {
+        let (size, nodes) = parts;
         let need = size.count_ones() as usize;
         if nodes.len() != need {
             return Err(ReceiptError::Edge {
@@ -177,18 +178,16 @@ impl<N: Nodes> ReceiptTree<N> {
         &mut self.nodes
     }
 
-    /// Verifies and stores the two children of the node at (`level`, `index`). Missing nodes can
+    /// Verifies and stores the children of the node at `parent` (level, index). Missing nodes can
     /// thus be fetched from untrusted peers, working down from the frontier.
     ///
     /// # Errors
     ///
     /// Returns [`ReceiptError::Missing`] if the parent is not stored or is a leaf, and
     /// [`ReceiptError::Children`] if the children do not hash to it.
-    pub fn fill(
-        &mut self,
-        (level, index): (u8, u64),
-        [left, right]: [Digest; 2],
-    ) -> Result<(), ReceiptError> {
+    pub fn fill(&mut self, parent: (u8, u64), children: [Digest; 2]) -> Result<(), ReceiptError> {
+        let (level, index) = parent;
+        let [left, right] = children;
         let node = self.nodes.get(level, index).filter(|_| level > 0);
         let node = node.ok_or(ReceiptError::Missing { level, index })?;
         if node_hash(&left, &right) != node {

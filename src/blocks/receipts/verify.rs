@@ -32,13 +32,15 @@ pub fn verify_inclusion(
     last == 0 && node == *root
 }
 
-/// Returns whether `path` proves that the tree of `old` leaves is a prefix of the tree of `new`
-/// leaves (RFC 9162 §2.1.4.2). The empty tree is a prefix of every tree.
+/// Returns whether `path` proves that `old_tree` is a prefix of `new_tree` (RFC 9162 §2.1.4.2).
+/// Each tree is given by its size and its root. The empty tree is a prefix of every tree.
 pub fn verify_consistency(
-    (old, old_root): (u64, &Digest),
-    (new, new_root): (u64, &Digest),
+    old_tree: (u64, &Digest),
+    new_tree: (u64, &Digest),
     path: &[Digest],
 ) -> bool {
+    let (old, old_root) = old_tree;
+    let (new, new_root) = new_tree;
     if old > new {
         return false;
     }

@@ -36,13 +36,14 @@ pub(super) fn is_dealing(_: &Digest, _dealer: u16, _: &Parts<'_>) -> bool {
 pub(super) fn complaint(
     _: &Party<'_>,
     _: &Terms<'_>,
-    _: (u16, &Parts<'_>),
+    _: u16,
+    _: &Parts<'_>,
     _place: usize,
 ) -> Option<Bytes> {
     None
 }
 
-pub(super) fn convicts(_: &Terms<'_>, _: (u16, &Parts<'_>), _: usize, _opening: &[u8]) -> bool {
+pub(super) fn convicts(_: &Terms<'_>, _: u16, _: &Parts<'_>, _: usize, _opening: &[u8]) -> bool {
     false
 }
 

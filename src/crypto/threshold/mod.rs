@@ -143,7 +143,7 @@ impl Terms<'_> {
     /// [`Terms::is_dealing`]. Both functions take about the same time.
     pub fn convicts(&self, dealer: u16, dealing: &[u8], place: usize, opening: &[u8]) -> bool {
         let parts = self.parts(dealing).filter(|_| place < self.receivers.len());
-        parts.is_some_and(|parts| scheme::convicts(self, (dealer, &parts), place, opening))
+        parts.is_some_and(|parts| scheme::convicts(self, dealer, &parts, place, opening))
     }
 
     /// Returns the committee's public key, which is the sum of the commitments in the accepted
@@ -197,7 +197,7 @@ impl<'a> Party<'a> {
         let parts = terms
             .parts(dealing)
             .filter(|_| place < terms.receivers.len())?;
-        scheme::complaint(self, terms, (dealer, &parts), place)
+        scheme::complaint(self, terms, dealer, &parts, place)
     }
 
     /// Computes this party's secret share from the accepted dealings. `place` is this party's index

@@ -187,7 +187,7 @@ pub(super) fn is_key(context: &Digest, seat: u16, key: &[u8], proof: &[u8]) -> b
 
 /// Hashes a dealer's index and its dealing to a curve point. The dealing's proof is this point
 /// multiplied by the ephemeral secret key.
-fn bound(context: &Digest, dealer: u16, parts: &Parts<'_>) -> G2 {
+fn dealing_point(context: &Digest, dealer: u16, parts: &Parts<'_>) -> G2 {
     let mut hasher = hasher(Purpose::Bind, context);
     hasher.update(&dealer.to_le_bytes());
     for part in [parts.commitment, parts.point, parts.values] {
@@ -197,7 +197,7 @@ fn bound(context: &Digest, dealer: u16, parts: &Parts<'_>) -> G2 {
     tc::hash_g2(hasher.finish().0)
 }
 
-/// Derives the one-time pad for `receiver` from the Diffie-Hellman secret `shared`.
+/// Derives the one-time pad for `receiver` from the Diffie-Hellman secret `shared_secret`.
 fn pad(context: &Digest, dealer: u16, receiver: &Receiver, shared: &[u8]) -> Digest {
     let mut hasher = hasher(Purpose::Pad, context);
     hasher.update(&dealer.to_le_bytes());
@@ -239,7 +239,7 @@ pub(super) fn deal(party: &Party<'_>, terms: &Terms<'_>, dealer: u16) -> Option<
         proof: &[],
         values: &values,
     };
-    let mut proof = bound(terms.context, dealer, &parts);
+    let mut proof = dealing_point(terms.context, dealer, &parts);
     proof.mul_assign(drawn);
     wipe_stack();
     Some(
@@ -259,13 +259,13 @@ pub(super) fn is_dealing(context: &Digest, dealer: u16, parts: &Parts<'_>) -> bo
             G1Affine::one(),
             proof.into_projective(),
             at,
-            bound(context, dealer, parts),
+            dealing_point(context, dealer, parts),
         )
 }
 
 /// Computes the Diffie-Hellman secret between this receiver and the dealer. To complain, the
 /// receiver publishes this secret, so that anyone can decrypt the value.
-fn shared(party: &Party<'_>, parts: &Parts<'_>) -> Option<Vec<u8>> {
+fn shared_secret(party: &Party<'_>, parts: &Parts<'_>) -> Option<Vec<u8>> {
     let at = point::<G1Affine>(parts.point)?;
     Some(point_bytes(&at.mul(party.element(Purpose::Decrypt, 0))))
 }
@@ -289,10 +289,11 @@ fn is_wrong(
 pub(super) fn complaint(
     party: &Party<'_>,
     terms: &Terms<'_>,
-    (dealer, parts): (u16, &Parts<'_>),
+    dealer: u16,
+    parts: &Parts<'_>,
     place: usize,
 ) -> Option<Bytes> {
-    let shared = shared(party, parts)?;
+    let shared = shared_secret(party, parts)?;
     let wrong = is_wrong(terms, dealer, parts, place, &shared);
     wipe_stack();
     wrong.then(|| shared.into())
@@ -300,7 +301,8 @@ pub(super) fn complaint(
 
 pub(super) fn convicts(
     terms: &Terms<'_>,
-    (dealer, parts): (u16, &Parts<'_>),
+    dealer: u16,
+    parts: &Parts<'_>,
     place: usize,
     opening: &[u8],
 ) -> bool {
@@ -309,7 +311,7 @@ pub(super) fn convicts(
     let (Some(key), Some(proof), Some(shown)) = (key, proof, point::<G1Affine>(opening)) else {
         return false;
     };
-    let bound = bound(terms.context, dealer, parts);
+    let bound = dealing_point(terms.context, dealer, parts);
     is_paired(shown, bound, key, proof.into_projective())
         && is_wrong(terms, dealer, parts, place, opening)
 }
@@ -322,7 +324,7 @@ pub(super) fn share<'d>(
 ) -> Option<Share> {
     let mut sum = Poly::zero(); // `Poly` is zeroed on drop.
     for (dealer, parts) in dealings {
-        let mut shared = shared(party, &parts)?;
+        let mut shared = shared_secret(party, &parts)?;
         let pad = pad(terms.context, dealer, &terms.receivers[place], &shared);
         let mut bytes = masked(parts.value(place), &pad);
         sum += Poly::constant(element(&bytes)?);

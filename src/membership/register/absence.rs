@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use consortium_committee::MemberId;
-use consortium_crypto::{Digest, PublicKey, Signature};
+use consortium_crypto::{PublicKey, Signature};
 use consortium_util::{Malformed, Reader};
 
 use super::operation::{Motion, Writer, read_member};

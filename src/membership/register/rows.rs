@@ -11,6 +11,7 @@ use consortium_blocks::ViewRules;
 use consortium_blocks::codec::{self, DecodeError, ENCODED_BYTES_MAX};
 use consortium_committee::{KeyProof, MemberId, SeatKey, ViewId};
 use consortium_crypto::{Digest, Hasher, PublicKey};
+use consortium_util::{Malformed, Reader};
 use serde::{Deserialize, Serialize};
 
 use super::names::Founders;
@@ -244,19 +245,19 @@ impl Register {
 /// Splits the clients row into the encoded clients and, on version 2, the names and application
 /// ballots.
 fn split_roster(row: &[u8]) -> Result<(&[u8], Option<Roster>), DecodeError> {
-    let Some(mut rest) = row.strip_prefix(&[WITH_ROSTER]) else {
+    let Some(rest) = row.strip_prefix(&[WITH_ROSTER]) else {
         return Ok((row, None));
     };
+    let mut reader = Reader::new(rest);
     let mut parts = [&[][..]; 3];
     for part in &mut parts {
-        let split = rest.split_first_chunk().and_then(|(length, behind)| {
-            behind.split_at_checked(u32::from_le_bytes(*length) as usize)
-        });
-        (*part, rest) = split.ok_or_else(|| DecodeError::Malformed {
-            reason: "the database row that stores the clients is truncated".into(),
-        })?;
+        *part = reader
+            .prefixed()
+            .map_err(|Malformed| DecodeError::Malformed {
+                reason: "the database row that stores the clients is truncated".into(),
+            })?;
     }
-    if !rest.is_empty() {
+    if !reader.is_empty() {
         return Err(DecodeError::NotCanonical);
     }
     let [clients, names, ballots] = parts;

@@ -101,8 +101,8 @@ impl Member {
 
     /// The next datagram for member 2, which is not sent.
     fn seal(&self, key: &Key, payload: &[u8]) -> Vec<u8> {
-        let book = self.net.shared.book();
-        let mut path = lock(&book.links[&id(2)].path);
+        let peer_list = self.net.shared.peer_list();
+        let mut path = lock(&peer_list.links[&id(2)].path);
         let path = path.as_mut().expect("both take datagrams");
         let counter = path.count();
         path.secret.seal(key, counter, &[&[1], payload].concat())
@@ -309,7 +309,11 @@ fn datagrams_of_any_content_and_length_are_counted_and_dropped() {
 #[test]
 fn a_peer_that_floods_costs_its_share_of_memory_and_no_more() {
     let (a, b) = open_pair(&[]);
-    let credits = Arc::clone(&b.net.shared.book().links[&id(1)].lane(Lane::Votes).credits);
+    let credits = Arc::clone(
+        &b.net.shared.peer_list().links[&id(1)]
+            .lane(Lane::Votes)
+            .credits,
+    );
     let charge = OVERHEAD_BYTES + 1 + 1_000 + FRAME_CHARGE_BYTES;
     let others = u32::try_from(credits.available_permits() - 10 * charge).expect("8 MiB");
     let _held = credits.try_acquire_many_owned(others).expect("all is free");
@@ -422,12 +426,14 @@ fn any_two_offers_agree_on_what_both_have() {
         let (listener, offered) = (end(first), end(second).protocols(Lane::Bulk));
         let mut names = listener.protocols(Lane::Bulk).into_iter();
         let chosen = names.find(|name| offered.contains(name));
-        let agreed = listener.agreed(chosen.as_deref()).expect("a lane at least");
-        assert_eq!(end(second).agreed(chosen.as_deref()), Some(agreed));
+        let negotiated = listener
+            .negotiated(chosen.as_deref())
+            .expect("a lane at least");
+        assert_eq!(end(second).negotiated(chosen.as_deref()), Some(negotiated));
         let shares = first.0.is_some() && first.0 == second.0;
-        assert_eq!(agreed.shares_overlay, shares);
-        assert_eq!(agreed.has_datagrams, shares && first.1 && second.1);
-        assert_eq!(listener.agreed(Some(b"consortium/255/\xff")), None);
+        assert_eq!(negotiated.shares_overlay, shares);
+        assert_eq!(negotiated.has_datagrams, shares && first.1 && second.1);
+        assert_eq!(listener.negotiated(Some(b"consortium/255/\xff")), None);
     }
 }
 

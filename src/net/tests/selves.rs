@@ -21,7 +21,7 @@ fn members_learn_how_far_their_clocks_are_apart() {
     let a = Member::start(talkative(1, a, vec![peer(2, at_b)]));
     let b = Member::start_on(late, talkative(2, b, vec![peer(1, at_a)]));
     for (member, other, ahead) in [(&a, 2, -HOUR_US), (&b, 1, HOUR_US)] {
-        let is_near = |told: &i64| told.abs_diff(ahead) < 60_000_000;
+        let is_near = |reports: &i64| reports.abs_diff(ahead) < 60_000_000;
         member.until_net("clocks are compared", |net| {
             net.clocks().get(&id(other)).is_some_and(is_near)
         });

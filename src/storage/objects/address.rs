@@ -13,7 +13,7 @@ use url::Url;
 const SCHEMES: [&str; 8] = ["file", "s3", "s3a", "gs", "az", "azure", "abfs", "abfss"];
 
 /// The location to which an address refers.
-pub(super) enum Place {
+pub(super) enum Location {
     /// A local directory.
     Folder(PathBuf),
     /// A cloud store, given by the URL scheme and the prefix of all object names.
@@ -21,20 +21,20 @@ pub(super) enum Place {
 }
 
 /// Parses an address. The error is a message for the user.
-pub(super) fn place(address: &str) -> Result<Place, String> {
+pub(super) fn parse_address(address: &str) -> Result<Location, String> {
     let begun = address.split_once(':');
     let begun = begun.map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest));
     let Some((scheme, rest)) =
         begun.filter(|(scheme, rest)| SCHEMES.contains(&scheme.as_str()) || rest.starts_with("//"))
     else {
-        return Ok(Place::Folder(address.into()));
+        return Ok(Location::Folder(address.into()));
     };
     let known = "use a directory, file:///…, s3://…, gs://… or az://…";
     if !SCHEMES.contains(&scheme.as_str()) {
         return Err(known.into());
     }
     if scheme == "file" && rest.starts_with('/') {
-        return folder(rest).map(Place::Folder).ok_or(known.into());
+        return folder(rest).map(Location::Folder).ok_or(known.into());
     }
     let Some(rest) = rest.strip_prefix("//") else {
         let what = format!("'//' is missing after '{scheme}:'; for a directory use './{address}'");
@@ -49,7 +49,7 @@ pub(super) fn place(address: &str) -> Result<Place, String> {
         return Err(format!("the bucket is missing: {scheme}://BUCKET/PREFIX"));
     }
     let prefix = Key::parse(prefix).map_err(|error| error.to_string())?;
-    Ok(Place::Cloud(scheme, prefix))
+    Ok(Location::Cloud(scheme, prefix))
 }
 
 /// Converts the part after `file:` to a path, or returns `None` if it names another host.

@@ -14,7 +14,7 @@ use object_store::azure::{AzureConfigKey as Azure, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{ClientConfigKey, Error, ObjectStore, RetryConfig};
 
-use super::credentials::Sought;
+use super::credentials::ExplainedProvider;
 use super::environment::Environment;
 use super::profile::Profile;
 use super::refusal::Refusal;
@@ -29,10 +29,10 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The default S3 region.
 const REGION: &str = "us-east-1";
 
-const AZURE_PLACES: &str = "AZURE_STORAGE_ACCOUNT_KEY; AZURE_STORAGE_SAS_TOKEN; \
+const AZURE_SOURCES: &str = "AZURE_STORAGE_ACCOUNT_KEY; AZURE_STORAGE_SAS_TOKEN; \
     AZURE_CLIENT_ID and AZURE_TENANT_ID with AZURE_CLIENT_SECRET or AZURE_FEDERATED_TOKEN_FILE; \
     AZURE_USE_AZURE_CLI=true; the identity of this machine";
-const GOOGLE_PLACES: &str = "a file named by GOOGLE_SERVICE_ACCOUNT or \
+const GOOGLE_SOURCES: &str = "a file named by GOOGLE_SERVICE_ACCOUNT or \
     GOOGLE_APPLICATION_CREDENTIALS; the credentials from 'gcloud auth application-default login'; \
     the service account of this machine";
 
@@ -57,7 +57,7 @@ fn retry() -> RetryConfig {
     }
 }
 
-fn wrong(refusal: Refusal) -> Error {
+fn config_error(refusal: Refusal) -> Error {
     Error::Generic {
         store: "settings",
         source: refusal.into(),
@@ -77,10 +77,10 @@ fn s3(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, 
             builder = builder.with_config(key, value);
         }
     }
-    for (key, value) in profile.place(environment) {
+    for (key, value) in profile.region_and_endpoint(environment) {
         builder = builder.with_config(key, value);
     }
-    builder = with_credentials(builder, &profile, environment).map_err(wrong)?;
+    builder = with_credentials(builder, &profile, environment).map_err(config_error)?;
     let region = builder.get_config_value(&S3::Region);
     let region = region.unwrap_or_else(|| REGION.into());
     // `object_store` does not know the endpoints of the AWS China partition.
@@ -89,7 +89,7 @@ fn s3(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore>, 
     }
     let asked = Transport::new(permission, Peer::Credentials);
     let asked = builder.clone().with_http_connector(asked).build()?;
-    let credentials: AwsCredentialProvider = Arc::new(Sought {
+    let credentials: AwsCredentialProvider = Arc::new(ExplainedProvider {
         inner: Arc::clone(asked.credentials()),
         places: places(&profile),
     });
@@ -159,7 +159,7 @@ fn places(profile: &Profile) -> String {
          AWS_ROLE_ARN; the profile {}; AWS_CONTAINER_CREDENTIALS_RELATIVE_URI, or \
          AWS_CONTAINER_CREDENTIALS_FULL_URI with AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE; the role \
          of this machine",
-        profile.sought()
+        profile.describe_search()
     )
 }
 
@@ -169,7 +169,7 @@ fn azure(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore
         .with_url(address)
         .with_retry(retry());
     let connection = environment.get("AZURE_STORAGE_CONNECTION_STRING");
-    for (key, value) in connection.map(connected).unwrap_or_default() {
+    for (key, value) in connection.map(parse_connection_string).unwrap_or_default() {
         builder = builder.with_config(key, value);
     }
     // The names that the Azure CLI and App Service use.
@@ -189,16 +189,16 @@ fn azure(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore
     let is_named = builder.get_config_value(&Azure::AccountName).is_some();
     if !is_emulated && !is_named && !address.contains('@') {
         let next = "set AZURE_STORAGE_ACCOUNT_NAME, or AZURE_STORAGE_CONNECTION_STRING";
-        return Err(wrong(Refusal::lasting(
+        return Err(config_error(Refusal::permanent(
             "no storage account is set for Azure",
             next,
         )));
     }
     let asked = Transport::new(permission, Peer::Credentials);
     let asked = builder.clone().with_http_connector(asked).build()?;
-    let credentials = Sought {
+    let credentials = ExplainedProvider {
         inner: Arc::clone(asked.credentials()),
-        places: AZURE_PLACES.into(),
+        places: AZURE_SOURCES.into(),
     };
     let builder = builder.with_credentials(Arc::new(credentials));
     let transport = Transport::new(permission, Peer::Store);
@@ -206,7 +206,7 @@ fn azure(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStore
 }
 
 /// Parses an Azure connection string into settings.
-fn connected(connection: &str) -> Vec<(Azure, String)> {
+fn parse_connection_string(connection: &str) -> Vec<(Azure, String)> {
     let parts = connection
         .split(';')
         .filter_map(|part| part.split_once('='));
@@ -248,9 +248,9 @@ fn google(address: &str, environment: &Environment) -> Result<Arc<dyn ObjectStor
     }
     let asked = Transport::new(permission, Peer::Credentials);
     let asked = builder.clone().with_http_connector(asked).build()?;
-    let credentials = Sought {
+    let credentials = ExplainedProvider {
         inner: Arc::clone(asked.credentials()),
-        places: GOOGLE_PLACES.into(),
+        places: GOOGLE_SOURCES.into(),
     };
     let builder = builder.with_credentials(Arc::new(credentials));
     let transport = Transport::new(permission, Peer::Store);

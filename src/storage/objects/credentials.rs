@@ -10,21 +10,21 @@ use std::time::Duration;
 use object_store::{CredentialProvider, Error, Result};
 use tokio::time::timeout;
 
-use super::refusal::{Again, Refusal};
-use super::told;
+use super::error_text;
+use super::refusal::{Refusal, Retry};
 
 /// The time limit for obtaining credentials, including retries.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A credential provider whose errors list the places in which it looked.
 #[derive(Debug)]
-pub(super) struct Sought<C> {
+pub(super) struct ExplainedProvider<C> {
     pub(super) inner: Arc<dyn CredentialProvider<Credential = C>>,
     /// A description of the settings that can provide credentials.
     pub(super) places: String,
 }
 
-impl<C: std::fmt::Debug + Send + Sync> CredentialProvider for Sought<C> {
+impl<C: std::fmt::Debug + Send + Sync> CredentialProvider for ExplainedProvider<C> {
     type Credential = C;
 
     fn get_credential<'a, 'b>(&'a self) -> Pin<Box<dyn Future<Output = Result<Arc<C>>> + Send + 'b>>
@@ -35,14 +35,14 @@ impl<C: std::fmt::Debug + Send + Sync> CredentialProvider for Sought<C> {
         Box::pin(async move {
             let what = match timeout(ANSWER_TIMEOUT, self.inner.get_credential()).await {
                 Ok(Ok(credential)) => return Ok(credential),
-                Ok(Err(error)) => told(&error),
+                Ok(Err(error)) => error_text(&error),
                 Err(_) => format!("no response within {} s", ANSWER_TIMEOUT.as_secs()),
             };
             Err(Error::Generic {
                 store: "credentials",
                 // Retry later, because the service may still be starting after a boot.
                 source: Refusal {
-                    again: Again::Later,
+                    retry: Retry::Later,
                     ..Refusal::no_credentials(&what, &self.places)
                 }
                 .into(),

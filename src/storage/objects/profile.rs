@@ -92,7 +92,7 @@ impl Profile {
     }
 
     /// Returns the profile's region and endpoint, unless the environment sets them.
-    pub(super) fn place(&self, environment: &Environment) -> Settings {
+    pub(super) fn region_and_endpoint(&self, environment: &Environment) -> Settings {
         let region = ["AWS_REGION", "AWS_DEFAULT_REGION"];
         let endpoint = ["AWS_ENDPOINT", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3"];
         let is_open = |names: &[&str]| names.iter().all(|name| environment.get(name).is_none());
@@ -119,9 +119,9 @@ impl Profile {
         if self.is_named && self.files.iter().all(|file| !file.has_profile()) {
             let what = format!("there is no profile {}", self.places());
             let next = "check AWS_PROFILE, AWS_SHARED_CREDENTIALS_FILE and AWS_CONFIG_FILE";
-            return Err(Refusal::lasting(what, next));
+            return Err(Refusal::permanent(what, next));
         }
-        if let Some(kind) = self.unread() {
+        if let Some(kind) = self.unsupported_setting() {
             return Err(self.refused(kind));
         }
         let [credentials, config] = &self.files;
@@ -150,7 +150,7 @@ impl Profile {
     }
 
     /// Returns the setting that selects an unsupported kind of credentials, if there is one.
-    fn unread(&self) -> Option<&'static str> {
+    fn unsupported_setting(&self) -> Option<&'static str> {
         if self.get("web_identity_token_file").is_some() {
             return None;
         }
@@ -162,9 +162,9 @@ impl Profile {
 
     /// Describes the profile for a "no credentials" error, with advice if it has credentials of an
     /// unsupported kind.
-    pub(super) fn sought(&self) -> String {
+    pub(super) fn describe_search(&self) -> String {
         let places = self.places();
-        match self.unread() {
+        match self.unsupported_setting() {
             None => places,
             Some(kind) => format!(
                 "{places} (skipped because '{kind}' is not supported; {} puts its credentials into \
@@ -202,7 +202,7 @@ impl Profile {
             "put keys into the environment: {}; or name another profile in AWS_PROFILE",
             self.export()
         );
-        Refusal::lasting(what, next)
+        Refusal::permanent(what, next)
     }
 
     fn taken(&self, settings: &[(&str, Key)]) -> Settings {

@@ -9,11 +9,11 @@ use std::io;
 
 use hyper::{HeaderMap, StatusCode};
 
-use self::Again::{Later, Never, Now};
+use self::Retry::{Later, Never, Now};
 
 /// When a failed request may succeed if it is repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Again {
+pub(super) enum Retry {
     /// Immediately.
     Now,
     /// After some time, without intervention.
@@ -27,7 +27,7 @@ pub(super) enum Again {
 #[error("{what}")]
 pub(super) struct Refusal {
     /// When a retry may succeed.
-    pub(super) again: Again,
+    pub(super) retry: Retry,
     /// The error message.
     pub(super) what: String,
     /// Advice for the operator.
@@ -48,8 +48,15 @@ const LEASED: &str = "another client holds a lease on the object; end the lease"
 const PLAIN: &str = "the store must support conditional writes; see docs/operate/archive.md";
 const BUSY: &str = "the store is busy with another operation; try again in a minute";
 
+/// The error codes for a request that was sent to the wrong region.
+const WRONG_REGION_CODES: &[&str] = &[
+    "AuthorizationHeaderMalformed",
+    "IllegalLocationConstraintException",
+    "PermanentRedirect",
+];
+
 /// Known error codes, with their retry policy and advice.
-const KNOWN: [(&[&str], Again, &str); 11] = [
+const KNOWN: [(&[&str], Retry, &str); 11] = [
     (
         &[
             "BadDigest",
@@ -85,15 +92,7 @@ const KNOWN: [(&[&str], Again, &str); 11] = [
         Never,
         "check the address, or create the bucket or container; archive only creates objects",
     ),
-    (
-        &[
-            "AuthorizationHeaderMalformed",
-            "IllegalLocationConstraintException",
-            "PermanentRedirect",
-        ],
-        Never,
-        REGION,
-    ),
+    (WRONG_REGION_CODES, Never, REGION),
     (
         &["BlobArchived", "BlobBeingRehydrated", "InvalidObjectState"],
         Never,
@@ -126,9 +125,9 @@ const KNOWN: [(&[&str], Again, &str); 11] = [
 
 impl Refusal {
     /// Creates a refusal that retrying will not resolve.
-    pub(super) fn lasting(what: impl Into<String>, next: impl Into<String>) -> Self {
+    pub(super) fn permanent(what: impl Into<String>, next: impl Into<String>) -> Self {
         Self {
-            again: Never,
+            retry: Never,
             what: what.into(),
             next: next.into(),
             region: None,
@@ -139,7 +138,7 @@ impl Refusal {
     pub(super) fn no_credentials(why: &str, places: &str) -> Self {
         let what = format!("no credentials were found: {why}");
         let next = format!("provide credentials in one of these ways: {places}");
-        Self::lasting(what, next)
+        Self::permanent(what, next)
     }
 
     /// Interprets an error response, or returns `None` if `object_store` should handle it.
@@ -152,8 +151,8 @@ impl Refusal {
         let known =
             known.find(|(codes, ..)| codes.iter().any(|known| known.eq_ignore_ascii_case(code)));
         let region = header("x-amz-bucket-region").or_else(|| element(&body, "Region"));
-        let (again, next) = match (known, status) {
-            (Some((_, again, next)), _) => (*again, *next),
+        let (retry, next) = match (known, status) {
+            (Some((_, retry, next)), _) => (*retry, *next),
             (None, StatusCode::CONFLICT) if code.is_empty() || code == "BlobAlreadyExists" => {
                 return None;
             }
@@ -171,7 +170,10 @@ impl Refusal {
             },
             (None, _) => return None,
         };
-        let region = region.filter(|_| next == REGION).map(str::to_owned);
+        let is_wrong_region = known.map_or(status.is_redirection(), |(codes, ..)| {
+            *codes == WRONG_REGION_CODES
+        });
+        let region = region.filter(|_| is_wrong_region).map(str::to_owned);
         let next = match &region {
             Some(region) => format!("set AWS_REGION={region}"),
             None => next.to_owned(),
@@ -188,7 +190,7 @@ impl Refusal {
             parts.join(": ")
         };
         Some(Self {
-            again,
+            retry,
             what,
             next,
             region,
@@ -202,14 +204,19 @@ impl Refusal {
         }
         if let object_store::Error::InvalidPath { source } = error {
             let next = "this name does not belong in an archive; remove or move the object";
-            return Some(Self::lasting(source.to_string(), next));
+            return Some(Self::permanent(source.to_string(), next));
         }
         let denied = [
             io::ErrorKind::PermissionDenied,
             io::ErrorKind::ReadOnlyFilesystem,
         ];
         let denied = cause::<io::Error>(error).filter(|error| denied.contains(&error.kind()));
-        denied.map(|_| Self::lasting(super::told(error), "check the directory's owner and mode"))
+        denied.map(|_| {
+            Self::permanent(
+                super::error_text(error),
+                "check the directory's owner and mode",
+            )
+        })
     }
 }
 

@@ -37,7 +37,7 @@ impl Signing {
     }
 
     /// Records the region that the store reported, and returns whether it is valid and new.
-    pub(super) fn learn(&self, region: &str) -> bool {
+    pub(super) fn set_region(&self, region: &str) -> bool {
         let is_name = |sign: char| sign.is_ascii_alphanumeric() || sign == '-';
         let mut told = self
             .told
@@ -61,7 +61,7 @@ impl Signing {
             .expect("the region lock should not be poisoned")
             .clone();
         if let Some(told) = &told {
-            *request.uri_mut() = elsewhere(request.uri(), &self.region, told);
+            *request.uri_mut() = with_region(request.uri(), &self.region, told);
         }
         let is_write = request.method() == Method::PUT;
         if is_write {
@@ -88,7 +88,7 @@ impl Signing {
 }
 
 /// Replaces the region in an AWS host name. Other hosts are left unchanged.
-fn elsewhere(uri: &Uri, from: &str, to: &str) -> Uri {
+fn with_region(uri: &Uri, from: &str, to: &str) -> Uri {
     let mut parts = uri.clone().into_parts();
     if let Some(authority) = parts.authority.take() {
         let moved = authority
@@ -121,7 +121,7 @@ mod tests {
                 "http://s3.us-east-1.example:9000/kept",
             ),
         ] {
-            let moved = elsewhere(&from.parse().expect("an address"), "us-east-1", "eu-west-3");
+            let moved = with_region(&from.parse().expect("an address"), "us-east-1", "eu-west-3");
             assert_eq!(moved.to_string(), to);
         }
     }

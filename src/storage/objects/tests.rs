@@ -213,6 +213,6 @@ fn what_an_error_quotes_is_no_secret() {
             "invalid type: string …, expected struct Key at line 1",
         ),
     ] {
-        assert_eq!(told(&std::io::Error::other(said)), ours);
+        assert_eq!(error_text(&std::io::Error::other(said)), ours);
     }
 }

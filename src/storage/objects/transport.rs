@@ -33,7 +33,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use tokio::time::{sleep, timeout};
 
-use super::refusal::{Again, Refusal, cause};
+use super::refusal::{Refusal, Retry, cause};
 use super::signing::Signing;
 
 /// The time limit for opening a connection.
@@ -174,12 +174,12 @@ impl HttpService for Service {
         'a: 'b,
         Self: 'b,
     {
-        Box::pin(self.ask(request))
+        Box::pin(self.send_signed(request))
     }
 }
 
 impl Service {
-    async fn ask(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn send_signed(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let Peer::S3(signing) = &self.peer else {
             return self.send(request).await;
         };
@@ -189,7 +189,7 @@ impl Service {
             .err()
             .and_then(|error| cause::<Refusal>(error));
         match refusal.and_then(|refusal| refusal.region.as_deref()) {
-            Some(region) if signing.learn(region) => {
+            Some(region) if signing.set_region(region) => {
                 self.send(signing.prepare(request).await?).await
             }
             Some(_) | None => answer,
@@ -199,7 +199,7 @@ impl Service {
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         if !self.is_plain_allowed && request.uri().scheme_str() == Some("http") {
             let what = "connections without TLS are not allowed by default";
-            return Err(refused(Refusal::lasting(
+            return Err(refused(Refusal::permanent(
                 what,
                 format!("set {}=true, or give an https:// endpoint", self.permission),
             )));
@@ -210,7 +210,7 @@ impl Service {
             _ => UPLOAD_TIMEOUT,
         };
         let answered = match timeout(limit, self.client.request(request)).await {
-            Ok(answered) => answered.map_err(|error| self.broken(error)),
+            Ok(answered) => answered.map_err(|error| self.classify_error(error)),
             Err(late) => Err(HttpError::new(HttpErrorKind::Timeout, late)),
         };
         let lost = [HttpErrorKind::Interrupted, HttpErrorKind::Timeout];
@@ -229,14 +229,14 @@ impl Service {
             }
             (Err(error), _) => return Err(error),
         };
-        let body = steady(body, self.answer_timeout);
-        let is_judged = !matches!(self.peer, Peer::Credentials);
-        if head.status.is_success() || !is_judged {
+        let body = with_idle_timeout(body, self.answer_timeout);
+        let translates_errors = !matches!(self.peer, Peer::Credentials);
+        if head.status.is_success() || !translates_errors {
             return Ok(HttpResponse::from_parts(head, body));
         }
-        let said = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
-        let said = said.map(|said| said.to_bytes()).unwrap_or_default();
-        if let Some(refusal) = Refusal::read(head.status, &head.headers, &said) {
+        let text = Limited::new(body, REFUSAL_BYTES_MAX).collect().await;
+        let text = text.map(|text| text.to_bytes()).unwrap_or_default();
+        if let Some(refusal) = Refusal::read(head.status, &head.headers, &text) {
             return Err(refused(refusal));
         }
         let busy = [
@@ -249,11 +249,11 @@ impl Service {
             let pause = wanted.map_or(BUSY_PAUSE, Duration::from_secs);
             sleep(pause.min(BUSY_PAUSE_MAX)).await;
         }
-        Ok(HttpResponse::from_parts(head, said.into()))
+        Ok(HttpResponse::from_parts(head, text.into()))
     }
 
     /// Classifies a connection error, which determines whether the request is retried.
-    fn broken(&self, error: hyper_util::client::legacy::Error) -> HttpError {
+    fn classify_error(&self, error: hyper_util::client::legacy::Error) -> HttpError {
         let Some(tls) = cause::<rustls::Error>(&error) else {
             let kind = if error.is_connect() {
                 HttpErrorKind::Connect
@@ -278,7 +278,7 @@ impl Service {
                 self.permission
             )
         };
-        let refusal = Refusal::lasting(format!("TLS: {tls}"), next);
+        let refusal = Refusal::permanent(format!("TLS: {tls}"), next);
         // The clock may not have been set yet after a boot.
         let is_early = matches!(
             tls,
@@ -288,7 +288,7 @@ impl Service {
         );
         refused(if is_early {
             Refusal {
-                again: Again::Later,
+                retry: Retry::Later,
                 ..refusal
             }
         } else {
@@ -299,7 +299,7 @@ impl Service {
 
 /// Wraps a response body so that it fails if no data arrives for `limit`. `object_store` then
 /// requests the remainder.
-fn steady(body: Incoming, limit: Duration) -> HttpResponseBody {
+fn with_idle_timeout(body: Incoming, limit: Duration) -> HttpResponseBody {
     let frames = stream::try_unfold(body, move |mut body| async move {
         let frame = timeout(limit, body.frame()).await;
         let frame = frame.map_err(|late| HttpError::new(HttpErrorKind::Timeout, late))?;
@@ -311,9 +311,9 @@ fn steady(body: Incoming, limit: Duration) -> HttpResponseBody {
 }
 
 fn refused(refusal: Refusal) -> HttpError {
-    let kind = match refusal.again {
-        Again::Now => HttpErrorKind::Request,
-        Again::Later | Again::Never => HttpErrorKind::Unknown,
+    let kind = match refusal.retry {
+        Retry::Now => HttpErrorKind::Request,
+        Retry::Later | Retry::Never => HttpErrorKind::Unknown,
     };
     HttpError::new(kind, refusal)
 }

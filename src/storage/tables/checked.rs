@@ -47,12 +47,12 @@ pub(super) trait Engine: Send + Sync {
     /// Returns the name of the engine.
     fn id(&self) -> &'static str;
     /// Returns whether the engine reuses the space of deleted rows before it grows its files.
-    fn fills_gaps(&self) -> bool {
+    fn reuses_space(&self) -> bool {
         true
     }
     /// Verifies all committed data against the engine's own checksums. This is called right after
     /// opening if the files were not closed cleanly.
-    fn prove(&mut self) -> Result<(), TableError> {
+    fn verify_integrity(&mut self) -> Result<(), TableError> {
         Ok(())
     }
     /// Flushes and closes the engine. Returns `true` if that succeeded and the files will not
@@ -87,15 +87,15 @@ impl Checked {
     }
 
     /// Calls the engine, treating a panic as damage and recording any damage.
-    fn ask<T>(
+    fn call_engine<T>(
         &self,
         act: impl FnOnce(&dyn Engine) -> Result<T, TableError>,
     ) -> Result<T, TableError> {
         let place = || self.dir.display().to_string();
-        self.heed(guard::guarded(place, || act(self.engine())))
+        self.record_damage(guard::guarded(place, || act(self.engine())))
     }
 
-    /// Like [`Checked::ask`], but for writes, which are rejected once damage has been found.
+    /// Like [`Checked::call_engine`], but for writes, which are rejected after damage.
     fn change(
         &self,
         act: impl FnOnce(&dyn Engine) -> Result<(), TableError>,
@@ -103,17 +103,17 @@ impl Checked {
         if let Some(damage) = self.damage.get() {
             return Err(damage.clone());
         }
-        self.ask(act).inspect_err(|error| {
+        self.call_engine(act).inspect_err(|error| {
             if !matches!(error, TableError::Damaged { .. }) {
                 // Reset the count of how often the tables were rebuilt. The count exists to detect
                 // a disk that corrupts data silently, but this disk has reported its failure.
                 // Ignore an error from the reset, because the disk is already rejecting writes.
-                damage::forgive(&self.dir).ok();
+                damage::clear_history(&self.dir).ok();
             }
         })
     }
 
-    fn heed<T>(&self, found: Result<T, TableError>) -> Result<T, TableError> {
+    fn record_damage<T>(&self, found: Result<T, TableError>) -> Result<T, TableError> {
         if let Err(error @ TableError::Damaged { .. }) = &found {
             self.damage.get_or_init(|| {
                 // Ignore a failure to record the damage in a file, because the next read will find
@@ -131,7 +131,7 @@ impl Checked {
             .expect("the storage engine must exist until the tables are dropped")
     }
 
-    fn place(&self, table: &str) -> Result<u8, TableError> {
+    fn table_prefix(&self, table: &str) -> Result<u8, TableError> {
         if let Some(cause) = self.poison.get() {
             return Err(TableError::Poisoned {
                 cause: cause.clone(),
@@ -145,7 +145,7 @@ impl Checked {
     }
 
     fn edit(&self, table: &str, change: Change) -> Result<Edit, TableError> {
-        let place = self.place(table)?;
+        let place = self.table_prefix(table)?;
         Ok(match change {
             Change::Put(key, mut value) => {
                 bounded("key", key.len(), KEY_BYTES_MAX)?;
@@ -197,10 +197,10 @@ impl Drop for Checked {
 
 impl Tables for Checked {
     fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, TableError> {
-        let key = prefixed(self.place(table)?, key);
-        let value = self.ask(|engine| engine.get(&key))?;
+        let key = prefixed(self.table_prefix(table)?, key);
+        let value = self.call_engine(|engine| engine.get(&key))?;
         let value = value.map(|value| self.strip(table, &key, value));
-        self.heed(value.transpose())
+        self.record_damage(value.transpose())
     }
 
     fn scan(
@@ -210,16 +210,16 @@ impl Tables for Checked {
         direction: Direction,
         limit: usize,
     ) -> Result<Vec<Row>, TableError> {
-        let (from, to) = bounds(self.place(table)?, range);
+        let (from, to) = bounds(self.table_prefix(table)?, range);
         if from >= to || limit == 0 {
             return Ok(Vec::new());
         }
-        let rows = self.ask(|engine| engine.scan(&from, &to, direction, limit))?;
+        let rows = self.call_engine(|engine| engine.scan(&from, &to, direction, limit))?;
         let rows = rows.into_iter().map(|(key, value)| {
             let value = self.strip(table, &key, value)?;
             Ok((key[1..].to_vec(), value))
         });
-        self.heed(rows.collect())
+        self.record_damage(rows.collect())
     }
 
     fn commit(&self, batch: Batch) -> Result<(), TableError> {
@@ -254,7 +254,7 @@ impl Tables for Checked {
     fn room(&self, removed: u64) -> Result<u64, TableError> {
         let engine = self.engine();
         let free = free_below(&self.dir).map_err(super::failed(engine.id(), "get free space"))?;
-        let again = if engine.fills_gaps() { removed } else { 0 };
+        let again = if engine.reuses_space() { removed } else { 0 };
         Ok(free.saturating_add(again))
     }
 

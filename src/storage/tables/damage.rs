@@ -80,7 +80,7 @@ pub fn remove_tables(dir: &Path) -> io::Result<usize> {
 
 /// Clears the rebuild history after a write has failed, for example on a full disk. Damage caused
 /// by a reported failure is no evidence that the disk silently corrupts data.
-pub(super) fn forgive(dir: &Path) -> io::Result<()> {
+pub(super) fn clear_history(dir: &Path) -> io::Result<()> {
     remove(&dir.join(REMADE_FILE)).map(drop)
 }
 

@@ -32,13 +32,13 @@ pub(super) fn guarded<T>(
     ended.unwrap_or_else(|panic| {
         Err(TableError::Damaged {
             place: place(),
-            what: format!("the storage engine panicked: {}", words(&*panic)),
+            what: format!("the storage engine panicked: {}", panic_message(&*panic)),
         })
     })
 }
 
 /// Installs a panic hook that logs engine panics at debug level instead of printing them.
-pub(super) fn hush() {
+pub(super) fn install_panic_hook() {
     HUSHED.call_once(|| {
         let tell = panic::take_hook();
         panic::set_hook(Box::new(move |panic: &PanicHookInfo<'_>| {
@@ -60,7 +60,7 @@ fn is_of_engine() -> bool {
 }
 
 /// Returns the message of a panic.
-fn words(panic: &(dyn Any + Send)) -> &str {
+fn panic_message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
     text.unwrap_or("no message")

@@ -21,7 +21,8 @@ const TABLES_MAX: usize = 255;
 /// names in prefix order.
 pub(super) fn check(
     dir: &Path,
-    (engine, version): (&'static str, u32),
+    engine: &'static str,
+    version: u32,
     tables: &[String],
 ) -> Result<Vec<String>, TableError> {
     fs::create_dir_all(dir).map_err(failed(engine, "create the directory"))?;

@@ -33,7 +33,7 @@ pub use verify::{TablesReport, verify_tables};
 
 /// Tables above this size are not verified when they are opened, because startup would take
 /// minutes.
-const PROVED_BYTES_MAX: u64 = 1 << 30;
+const VERIFIED_BYTES_MAX: u64 = 1 << 30;
 
 /// The maximum size of a key in bytes.
 pub const KEY_BYTES_MAX: usize = 1024;
@@ -311,16 +311,16 @@ pub fn open_tables(
             known,
         });
     };
-    let names = marker::check(dir, (id, version), &options.tables)?;
-    guard::hush();
-    let is_proved = prove_closed(dir, id)?;
-    seal::break_open(dir).map_err(failed(id, "remove the seal"))?;
+    let names = marker::check(dir, id, version, &options.tables)?;
+    guard::install_panic_hook();
+    let is_proved = can_skip_verification(dir, id)?;
+    seal::unseal(dir).map_err(failed(id, "remove the seal"))?;
     // An engine may panic on a corrupt file. Report that as damage, so that the tables are rebuilt.
     let place = || dir.display().to_string();
     let store = guard::guarded(place, || {
         let mut store = open_engine(dir, id, options.cache_bytes)?;
         if !is_proved {
-            store.prove()?;
+            store.verify_integrity()?;
         }
         Ok(store)
     })?;
@@ -334,7 +334,7 @@ pub fn open_tables(
 /// # Errors
 ///
 /// Returns [`TableError::Damaged`] if the files differ from their seal or are marked as damaged.
-fn prove_closed(dir: &Path, id: &'static str) -> Result<bool, TableError> {
+fn can_skip_verification(dir: &Path, id: &'static str) -> Result<bool, TableError> {
     let damaged = |what| TableError::Damaged {
         place: dir.display().to_string(),
         what,
@@ -342,7 +342,7 @@ fn prove_closed(dir: &Path, id: &'static str) -> Result<bool, TableError> {
     if let Some(what) = damage::noted(dir).map_err(failed(id, "look for damage"))? {
         return Err(damaged(what));
     }
-    if bytes_below(dir).map_err(failed(id, "get the size"))? > PROVED_BYTES_MAX {
+    if bytes_below(dir).map_err(failed(id, "get the size"))? > VERIFIED_BYTES_MAX {
         return Ok(true);
     }
     match seal::changed(dir).map_err(failed(id, "compare the seal"))? {
@@ -391,7 +391,7 @@ fn failed<E: std::fmt::Display>(
 }
 
 /// Returns whether an engine's I/O error indicates a corrupt file rather than a failed system call.
-fn tells_damage(error: &std::io::Error) -> bool {
+fn indicates_damage(error: &std::io::Error) -> bool {
     use std::io::ErrorKind;
     matches!(
         error.kind(),

@@ -33,7 +33,7 @@ pub(super) struct Redb {
 fn not_opened(path: &Path, error: DatabaseError) -> TableError {
     // Both enums may gain variants. Unknown errors are not treated as damage.
     let is_damage = if let DatabaseError::Storage(StorageError::Io(source)) = &error {
-        super::tells_damage(source)
+        super::indicates_damage(source)
     } else {
         matches!(
             error,
@@ -56,7 +56,7 @@ fn broken<E: Into<::redb::Error>>(act: &'static str) -> impl FnOnce(E) -> TableE
         let error = error.into();
         // The enum may gain variants. Unknown errors are not treated as damage.
         let is_damage = if let Error::Io(source) = &error {
-            super::tells_damage(source)
+            super::indicates_damage(source)
         } else {
             matches!(
                 error,
@@ -175,7 +175,7 @@ impl Engine for Redb {
         ENGINE
     }
 
-    fn prove(&mut self) -> Result<(), TableError> {
+    fn verify_integrity(&mut self) -> Result<(), TableError> {
         // Ignore whether redb had to repair its own metadata. Such a repair does not imply that any
         // row is damaged.
         let proved = self.database.check_integrity().map(drop);

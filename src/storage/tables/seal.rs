@@ -18,7 +18,7 @@ use super::marker::MARKER_FILE;
 const SEAL_FILE: &str = "SEAL";
 const HEAD: &str = "consortium seal 1";
 /// The number of bytes that one checksum covers. Damage can be located to within this many bytes.
-const STRETCH_BYTES: usize = 64 * 1024;
+const CHUNK_BYTES: usize = 64 * 1024;
 /// No checksums are recorded for a directory that is larger than this.
 const SEALED_BYTES_MAX: u64 = 4 << 30;
 
@@ -36,7 +36,7 @@ struct Sums {
 pub(super) type Difference = (String, u64, String);
 
 /// Durably removes the seal (the recorded checksums), after which the files may be modified.
-pub(super) fn break_open(dir: &Path) -> io::Result<()> {
+pub(super) fn unseal(dir: &Path) -> io::Result<()> {
     if remove(&dir.join(SEAL_FILE))? {
         sync_dir(dir)
     } else {
@@ -106,7 +106,7 @@ pub(super) fn changed(dir: &Path) -> io::Result<Option<Option<Difference>>> {
 fn difference(name: &str, sealed: &Sums, now: &Sums) -> Option<Difference> {
     let both = sealed.sums.iter().zip(&now.sums);
     let at = both.take_while(|(sealed, now)| sealed == now).count();
-    let offset = at as u64 * STRETCH_BYTES as u64;
+    let offset = at as u64 * CHUNK_BYTES as u64;
     if sealed.bytes != now.bytes {
         let what = format!(
             "the file is {} bytes long, but had {} when the tables were closed",
@@ -114,7 +114,7 @@ fn difference(name: &str, sealed: &Sums, now: &Sums) -> Option<Difference> {
         );
         return Some((name.into(), offset.min(now.bytes), what));
     }
-    let what = format!("the {STRETCH_BYTES} bytes at this offset differ from their checksum");
+    let what = format!("the {CHUNK_BYTES} bytes at this offset differ from their checksum");
     (at < sealed.sums.len()).then_some((name.into(), offset, what))
 }
 
@@ -133,12 +133,12 @@ fn sum_folder(dir: &Path, below: &str, files: &mut BTreeMap<String, Sums>) -> io
 
 fn sum_file(path: &Path) -> io::Result<Sums> {
     let mut file = File::open(path)?;
-    let mut stretch = Vec::with_capacity(STRETCH_BYTES);
+    let mut stretch = Vec::with_capacity(CHUNK_BYTES);
     let mut sums = Sums::default();
     loop {
         stretch.clear();
         (&mut file)
-            .take(STRETCH_BYTES as u64)
+            .take(CHUNK_BYTES as u64)
             .read_to_end(&mut stretch)?;
         if stretch.is_empty() {
             return Ok(sums);

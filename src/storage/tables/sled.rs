@@ -29,7 +29,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use draft::Raw;
 use generation::Generation;
 use renewal::{Failure, Renewal};
-use space::{Remains, Space};
+use space::{DroppedSpace, Space};
 
 use super::checked::{Edit, Engine};
 use super::{Direction, Row, TableError, failed};
@@ -41,12 +41,13 @@ pub(super) const ENGINE: &str = "sled";
 /// version 2 of the redb engine did.
 pub(super) const VERSION: u32 = 4;
 
-/// A compaction starts when the file exceeds [`SPREAD`] times its size after the last compaction,
-/// plus this many bytes. The allowance keeps small databases from being compacted constantly.
+/// A compaction starts when the file exceeds [`GROWTH_FACTOR`] times its size after the last
+/// compaction, plus this many bytes. The allowance keeps small databases from being compacted
+/// constantly.
 const FLOOR_BYTES: u64 = 64 << 20;
 /// The factor by which the file may grow after a compaction before the next compaction starts. A
 /// newly compacted file is about twice the size of its rows, or three times if the rows are short.
-const SPREAD: u64 = 2;
+const GROWTH_FACTOR: u64 = 2;
 
 /// An open sled database.
 pub(super) struct Sled {
@@ -72,7 +73,7 @@ struct Writer {
     length_max: u64,
     renewal: Option<Renewal>,
     /// An obsolete database that has not been deleted yet. No compaction starts until it is gone.
-    remains: Option<Remains>,
+    remains: Option<DroppedSpace>,
 }
 
 impl Sled {
@@ -117,7 +118,7 @@ impl Sled {
 fn broken(act: &'static str) -> impl FnOnce(::sled::Error) -> TableError {
     move |error| {
         let is_damage = match &error {
-            ::sled::Error::Io(source) => super::tells_damage(source),
+            ::sled::Error::Io(source) => super::indicates_damage(source),
             ::sled::Error::Corruption { .. } | ::sled::Error::ReportableBug(_) => true,
             ::sled::Error::CollectionNotFound(_) | ::sled::Error::Unsupported(_) => false,
         };
@@ -134,7 +135,7 @@ fn broken(act: &'static str) -> impl FnOnce(::sled::Error) -> TableError {
 
 fn length_max(whole_bytes: u64, floor_bytes: u64) -> u64 {
     whole_bytes
-        .saturating_mul(SPREAD)
+        .saturating_mul(GROWTH_FACTOR)
         .saturating_add(floor_bytes)
 }
 
@@ -166,7 +167,7 @@ impl Sled {
         match renewal.advance(&current.database, raw) {
             Ok(None) => writer.renewal = Some(renewal),
             Ok(Some(whole_bytes)) => {
-                self.change_over(writer, current, renewal.next, whole_bytes)?;
+                self.switch_to(writer, current, renewal.next, whole_bytes)?;
             }
             Err(failure) => {
                 let remains = renewal.next.remains();
@@ -185,7 +186,7 @@ impl Sled {
     }
 
     /// Makes `next` the current database. It must durably contain every row of `current`.
-    fn change_over(
+    fn switch_to(
         &self,
         writer: &mut Writer,
         current: &Space,
@@ -227,8 +228,8 @@ impl Sled {
 
     /// Deletes the obsolete database once sled has released it.
     fn clear(&self, writer: &mut Writer) {
-        let is_let_go = |remains: &mut Remains| remains.is_let_go();
-        if let Some(remains) = writer.remains.take_if(is_let_go)
+        let is_unlocked = |remains: &mut DroppedSpace| remains.is_unlocked();
+        if let Some(remains) = writer.remains.take_if(is_unlocked)
             && let Err(error) = remains.remove(&self.dir)
         {
             // It will be deleted when the tables are next opened.
@@ -301,11 +302,11 @@ impl Engine for Sled {
         ENGINE
     }
 
-    fn fills_gaps(&self) -> bool {
+    fn reuses_space(&self) -> bool {
         false // sled reuses only part of the freed space.
     }
 
-    fn prove(&mut self) -> Result<(), TableError> {
+    fn verify_integrity(&mut self) -> Result<(), TableError> {
         // sled verifies the checksum of every page that it reads.
         let mut rows = self.current().database.iter();
         let proved = rows.try_for_each(|row| row.map(drop));

@@ -72,7 +72,10 @@ fn read(variables: &[(&str, &str)]) -> (Settings, Result<Settings, Refusal>) {
         .map(|(name, value)| ((*name).into(), (*value).into()));
     let environment: Environment = variables.chain(files).collect();
     let profile = Profile::read(&environment);
-    (profile.place(&environment), profile.credentials())
+    (
+        profile.region_and_endpoint(&environment),
+        profile.credentials(),
+    )
 }
 
 fn set(settings: &[(Key, &str)]) -> Settings {
@@ -145,7 +148,7 @@ fn a_default_profile_that_is_passed_over_is_told_with_its_remedy() {
         std::fs::write(&path, config).expect("written");
         let name = |name: &str| (name.to_owned(), path.to_str().expect("text").to_owned());
         let files = ["AWS_CONFIG_FILE", "AWS_SHARED_CREDENTIALS_FILE"].map(name);
-        Profile::read(&files.into_iter().collect()).sought()
+        Profile::read(&files.into_iter().collect()).describe_search()
     };
     let export = "aws configure export-credentials --profile 'default'";
     for (setting, is_read) in [

@@ -23,9 +23,9 @@ use super::{ENGINE, broken};
 
 /// The minimum number of rows that compaction is allowed to copy after each write batch, however
 /// small the batch was.
-const ROWS_LEAST: usize = 64;
+const ROWS_MIN: usize = 64;
 /// The minimum number of bytes that compaction is allowed to copy after each write batch.
-const BYTES_LEAST: u64 = 1 << 20;
+const BYTES_MIN: u64 = 1 << 20;
 /// How much faster compaction copies than the application writes. After each write batch, it may
 /// copy the batch's number of rows and bytes multiplied by this factor.
 const PACE: usize = 2;
@@ -92,8 +92,8 @@ impl Renewal {
             (key.len() + row) as u64
         });
         let bytes: u64 = written.sum();
-        let rows_max = ROWS_LEAST.max(raw.len() * PACE);
-        let bytes_max = BYTES_LEAST.max(bytes * PACE as u64);
+        let rows_max = ROWS_MIN.max(raw.len() * PACE);
+        let bytes_max = BYTES_MIN.max(bytes * PACE as u64);
         let is_whole = self.copy(current, rows_max, bytes_max)?;
         if !is_whole && self.unsynced_bytes < UNSYNCED_BYTES_MAX {
             return Ok(None);

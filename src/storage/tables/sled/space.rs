@@ -19,7 +19,7 @@ use std::time::Duration;
 use ::sled::{Batch, Db};
 use consortium_util::fs::sync_dir;
 
-use super::super::{TableError, failed, tells_damage};
+use super::super::{TableError, failed, indicates_damage};
 use super::ENGINE;
 
 /// How often to poll for sled's threads to release a closed database. The total wait is one second,
@@ -92,8 +92,8 @@ impl Space {
     }
 
     /// Returns a handle for deleting the directory after the database has been dropped.
-    pub(super) fn remains(&self) -> Remains {
-        Remains {
+    pub(super) fn remains(&self) -> DroppedSpace {
+        DroppedSpace {
             folder: self.guard.folder.clone(),
             file: Arc::clone(&self.guard.file),
         }
@@ -105,7 +105,7 @@ impl Space {
 /// A full disk can leave a file that sled considers corrupt.
 fn not_opened(folder: &Path, error: ::sled::Error) -> TableError {
     if let ::sled::Error::Io(source) = &error
-        && !tells_damage(source)
+        && !indicates_damage(source)
     {
         return failed(ENGINE, "open")(source);
     }
@@ -167,14 +167,14 @@ impl Guard {
 }
 
 /// The directory of a dropped database, to which sled's background threads may still write.
-pub(super) struct Remains {
+pub(super) struct DroppedSpace {
     folder: PathBuf,
     file: Arc<File>,
 }
 
-impl Remains {
+impl DroppedSpace {
     /// Returns whether sled's threads have released their lock on the main file.
-    pub(super) fn is_let_go(&self) -> bool {
+    pub(super) fn is_unlocked(&self) -> bool {
         self.file.try_lock().is_ok()
     }
 
@@ -186,7 +186,7 @@ impl Remains {
     /// Waits a limited time for sled's threads to release the file, and returns whether they did.
     pub(super) fn wait(&self) -> bool {
         for _ in 0..CLOSE_TRIES {
-            if self.is_let_go() {
+            if self.is_unlocked() {
                 return true;
             }
             thread::sleep(CLOSE_PAUSE);

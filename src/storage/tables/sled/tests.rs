@@ -39,8 +39,8 @@ fn open(dir: &Path) -> Box<Sled> {
 fn apply(engine: &Sled, edits: Vec<Edit>) -> Result<(), TableError> {
     let applied = engine.apply(edits);
     let writer = engine.writer.lock().expect("whole");
-    let is_let_go = writer.remains.as_ref().is_none_or(Remains::wait);
-    assert!(is_let_go, "sled's threads never end");
+    let is_unlocked = writer.remains.as_ref().is_none_or(DroppedSpace::wait);
+    assert!(is_unlocked, "sled's threads never end");
     applied
 }
 
@@ -452,7 +452,7 @@ fn a_long_value_is_read_whole_and_flushes_go_on_while_tables_are_renewed() {
 fn tables_that_close_during_a_renewal_are_sealed_without_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let (dir, scratch) = (folder.path().join("tables"), folder.path().join("scratch"));
-    let names = marker::check(&dir, (ENGINE, VERSION), &["state".into()]).expect("new");
+    let names = marker::check(&dir, ENGINE, VERSION, &["state".into()]).expect("new");
     let tables = Checked::new(&dir, open(&dir), names);
     for number in 0.. {
         let mut batch = Batch::new();

@@ -11,32 +11,32 @@ use consortium_crypto::Digest;
 
 /// An append-only trie in which each level consumes two bits of a key's digest.
 #[derive(Debug, Default)]
-pub(super) struct Lent(OnceLock<Box<Entry>>);
+pub(super) struct ValueCache(OnceLock<Box<Entry>>);
 
 #[derive(Debug)]
 struct Entry {
     path: Digest,
     value: Bytes,
-    below: [Lent; 4],
+    below: [ValueCache; 4],
 }
 
 /// A clone starts with an empty cache.
-impl Clone for Lent {
+impl Clone for ValueCache {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-impl Lent {
+impl ValueCache {
     /// Returns the cached value for `path`, and copies it from `value` if it is not cached yet.
     pub(super) fn get(&self, path: &Digest, value: &[u8]) -> &Bytes {
         let turns = path
             .0
             .iter()
             .flat_map(|byte| [6, 4, 2, 0].map(|right| byte >> right & 3));
-        let mut lent = self;
+        let mut cache = self;
         for turn in turns {
-            let entry = lent.0.get_or_init(|| {
+            let entry = cache.0.get_or_init(|| {
                 Box::new(Entry {
                     path: *path,
                     value: Bytes::copy_from_slice(value),
@@ -46,7 +46,7 @@ impl Lent {
             if entry.path == *path {
                 return &entry.value;
             }
-            lent = &entry.below[usize::from(turn)];
+            cache = &entry.below[usize::from(turn)];
         }
         unreachable!("two different digests must differ in some bit")
     }
