@@ -87,8 +87,6 @@ use consortium_lab as lab;
 pub use consortium_machine as machine;
 #[doc(inline)]
 pub use consortium_membership as membership;
-#[doc(inline)]
-pub use consortium_node as node;
 #[cfg(feature = "postgres")]
 use consortium_postgres as postgres;
 #[doc(inline)]
@@ -109,6 +107,16 @@ pub mod crypto {
         Check, Digest, Domain, Hasher, ParseDigestError, PublicKey, SIGN_VERSION, SecretKey,
         SignBytes, Signature, Tag, UnpackedKeys, Verified, Verifier, sha256, threshold,
     };
+}
+
+/// A member as a process, and the tools that verify and archive its data.
+///
+/// [`run`](node::run) runs the member in a directory together with its HTTP API.
+/// [`Node::start`](node::Node::start) starts one without HTTP, and a [`Handle`](node::Handle) gives
+/// access to it.
+pub mod node {
+    #[doc(inline)]
+    pub use {consortium_node::*, consortium_offline::*};
 }
 
 /// The old name of `mutants`.

@@ -16,10 +16,10 @@ use crate::fixture::{self, GENESIS};
 use crate::{Run, Target, input};
 
 // These two files are private to their crate, but use only its public types.
-#[path = "../../src/node/archive/extent.rs"]
+#[path = "../../src/offline/archive/extent.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod extent;
-#[path = "../../src/node/archive/proof.rs"]
+#[path = "../../src/offline/archive/proof.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod proof;
 

@@ -1,7 +1,7 @@
 //! The `checkpoint` commands, which list, request and verify snapshots.
 //!
 //! Members are queried in parallel, and one that does not respond is still listed. The `compare`
-//! module checks the snapshots of several members against each other. The `node::verify` module
+//! module checks the snapshots of several members against each other. The `offline::verify` module
 //! checks the snapshots in one member's directory. See `docs/operate/checkpoints.md`.
 
 mod compare;

@@ -27,6 +27,7 @@ mod help;
 mod ignored_options;
 mod keys;
 mod lab;
+mod logging;
 mod member;
 mod next_step;
 mod node_access;

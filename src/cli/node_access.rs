@@ -24,10 +24,9 @@ use crate::bootstrap::Pin;
 use crate::committee::{KeyProof, MemberId, ViewId};
 use crate::crypto::{Digest, SecretKey};
 use crate::node::folder_access::{self, Purpose};
-use crate::node::overlay::settings::OverlaySettings;
 use crate::node::selftest::{self, Measured, Samples, Verdict};
 use crate::node::shell_quoting::word;
-use crate::node::{self, ApiHosts, Config, HttpSettings, NodeError, keys};
+use crate::node::{self, Config, NodeError, keys};
 use crate::storage::{Store, StoreError, replace_file};
 
 /// The description of a test ledger for `init --members` and `dev`.
@@ -193,7 +192,8 @@ pub(crate) fn has_keys(dir: &Path) -> bool {
 /// The member is configured as an observer unless it is a founder. A member that left earlier has
 /// no consensus key any more, so it gets a new one.
 pub(crate) fn make_newcomer(dir: &Path, genesis: Option<&Path>) -> Result<(), Failure> {
-    let mut config = load(dir)?;
+    let mut settings = load_settings(dir)?;
+    let config = &mut settings.config;
     let document = dir.join(&config.genesis);
     if let Some(genesis) = genesis.filter(|_| !document.exists()) {
         let text = std::fs::read(genesis).map_err(|error| Failure::file(genesis, &error))?;
@@ -208,33 +208,24 @@ pub(crate) fn make_newcomer(dir: &Path, genesis: Option<&Path>) -> Result<(), Fa
         write_whole(&document, &text)?;
     }
     let me = keys::member(dir).map_err(NodeError::from)?;
-    let is_founder = node::read_genesis(dir, &config).is_ok_and(|genesis| {
+    let is_founder = node::read_genesis(dir, config).is_ok_and(|genesis| {
         let mut founders = genesis.founders.iter();
         founders.any(|founder| MemberId::of(&founder.identity) == me)
     });
     if !config.observer && !is_founder {
         config.observer = true;
         let path = dir.join(node::config::CONFIG_FILE);
-        let text = match load_door(dir)? {
-            door if door == HttpSettings::default() => config.to_toml(),
-            door => door.and(&config.to_toml()),
-        };
-        let text = match load_overlay(dir)? {
-            overlay if overlay == OverlaySettings::default() => text,
-            overlay => overlay.and(&text),
-        };
-        let mut hosts = load_hosts(dir)?;
         if !has_settings(dir) {
-            hosts = hosts.for_new_file();
+            settings.api_hosts.get_or_insert_default();
         }
-        write_whole(&path, hosts.and(&text).as_bytes())?;
+        write_whole(&path, settings.to_toml().as_bytes())?;
     }
     if keys::held(dir)
         .map_err(NodeError::from)?
         .iter()
         .all(Option::is_none)
     {
-        let store = Store::read_id(&dir.join(&config.data)).ok();
+        let store = Store::read_id(&dir.join(&settings.config.data)).ok();
         keys::rotate(dir, store).map_err(NodeError::from)?;
     }
     Ok(())
@@ -282,7 +273,7 @@ pub(crate) fn write_settings(
         ..Config::default()
     };
     let path = dir.join(node::config::CONFIG_FILE);
-    let text = ApiHosts::default().and(&config.to_toml());
+    let text = node::config::Settings::from(config).to_toml();
     write_whole(&path, text.as_bytes())
 }
 
@@ -330,48 +321,17 @@ pub(crate) struct Settings {
     pub(crate) as_json: serde_json::Value,
 }
 
-/// Every key of `member.toml`.
-#[derive(Serialize)]
-struct Keys<'a> {
-    #[serde(flatten)]
-    hosts: &'a ApiHosts,
-    #[serde(flatten)]
-    door: &'a HttpSettings,
-    #[serde(flatten)]
-    overlay: &'a OverlaySettings,
-    #[serde(flatten)]
-    config: &'a Config,
-}
-
 /// Returns every setting of the member in `dir`, or the defaults if `dir` is `None`.
 pub(crate) fn settings(dir: Option<&Path>) -> Result<Settings, Failure> {
-    let (config, door, overlay) = match dir {
-        Some(dir) => (load(dir)?, load_door(dir)?, load_overlay(dir)?),
-        None => Default::default(),
-    };
-    let hosts = dir.map(load_hosts).transpose()?.unwrap_or_default();
-    let as_json = serde_json::to_value(Keys {
-        hosts: &hosts,
-        door: &door,
-        overlay: &overlay,
-        config: &config,
-    });
+    let settings = dir.map(load_settings).transpose()?.unwrap_or_default();
     Ok(Settings {
-        as_toml: hosts.and(&door.and(&overlay.and(&config.explained()))),
-        as_json: as_json.expect("the settings should serialize to JSON"),
+        as_toml: settings.explained(),
+        as_json: serde_json::to_value(&settings).expect("the settings should serialize to JSON"),
     })
 }
 
-fn load_hosts(dir: &Path) -> Result<ApiHosts, Failure> {
-    Ok(ApiHosts::load(dir).map_err(NodeError::from)?)
-}
-
-fn load_door(dir: &Path) -> Result<HttpSettings, Failure> {
-    Ok(HttpSettings::load(dir).map_err(NodeError::from)?)
-}
-
-fn load_overlay(dir: &Path) -> Result<OverlaySettings, Failure> {
-    Ok(OverlaySettings::load(dir).map_err(NodeError::from)?)
+fn load_settings(dir: &Path) -> Result<node::config::Settings, Failure> {
+    Ok(node::config::Settings::load(dir).map_err(NodeError::from)?)
 }
 
 fn load(dir: &Path) -> Result<Config, Failure> {

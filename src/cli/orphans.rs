@@ -6,9 +6,6 @@
 use rustix::process::{WaitOptions, wait};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// The log target is set explicitly so that existing log filters keep working.
-const LOG_TARGET: &str = "consortium::cli::process";
-
 /// Starts reaping orphans if this process is PID 1. It must be called on a Tokio runtime. A command
 /// that waits for its own children must not call it, because the reaper would take their exit
 /// statuses.
@@ -20,7 +17,6 @@ pub(crate) fn bury_orphans() {
         Ok(ends) => ends,
         Err(error) => {
             return tracing::warn!(
-                target: LOG_TARGET,
                 %error, "cannot watch for SIGCHLD, so orphaned processes will not be reaped"
             );
         }

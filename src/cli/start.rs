@@ -5,7 +5,7 @@
 //! is restarted within the process, so that it bootstraps from a checkpoint.
 
 use std::convert::Infallible;
-use std::io::{self, IsTerminal, Read, Stderr, Write};
+use std::io::{self, IsTerminal, Read};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::ExitCode;
@@ -18,7 +18,6 @@ use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, sleep};
-use tracing_subscriber::EnvFilter;
 
 use super::args::{Common, Progress};
 use super::dev::Signals;
@@ -30,7 +29,8 @@ use super::output::{Meter, say};
 use super::target::Cluster;
 use crate::api;
 use crate::bootstrap::Pin;
-use crate::node::{self, Config, HttpSettings, Launch, Node, NodeError, Options};
+use crate::node::config::Settings;
+use crate::node::{self, Config, Launch, Node, NodeError, Options};
 use crate::storage::Store;
 
 #[derive(Debug, Args)]
@@ -48,8 +48,6 @@ pub(crate) struct StartArgs {
 const LEFT_BEHIND_MAX: Duration = Duration::from_secs(2);
 /// How often the progress of a start is updated.
 const SHOW_EVERY: Duration = Duration::from_millis(200);
-/// The terminal sequence that clears the current line.
-const CLEAR_LINE: &[u8] = b"\r\x1b[2K";
 /// The name of the setting for the peer address.
 const P2P: &str = "listen_p2p";
 /// The interval between attempts to bind the ports and to lock the data directory.
@@ -64,7 +62,7 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<ExitCode, Failure
         ));
     };
     node_access::check_folder(dir)?;
-    listen_to_talk(&load(common, dir)?.config)?;
+    super::logging::init(&load(common, dir)?.config.log_level)?;
     let runtime = super::runtime()?;
     let parent = args.until_input_ends.then(input_end);
     // If `dev` or `bench` started this process, that parent updates `cluster.json` itself.
@@ -140,7 +138,7 @@ impl Life<'_> {
         options.config.pin = self.pin.or(options.config.pin);
         let listener = self.runtime.block_on(open(&mut options))?;
         greet(dir, &options.config)?;
-        let idle = HttpSettings::load(dir).map_err(NodeError::from)?.idle();
+        let idle = Settings::load(dir).map_err(NodeError::from)?.api_idle();
         let launch = Launch::new(&options)?;
         let node = self.runtime.block_on(async {
             let (stop, mut stopped) = watch::channel(false);
@@ -315,37 +313,6 @@ fn greet(dir: &Path, config: &Config) -> Result<(), Failure> {
         say(format!("warning: {warning}"));
     }
     Ok(())
-}
-
-fn listen_to_talk(config: &Config) -> Result<(), Failure> {
-    let filter = EnvFilter::try_new(&config.log_level).map_err(|error| {
-        let what = format!("log_level '{}': {error}", config.log_level);
-        Failure::refused(
-            what,
-            "set log_level to info, debug, or a filter such as consortium=debug",
-        )
-    })?;
-    let is_terminal = std::io::stderr().is_terminal();
-    let talk = tracing_subscriber::fmt()
-        .fmt_fields(super::terminal::EscapedFields)
-        .with_env_filter(filter)
-        .with_writer(move || writer(is_terminal))
-        .with_ansi(is_terminal)
-        // Do not report a failure to write a log line. If standard error is closed, the report
-        // would go there too, and that would panic.
-        .log_internal_errors(false);
-    // Only tests initialize logging twice, and the first subscriber then stays.
-    let _already = talk.try_init();
-    Ok(())
-}
-
-/// Returns the writer for one log line. On a terminal it first clears a progress bar.
-fn writer(is_terminal: bool) -> Stderr {
-    let mut talk = std::io::stderr();
-    if is_terminal {
-        let _nobody_reads = talk.write_all(CLEAR_LINE);
-    }
-    talk
 }
 
 /// Returns a future that completes when standard input is closed.

@@ -2,7 +2,7 @@
 //!
 //! The genesis file is the only thing that is trusted. The command writes nothing, contacts no
 //! member except for `--views`, and exits with 4 if a check fails. The checks themselves are in
-//! `blocks::proof` and `node::verify`. See `docs/use/proofs.md`.
+//! `blocks::proof` and `offline::verify`. See `docs/use/proofs.md`.
 
 use std::fs::File;
 use std::io::Read;

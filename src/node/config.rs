@@ -3,6 +3,7 @@
 //! Every setting has a default. An environment variable overrides the file, and an unknown key is
 //! an error. Parameters that must be the same for all members are in `blocks::Genesis` instead.
 
+mod settings;
 mod text;
 
 use std::collections::BTreeMap;
@@ -20,10 +21,9 @@ use consortium_machine::Span;
 use consortium_storage::replace_file;
 use serde::{Deserialize, Serialize};
 
-pub(super) use self::text::{merged, settled};
-use super::http::api_hosts::ApiHosts;
-use super::http::settings::HttpSettings;
-use super::overlay::settings::OverlaySettings;
+#[doc(hidden)]
+pub use self::settings::Settings;
+pub(crate) use self::text::explain;
 
 /// The name of the settings file in a member's directory.
 pub const CONFIG_FILE: &str = "member.toml";
@@ -129,32 +129,6 @@ impl Default for Resources {
         }
     }
 }
-
-/// Explanations for the keys whose names are not self-explanatory.
-const MEANINGS: [(&str, &str); 5] = [
-    (
-        "pin",
-        "a trusted view and the block that started it, as VIEW:DIGEST (see verify --views); the \
-         member follows no other chain",
-    ),
-    (
-        "prune",
-        "whether to delete the blocks below the oldest retained checkpoint; false retains all \
-         blocks",
-    ),
-    (
-        "keep_checkpoints",
-        "the number of certified snapshots to retain and serve to new members, at least 1",
-    ),
-    (
-        "keep_blocks",
-        "the number of blocks to retain below the oldest retained checkpoint",
-    ),
-    (
-        "serve_mib_per_second",
-        "the total bandwidth for serving new members, at least 1; consensus always has priority",
-    ),
-];
 
 /// The timeouts after which a member replaces the leader or assumes that messages were lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -364,8 +338,7 @@ impl Config {
     ///
     /// Fails if the file cannot be read or a setting is invalid.
     pub fn load(dir: &Path) -> Result<Self, ConfigError> {
-        let (place, text) = text_in(dir)?;
-        Self::parse(&place, &text, |name| std::env::var(name).ok())
+        Ok(Settings::load(dir)?.config)
     }
 
     /// Parses settings from `text`, looking up environment variables with `variable`. `place` names
@@ -379,13 +352,7 @@ impl Config {
         text: &str,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let table = merged(place, text, &variable)?;
-        ApiHosts::parse(place, text, variable)?;
-        HttpSettings::of(place, &table)?;
-        OverlaySettings::of(place, &table)?;
-        let config: Self = settled(place, &table)?;
-        config.check(place)?;
-        Ok(config)
+        Ok(Settings::parse(place, text, variable)?.config)
     }
 
     /// Returns a warning if other machines can write to the ledger in this member's name.
@@ -421,17 +388,7 @@ impl Config {
 
     /// Returns the settings as TOML, with comments that explain some of them.
     pub fn explained(&self) -> String {
-        let mut text = String::new();
-        for line in self.to_toml().lines() {
-            let key = line.split_once(" = ").map(|(key, _)| key);
-            let meaning = MEANINGS.iter().find(|(name, _)| Some(*name) == key);
-            if let Some((_, meaning)) = meaning {
-                text += &format!("# {meaning}\n");
-            }
-            text += line;
-            text += "\n";
-        }
-        text
+        explain(&self.to_toml(), |_| true)
     }
 
     /// Returns the settings as TOML.
@@ -485,17 +442,14 @@ impl Config {
         let broken = broken.map(|(_, reason)| reason.to_owned());
         match broken.or_else(|| self.timing.check().err()) {
             None => Ok(()),
-            Some(reason) => Err(ConfigError::Refused {
-                place: place.into(),
-                reason,
-            }),
+            Some(reason) => Err(text::refused(place, reason)),
         }
     }
 }
 
 /// Returns the path and the text of the settings file in `dir`. The text is empty if the file does
 /// not exist.
-pub(crate) fn text_in(dir: &Path) -> Result<(String, String), ConfigError> {
+fn text_in(dir: &Path) -> Result<(String, String), ConfigError> {
     let path = dir.join(CONFIG_FILE);
     let text = match fs::read(&path).and_then(|bytes| Ok(saved_text(&bytes)?)) {
         Ok(text) => text,

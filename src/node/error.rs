@@ -14,8 +14,7 @@ use consortium_storage::{LogError, PackError, SealedError, StoreError, StoreId, 
 
 use super::config::ConfigError;
 use super::keys::KeyError;
-use super::recovery::predecessor_state::PredecessorStateError;
-use super::recovery::restore_snapshot::RestoreSnapshotError;
+use super::predecessor_state::PredecessorStateError;
 use super::store::index::IndexError;
 use super::store::snapshot_store::SnapshotStoreError;
 
@@ -302,19 +301,10 @@ fn of_system(path: &Path, source: io::Error) -> NodeError {
     NodeError::System { what, source }
 }
 
-fn damaged(error: &impl ToString) -> NodeError {
+/// Converts an error that means that a snapshot is damaged.
+pub(crate) fn damaged(error: &impl ToString) -> NodeError {
     let reason = error.to_string();
     NodeError::Snapshot { reason }
-}
-
-impl From<RestoreSnapshotError> for NodeError {
-    fn from(error: RestoreSnapshotError) -> Self {
-        match error {
-            RestoreSnapshotError::Ended => NodeError::Ended,
-            RestoreSnapshotError::Tables(error) => NodeError::Tables(error),
-            RestoreSnapshotError::Snapshot(_) | RestoreSnapshotError::Ledger(_) => damaged(&error),
-        }
-    }
 }
 
 impl From<IndexError> for ReplayError {
@@ -337,6 +327,7 @@ mod tests {
     use consortium_bootstrap::Pin;
 
     use super::*;
+    use crate::recovery::restore_snapshot::RestoreSnapshotError;
 
     #[test]
     fn a_reading_that_was_ended_is_nobodys_fault() {

@@ -18,7 +18,7 @@ use super::store::snapshot_store::{SNAPSHOTS, VIEWS};
 use super::sync::state_sync;
 
 /// The subdirectories of a data directory.
-pub(crate) const FOLDERS: [&str; 5] = ["log", TABLES, SNAPSHOTS, VIEWS, state_sync::FOLDER];
+pub const FOLDERS: [&str; 5] = ["log", TABLES, SNAPSHOTS, VIEWS, state_sync::FOLDER];
 /// The only subdirectory whose existing files are modified in place.
 const TABLES: &str = "tables";
 

@@ -11,33 +11,25 @@ use std::sync::{Arc, Weak};
 use consortium_application::{Application, Reader};
 use consortium_blocks::{Genesis, SignedGroup};
 use consortium_committee::{Height, MemberId};
-use consortium_crypto::{PublicKey, SecretKey};
+use consortium_crypto::PublicKey;
 use consortium_net::{Net, Stats};
 use consortium_replica::{Block, Executed, Overview};
 use consortium_storage::LogCounts;
 use tokio::sync::{oneshot, watch};
 
 use super::forgettable::Holdings;
-use super::http::records::HeldStates;
+use super::held_states::HeldStates;
+use super::identity::Who;
 use super::intake::pending_replies::{PendingReplies, Promise, Refused, Settlement};
-use super::intake::verifier::{DroppedFrames, SubmissionQueue};
-use super::messages::{Submission, ToReplica};
+use super::intake::verifier::{DroppedFrames, Submission, SubmissionQueue};
+use super::messages::ToReplica;
 use super::overlay::board::Board;
-use super::replica::executor::Latest;
-use super::replica::wakeup::WakingSender;
-use super::status::{Certified, SharedStatus, Tip};
+use super::status::latest::Latest;
+use super::status::{SharedStatus, Tip};
 use super::store::index::{Index, IndexError};
+use super::store::proofs::Certified;
 use super::sync::request_queue::Missed;
-
-/// The member's identity and ledger.
-pub(crate) struct Who {
-    pub(crate) genesis: Genesis,
-    pub(crate) identity: SecretKey,
-    pub(crate) me: MemberId,
-    pub(crate) name: String,
-    /// The key that signs callers' operations, if `signs_operations` is set.
-    pub(crate) client: Option<SecretKey>,
-}
+use super::wakeup::WakingSender;
 
 /// The counters that are kept outside the replica.
 #[derive(Debug)]

@@ -12,9 +12,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use consortium_blocks::{GENESIS_VERSION, Genesis, Parameters};
 use consortium_storage::create_file;
 
-use super::config::{CONFIG_FILE, Config, Neighbours, Observer};
+use super::config::{CONFIG_FILE, Config, Neighbours, Observer, Settings};
 use super::error::NodeError;
-use super::http::api_hosts::ApiHosts;
 use super::keys;
 
 /// The name of the genesis file in a member's directory.
@@ -176,8 +175,7 @@ fn furnish(
         ..config
     };
     write(&dir.join(GENESIS_FILE), &genesis.to_json())?;
-    let settings = ApiHosts::default().and(&config.to_toml());
-    write(&dir.join(CONFIG_FILE), &settings)
+    write(&dir.join(CONFIG_FILE), &Settings::from(config).to_toml())
 }
 
 fn write(path: &Path, text: &str) -> Result<(), NodeError> {

@@ -14,14 +14,15 @@ use consortium_committee::MemberId;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::config::Settings;
 use super::error::NodeError;
-use super::http::api_hosts::ApiHosts;
-use super::http::settings::HttpSettings;
+use super::http::startup::StartingMember;
 use super::keys;
-use super::member_files::{name_of, read_genesis};
-use super::recovery::start_progress::{Progress, StartingMember};
+use super::member_files::{Options, name_of, read_genesis};
+use super::progress::Progress;
+use super::signals::{outlive_hangups, signalled};
 use super::spawner::no_thread;
-use super::start::{Node, Options};
+use super::start::Node;
 
 /// How long the threads may take to shut down.
 const END_MAX: Duration = Duration::from_secs(6);
@@ -56,7 +57,7 @@ impl Launch {
             },
             progress: Arc::clone(&progress),
         };
-        let hosts = ApiHosts::load(&options.dir)?.allowed();
+        let hosts = api::AllowedHosts::new(Settings::load_beside_config(&options.dir)?.api_hosts);
         Ok(Self {
             entrance: Arc::new(Entrance::for_hosts(Arc::new(starting_member), hosts)),
             progress,
@@ -143,7 +144,7 @@ pub async fn run(
         .await
         .map_err(named)?;
     let api_address = door.local_addr().map_err(named)?;
-    let idle = HttpSettings::load(&options.dir)?.idle();
+    let idle = Settings::load_beside_config(&options.dir)?.api_idle();
     let launch = Launch::new(&options)?;
     outlive_hangups();
     if let Some(warning) = options.config.exposure() {
@@ -180,27 +181,6 @@ pub async fn run(
     ended
 }
 
-/// Ignores SIGHUP from now on, so that neither a closing terminal nor an attempt to reload the
-/// settings stops the member. Must be called within a Tokio runtime.
-#[doc(hidden)]
-pub fn outlive_hangups() {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut hangups = match signal(SignalKind::hangup()) {
-        Ok(hangups) => hangups,
-        Err(error) => {
-            return tracing::warn!(
-                %error,
-                "could not install a SIGHUP handler, so this member will exit if it receives SIGHUP"
-            );
-        }
-    };
-    tokio::spawn(async move {
-        while hangups.recv().await.is_some() {
-            tracing::info!("ignoring SIGHUP; restart the member to reload its settings");
-        }
-    });
-}
-
 /// Shuts a member down without blocking the runtime's threads.
 async fn finish(node: Node) -> Result<(), NodeError> {
     let ended = tokio::task::spawn_blocking(move || node.shutdown());
@@ -213,24 +193,5 @@ async fn finish(node: Node) -> Result<(), NodeError> {
         Err(_) => Err(NodeError::Failed {
             reason: "the member's threads did not stop in time".into(),
         }),
-    }
-}
-
-/// Waits for SIGTERM or SIGINT.
-pub(crate) async fn signalled() {
-    use tokio::signal::unix::{SignalKind, signal};
-    let signals = signal(SignalKind::terminate()).and_then(|terminate| {
-        let interrupt = signal(SignalKind::interrupt())?;
-        Ok((terminate, interrupt))
-    });
-    match signals {
-        Err(error) => {
-            tracing::warn!(%error, "could not install handlers for SIGTERM and SIGINT");
-            std::future::pending().await
-        }
-        Ok((mut terminate, mut interrupt)) => tokio::select! {
-            _ = terminate.recv() => tracing::info!("SIGTERM: shutting down"),
-            _ = interrupt.recv() => tracing::info!("SIGINT: shutting down"),
-        },
     }
 }

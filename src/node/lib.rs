@@ -4,19 +4,33 @@
 //! without HTTP, and a [`Handle`] gives access to it. `messages` describes the threads and their
 //! queues.
 //!
+//! A module imports only from modules that come before it in this order:
+//!
+//! 1. Helpers: `clock`, `timers`, `wakeup`, `outbound`, `signals`, `shell_quoting`.
+//! 2. Files: `config`, `keys`, `identity`, `predecessor_state`, `store`.
+//! 3. Errors and setup: `error`, `progress`, `open_files`, `selftest`, `init`.
+//! 4. What threads share: `messages`, `removal`, `peers`, `status`, `held_states`, `spawner`.
+//! 5. Threads: `intake`, `overlay`, `forgettable`, `sync`, `replica`.
+//! 6. Opening a directory: `recovery`, `folder_access`, `member_files`, `single_member`.
+//! 7. Access to a running member: `handle`, `http`.
+//! 8. Starting and stopping: `start`, `launch`, and then `compat` and `testing`.
+//!
 //! Invariants:
 //! - One thread owns the replica.
 //! - An output that follows a save is not executed until that save is durable (see `machine`).
 
-mod archive;
+mod clock;
 mod compat;
 pub mod config;
 mod error;
 #[doc(hidden)]
 pub mod folder_access;
-mod forgettable;
+#[doc(hidden)]
+pub mod forgettable;
 mod handle;
+mod held_states;
 mod http;
+mod identity;
 pub mod init;
 mod intake;
 pub mod keys;
@@ -24,52 +38,49 @@ mod launch;
 mod member_files;
 mod messages;
 mod open_files;
+mod outbound;
 #[doc(hidden)]
 pub mod overlay;
 mod peers;
-mod recovery;
+mod predecessor_state;
+mod progress;
+#[doc(hidden)]
+pub mod recovery;
 mod removal;
 mod replica;
 pub mod selftest;
 #[doc(hidden)]
 pub mod shell_quoting;
+mod signals;
+mod single_member;
 mod spawner;
 mod start;
 mod status;
-mod store;
+#[doc(hidden)]
+pub mod store;
 mod sync;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-mod threads;
-pub(crate) mod verify;
+mod timers;
+mod wakeup;
 
-pub use self::archive::{ArchiveError, Archiver, Round, Tail};
 pub use self::compat::*;
 pub use self::config::{Config, Neighbours, Observer, Resources, Timing};
 pub use self::error::{GenesisFile, NodeError, ReplayError, RootError, Unusable};
-#[doc(hidden)]
-pub use self::forgettable::successor as forgettable_successor;
 pub use self::handle::Handle;
-#[doc(hidden)]
-pub use self::http::api_hosts::ApiHosts;
-pub use self::http::settings::HttpSettings;
 pub use self::intake::pending_replies::{Promise, Refused, Settled, Settlement};
-#[doc(hidden)]
-pub use self::launch::outlive_hangups;
 pub use self::launch::{Launch, run};
-pub use self::member_files::read_genesis;
-pub use self::recovery::predecessor_state::{PredecessorState, PredecessorStateError};
-pub use self::recovery::start_progress::Progress;
-pub use self::replica::single_member::order_alone;
-pub use self::start::{Node, Options};
-pub use self::status::{Certified, Tip};
-pub use self::verify::{
-    FAULTS_MAX, Fault, Legacy, SnapshotFault, SnapshotVerdict, SnapshotsVerdict, Verdict,
-    VerifyArchive, VerifyDir, VerifyError, archive_legacy, verify_archive, verify_dir,
-    verify_legacy, verify_snapshots,
-};
+pub use self::member_files::{Options, read_genesis};
+pub use self::predecessor_state::{PredecessorState, PredecessorStateError};
+pub use self::progress::Progress;
 #[doc(hidden)]
-pub use self::verify::{GroupSeen, archive_group, process_on, verify_group};
+pub use self::replica::executor::execute;
+#[doc(hidden)]
+pub use self::signals::outlive_hangups;
+pub use self::single_member::order_alone;
+pub use self::start::Node;
+pub use self::status::Tip;
+pub use self::store::proofs::Certified;
 
 #[cfg(test)]
 mod tests;

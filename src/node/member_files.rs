@@ -5,7 +5,8 @@
 //! member could contradict its own votes.
 
 use std::fs;
-use std::path::Path;
+use std::net::TcpListener;
+use std::path::{Path, PathBuf};
 
 use consortium_application::{Plugin, Registry};
 use consortium_blocks::{Genesis, saved_text};
@@ -17,14 +18,39 @@ use consortium_storage::Store;
 use super::config::Config;
 use super::error::{GenesisFile, NodeError, Unusable};
 use super::folder_access::{self, Purpose};
-use super::handle::Who;
-use super::http::signed_operations;
+use super::identity::{Who, client_key};
 use super::keys;
 use super::keys::seat_keys::SeatKeys;
-use super::recovery::predecessor_state::PredecessorState;
-use super::recovery::start_progress::Progress;
+use super::predecessor_state::PredecessorState;
+use super::progress::Progress;
 use super::recovery::{self, Opening, Recovered};
-use super::start::Options;
+
+/// The options for starting a [`Node`](crate::Node).
+#[derive(Debug)]
+pub struct Options {
+    /// The member's directory.
+    pub dir: PathBuf,
+    /// The member's settings.
+    pub config: Config,
+    /// An already bound socket for connections from members. If it is `None`, `listen_p2p` is
+    /// bound.
+    pub p2p: Option<TcpListener>,
+}
+
+impl Options {
+    /// Loads the settings of the member in `dir` from its file and the environment.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`NodeError::Config`] if the settings cannot be read or are invalid.
+    pub fn load(dir: &Path) -> Result<Self, NodeError> {
+        Ok(Self {
+            dir: dir.into(),
+            config: Config::load(dir)?,
+            p2p: None,
+        })
+    }
+}
 
 /// Reads the genesis file that `config` specifies for the member in `dir`.
 ///
@@ -67,9 +93,7 @@ impl MemberFiles {
         let carried = PredecessorState::load(&genesis, &document, plugin.make)?;
         let identity = keys::identity(dir)?;
         let signs = options.config.signs_operations;
-        let client = signs
-            .then(|| signed_operations::client_key(dir, &identity))
-            .transpose()?;
+        let client = signs.then(|| client_key(dir, &identity)).transpose()?;
         let held = keys::held(dir)?;
         let me = MemberId::of(&identity.public());
         let view = genesis.view();

@@ -9,7 +9,7 @@
 //! | | | | the network | `verify-votes` takes the frame |
 //! | | | [`ToReplica`] | all other threads | sized for every response |
 //! | `verify-votes`, `-bulk` | | frames | the network | that peer's frames wait |
-//! | `verify-client` | | [`Submission`] | HTTP, `notifier`, `keys` | rejected as busy |
+//! | `verify-client` | | `Submission` | HTTP, `notifier`, `keys` | rejected as busy |
 //! | log | the log | groups of records | `replica` | `replica` pauses its input |
 //! | `executor` | the application | [`ApplicationWork`] | `replica` | `replica` waits |
 //! | `engine` | a slow engine's job | [`Job`] | `replica` | sized for every engine |
@@ -44,8 +44,6 @@ use consortium_replica::{
 use consortium_storage::{LogError, Position};
 use tokio::sync::oneshot;
 
-use super::intake::pending_replies::{Promise, Refused, Settlement};
-use super::replica::save_barrier::GROUPS_MAX;
 use super::store::index::Kept;
 
 /// A batch of verified inputs for the replica.
@@ -89,6 +87,10 @@ pub(crate) enum ToReplica {
     End,
 }
 
+/// The maximum number of groups of records that the log is writing at once. Further records are
+/// buffered.
+pub(crate) const GROUPS_MAX: usize = 8;
+
 /// The capacity of the [`ToReplica`] queue. Most messages are responses to the replica's own
 /// requests. The number of outstanding requests is limited by [`GROUPS_MAX`] and by how many
 /// heights may be executed ahead.
@@ -101,16 +103,6 @@ pub(crate) const JOBS_MAX: usize = 2;
 /// The capacity of a verifier thread's frame queue. A full queue would block the network's threads,
 /// so it is large enough that the network's limit per peer is reached first.
 pub(crate) const FRAMES_MAX: usize = 16_384;
-
-/// A client's signed group of transactions that is waiting to be verified.
-pub(crate) struct Submission {
-    /// The signed transactions.
-    pub(crate) group: SignedGroup,
-    /// The stage that the client is waiting for.
-    pub(crate) promise: Promise,
-    /// The channel for the response.
-    pub(crate) reply: oneshot::Sender<Result<Settlement, Refused>>,
-}
 
 /// The maximum number of submissions that wait for verification. Further ones are rejected as busy.
 pub(crate) const SUBMISSIONS_MAX: usize = 8192;

@@ -7,9 +7,11 @@
 //! - No vote is sent before the consensus key is bound to its log.
 //! - The data is fully checked before the first of the member's threads starts.
 
+mod threads;
+
 use std::fs;
-use std::net::{SocketAddr, TcpListener};
-use std::path::{Path, PathBuf};
+use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
@@ -24,67 +26,40 @@ use consortium_replica::serve::Archive;
 use consortium_replica::{Consortium, PrefetchedBlocks, Restored};
 use consortium_storage::Store;
 
-use super::config::Config;
+use super::clock::Clock;
 use super::error::{NodeError, RootError, UNFIT};
 use super::handle::Handle;
 use super::http::peer_warnings;
-use super::launch::signalled;
-use super::member_files::MemberFiles;
+use super::member_files::{MemberFiles, Options};
 use super::messages::ToReplica;
 use super::overlay::prepare;
+use super::progress::Progress;
 use super::recovery::Recovered;
-use super::recovery::start_progress::Progress;
-use super::replica::clock::Clock;
-use super::replica::wakeup::WakingSender;
-use super::status::{Certified, SharedStatus, Tip};
-use super::store::checkpointer::fits_checkpoints;
+use super::replica::checkpointer::fits_checkpoints;
+use super::signals::signalled;
+use super::status::{SharedStatus, Tip};
 use super::store::index::Index;
+use super::store::proofs::Certified;
 use super::store::view_chain::{self, Opened};
 use super::sync::state_sync::{self, Setup};
-use super::{keys, open_files, selftest, threads};
+use super::wakeup::WakingSender;
+use super::{keys, open_files, selftest};
 
 /// How long shutdown waits for the overlay to announce that this member is leaving.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
 
-/// The options for starting a [`Node`].
-#[derive(Debug)]
-pub struct Options {
-    /// The member's directory.
-    pub dir: PathBuf,
-    /// The member's settings.
-    pub config: Config,
-    /// An already bound socket for connections from members. If it is `None`, `listen_p2p` is
-    /// bound.
-    pub p2p: Option<TcpListener>,
-}
-
-impl Options {
-    /// Loads the settings of the member in `dir` from its file and the environment.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`NodeError::Config`] if the settings cannot be read or are invalid.
-    pub fn load(dir: &Path) -> Result<Self, NodeError> {
-        Ok(Self {
-            dir: dir.into(),
-            config: Config::load(dir)?,
-            p2p: None,
-        })
-    }
-}
-
 /// A running member.
 pub struct Node {
-    pub(super) handle: Handle,
-    pub(super) net: Arc<Net>,
-    pub(super) to_replica: WakingSender<ToReplica>,
+    pub(crate) handle: Handle,
+    pub(crate) net: Arc<Net>,
+    to_replica: WakingSender<ToReplica>,
     /// This channel closes once the gossip message that announces our shutdown has been queued. It
     /// is `None` if the gossip protocol sends no such message.
-    pub(super) farewell: Option<Mutex<Receiver<()>>>,
-    pub(super) threads: Vec<JoinHandle<()>>,
-    pub(super) shared_status: Arc<SharedStatus>,
+    farewell: Option<Mutex<Receiver<()>>>,
+    threads: Vec<JoinHandle<()>>,
+    pub(crate) shared_status: Arc<SharedStatus>,
     // Keeps the data directory locked until everything else has been dropped.
-    pub(super) _store: Store,
+    _store: Store,
 }
 
 impl Node {
@@ -271,7 +246,7 @@ fn is_bare(folder: &Path) -> bool {
 /// Creates the replica and the shared status from the recovered state.
 ///
 /// Fails if a plug-in or the operating system's random number generator is unavailable.
-pub(super) fn resume(
+fn resume(
     files: &MemberFiles,
     options: &Options,
     index: &Index,

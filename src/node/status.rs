@@ -4,6 +4,10 @@
 //! it without waiting for the replica. This module also logs the changes that matter to an
 //! operator, and signals shutdown to all threads.
 
+pub(crate) mod lag;
+pub(crate) mod latest;
+pub(crate) mod view_health;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,14 +22,12 @@ use consortium_membership::register::Register;
 use consortium_replica::{Change, Fault, Overview, Untimely};
 use tokio::sync::watch;
 
+use self::lag::{Lag, Place};
+use self::view_health::ViewHealth;
 use super::error::RootError;
-use super::http::view_health::ViewHealth;
 use super::removal::Removal;
 use super::shell_quoting::word;
-use super::sync::lag::Lag;
-
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::watch";
+use super::store::proofs::Certified;
 
 /// The newest applied block.
 #[derive(Clone, Debug)]
@@ -34,15 +36,6 @@ pub struct Tip {
     pub header: Header,
     /// The digest of the header.
     pub digest: Digest,
-}
-
-/// A header with its certificate.
-#[derive(Clone, Debug)]
-pub struct Certified {
-    /// The certified header.
-    pub header: Header,
-    /// A quorum of PERSIST votes for the header's digest.
-    pub certificate: Certificate,
 }
 
 #[derive(Debug)]
@@ -171,8 +164,8 @@ impl SharedStatus {
         let before = std::mem::replace(&mut self.state().removal, removal);
         match removal {
             _ if removal == before => {}
-            Some(removal) => tracing::warn!(target: LOG_TARGET, "{}", of_removal(&removal)),
-            None => tracing::info!(target: LOG_TARGET, "this member has been admitted again"),
+            Some(removal) => tracing::warn!("{}", of_removal(&removal)),
+            None => tracing::info!("this member has been admitted again"),
         }
     }
 
@@ -189,6 +182,22 @@ impl SharedStatus {
             return (Condition::Stalled, Some(why.into()));
         }
         state.health.judge(&state.overview, &state.view)
+    }
+
+    /// Returns the reason why reads from the member `me` may be stale, or `None` if it is up to
+    /// date.
+    pub(crate) fn behind(&self, me: MemberId) -> Option<String> {
+        if let Some(removal) = self.removal() {
+            return Some(format!("it was {removal}"));
+        }
+        let view = self.view();
+        let place = Place {
+            me,
+            view: &view,
+            applied: self.tip().header.height,
+            is_live: self.condition().0 == Condition::Live,
+        };
+        self.lag.behind(Instant::now(), &place)
     }
 
     /// Sets the trusted block (the `pin` setting) against which new views are checked.
@@ -278,18 +287,17 @@ impl SharedStatus {
     /// Logs a change that matters to the operator, and updates the status accordingly.
     pub(crate) fn changed(&self, change: &Change) {
         match change {
-            Change::State(name) => tracing::info!(target: LOG_TARGET, state = name, "ordering"),
+            Change::State(name) => tracing::info!(state = name, "ordering"),
             Change::View(view) => {
-                tracing::info!(target: LOG_TARGET, %view, "a new view has started")
+                tracing::info!(%view, "a new view has started")
             }
             Change::Regency(regency, leader) => {
-                tracing::info!(target: LOG_TARGET, regency, %leader, "new leader")
+                tracing::info!(regency, %leader, "new leader")
             }
             Change::Fault(fault) => {
                 let is_proved = fault.evidence.is_some();
                 let kind = fault.kind.name();
                 tracing::warn!(
-                    target: LOG_TARGET,
                     who = %fault.who, kind, is_proved, "a member violated the protocol"
                 );
                 if fault.evidence.is_some() {
@@ -300,7 +308,6 @@ impl SharedStatus {
             }
             Change::Diverged { ours, certified } => {
                 tracing::error!(
-                    target: LOG_TARGET,
                     ?ours,
                     ?certified,
                     "our snapshot differs from the certified one; voting has stopped"
@@ -309,20 +316,20 @@ impl SharedStatus {
             }
             Change::Forked { height, culprits } => {
                 let why = of_fork(*height, culprits);
-                tracing::error!(target: LOG_TARGET, %why, "the view is dead");
+                tracing::error!(%why, "the view is dead");
                 self.halt(why);
             }
             Change::EngineRefused(why) => {
                 tracing::error!(
-                    target: LOG_TARGET, %why,
+                    %why,
                     "cannot run the group engine (the configured consensus protocol) in this view"
                 );
             }
             Change::Reached(member, true) => {
-                tracing::info!(target: LOG_TARGET, %member, "member is reachable again")
+                tracing::info!(%member, "member is reachable again")
             }
             Change::Reached(member, false) => {
-                tracing::warn!(target: LOG_TARGET, %member, "member is unreachable")
+                tracing::warn!(%member, "member is unreachable")
             }
             Change::Lapsed(holder, promise) => {
                 let why = format!(
@@ -332,7 +339,6 @@ impl SharedStatus {
                 );
                 let typed = self.typed(&why);
                 tracing::error!(
-                    target: LOG_TARGET,
                     why = %typed, "this member has stopped signing"
                 );
                 self.state().lapsed = Some(why);
@@ -343,7 +349,6 @@ impl SharedStatus {
                 certified,
             } => {
                 tracing::error!(
-                    target: LOG_TARGET,
                     %height, ours = %ours.digest(), state = ?ours.state, %certified,
                     "our block differs from the certified one; voting has stopped"
                 );
@@ -371,7 +376,6 @@ impl SharedStatus {
         if let Some(Untimely { leader, ahead }) = news {
             let seconds = ahead.as_ms() / 1_000;
             tracing::warn!(
-                target: LOG_TARGET,
                 %leader, seconds,
                 "rejecting the leader's proposals, because its clock is too far ahead of ours. Run \
                  consortium status to see whose clock is wrong"
@@ -382,7 +386,7 @@ impl SharedStatus {
     /// Stops the member because of a fatal error. Only the first error is kept.
     pub(crate) fn fail(&self, what: impl ToString) {
         let what = what.to_string();
-        tracing::error!(target: LOG_TARGET, %what, "this member is stopping because of an error");
+        tracing::error!(%what, "this member is stopping because of an error");
         self.state().failure.get_or_insert(what);
         self.end();
     }

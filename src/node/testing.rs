@@ -32,7 +32,6 @@ use crate::replica::executor::execute;
 use crate::store::index::{Index, kept};
 use crate::store::snapshot_store::SnapshotStore;
 use crate::store::table_writer::{Files, TableWriter};
-use crate::verify::{Verdict, VerifyDir, verify_dir};
 use crate::{Config, keys, recovery};
 
 /// Bytes of a log file: small, so that there are several.
@@ -217,14 +216,12 @@ impl World {
     }
 
     /// An index over these tables and an empty log.
-    #[cfg(test)]
-    pub(crate) fn indexing(&self, tables: Arc<dyn Tables>) -> Arc<Index> {
+    pub fn indexing(&self, tables: Arc<dyn Tables>) -> Arc<Index> {
         self.index_over(&self.open_log(&[]).0, tables)
     }
 
     /// Writes the records as a log; gives an index that holds them in memory, and their positions.
-    #[cfg(test)]
-    pub(crate) fn indexed(&self, records: &[Record]) -> (Arc<Index>, Vec<Position>) {
+    pub fn indexed(&self, records: &[Record]) -> (Arc<Index>, Vec<Position>) {
         let (log, positions) = self.open_log(records);
         let index = self.index(&log);
         for (record, position) in records.iter().zip(&positions) {
@@ -244,19 +241,6 @@ impl World {
             decoded.expect("a batch of the story").0.groups
         };
         body.batches().flat_map(of).collect()
-    }
-
-    pub fn verify(&self) -> Verdict {
-        self.verify_with(self.genesis.clone())
-    }
-
-    pub fn verify_with(&self, genesis: Genesis) -> Verdict {
-        verify_dir(VerifyDir {
-            dir: self.member(),
-            genesis,
-            progress: &mut |done, total| assert!(done <= total, "progress has an end"),
-        })
-        .expect("a verdict")
     }
 }
 

@@ -4,7 +4,7 @@
 //! Several members may write to one archive, so all writes are conditional: an object is either
 //! created if absent or replaced by compare-and-swap. The `object_store` crate implements the
 //! protocols. A local directory has no compare-and-swap, so a lock file is used there.
-//! `node::archive` defines the contents of the objects.
+//! `offline::archive` defines the contents of the objects.
 //!
 //! Invariants:
 //! - An object is written atomically, and is durable in a local directory when the write returns.

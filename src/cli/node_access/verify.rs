@@ -1,4 +1,4 @@
-//! Runs the checks of `node::verify` on a member's directory, with a progress bar and advice.
+//! Runs the checks of `offline` on a member's directory, with a progress bar and advice.
 //!
 //! Nothing is written. A file that cannot be read is an error of the command, not a fault in the
 //! data.

@@ -27,9 +27,6 @@ use crate::contract::{Event, Record};
 use crate::message::Message;
 use crate::replica::{Consortium, Out};
 
-/// The log target. It differs from the module path so that existing log filters keep working.
-const LOG_TARGET: &str = "consortium::consortium::seal";
-
 /// The PERSIST votes for uncertified heights, and the certificates above our tip.
 #[derive(Debug, Default)]
 pub(crate) struct Seals {
@@ -107,7 +104,7 @@ impl Consortium {
             // We have already voted at this height. Either execution produced a different header
             // than before the restart, or the height is already certified.
             Err(refused) if voter.persisted(height).is_some() => {
-                tracing::debug!(target: LOG_TARGET, %refused, "PERSIST refused");
+                tracing::debug!(%refused, "PERSIST refused");
                 self.halt_at(now, height, None, out);
             }
             Err(_) => {}

@@ -4,22 +4,54 @@
 
 use consortium_blocks::lookalike;
 use consortium_bootstrap::Pin;
-use serde::de::DeserializeOwned;
 use toml::{Table, Value};
 
-use super::{Config, ConfigError, VARIABLE_PREFIX};
-use crate::http::api_hosts::ApiHosts;
-use crate::http::settings::HttpSettings;
-use crate::overlay::settings::OverlaySettings;
+use super::{ConfigError, Settings, VARIABLE_PREFIX};
+
+/// Explanations for the keys whose names are not self-explanatory.
+const MEANINGS: [(&str, &str); 7] = [
+    (
+        "api_hosts",
+        "Host names under which clients reach this member, such as that of a proxy.\n\
+         IP addresses and names without a dot are always accepted.",
+    ),
+    (
+        "api_idle_seconds",
+        "Seconds until an idle client connection is closed. Set it above a proxy's idle timeout.",
+    ),
+    (
+        "pin",
+        "a trusted view and the block that started it, as VIEW:DIGEST (see verify --views); the \
+         member follows no other chain",
+    ),
+    (
+        "prune",
+        "whether to delete the blocks below the oldest retained checkpoint; false retains all \
+         blocks",
+    ),
+    (
+        "keep_checkpoints",
+        "the number of certified snapshots to retain and serve to new members, at least 1",
+    ),
+    (
+        "keep_blocks",
+        "the number of blocks to retain below the oldest retained checkpoint",
+    ),
+    (
+        "serve_mib_per_second",
+        "the total bandwidth for serving new members, at least 1; consensus always has priority",
+    ),
+];
 
 /// Returns all settings. Each comes from the environment (`variable`), or else from `text`, or else
 /// from the defaults. `place` names the source of the text in errors.
-pub(crate) fn merged(
+pub(super) fn merged(
     place: &str,
     text: &str,
     variable: impl Fn(&str) -> Option<String>,
-) -> Result<Table, ConfigError> {
+) -> Result<Settings, ConfigError> {
     let given: Table = toml::from_str(text).map_err(|error| refused(place, at(text, &error)))?;
+    let has_api_hosts = given.contains_key("api_hosts");
     let mut table = defaults();
     for (key, value) in given {
         let Some(known) = table.get_mut(&key) else {
@@ -52,27 +84,36 @@ pub(crate) fn merged(
             *value = typed.ok_or_else(|| refused(&name, format!("'{given}' is {wanted}")))?;
         }
     }
-    Ok(table)
+    let read: Result<Settings, toml::de::Error> = table.clone().try_into();
+    let mut settings = read.map_err(|error| refused(place, blamed(&table, &error)))?;
+    settings.api_hosts.take_if(|_| !has_api_hosts);
+    Ok(settings)
 }
 
-/// Deserialises the settings that belong to `T` from `table`.
-pub(crate) fn settled<T: DeserializeOwned>(place: &str, table: &Table) -> Result<T, ConfigError> {
-    let read: Result<T, toml::de::Error> = table.clone().try_into();
-    read.map_err(|error| refused(place, blamed::<T>(table, &error)))
+/// Adds a comment above each line of `text` whose key has an explanation and `is_wanted`.
+pub(crate) fn explain(text: &str, is_wanted: impl Fn(&str) -> bool) -> String {
+    let mut explained = String::new();
+    for line in text.lines() {
+        let key = line.split_once(" = ").map_or("", |(key, _)| key);
+        let meaning = MEANINGS
+            .iter()
+            .find(|(name, _)| *name == key && is_wanted(key));
+        for comment in meaning.iter().flat_map(|(_, meaning)| meaning.lines()) {
+            explained += &format!("# {comment}\n");
+        }
+        explained += line;
+        explained += "\n";
+    }
+    explained
 }
 
-fn refused(place: &str, reason: String) -> ConfigError {
+pub(super) fn refused(place: &str, reason: String) -> ConfigError {
     let place = place.into();
     ConfigError::Refused { place, reason }
 }
 
 fn defaults() -> Table {
-    let form = "the settings must be serializable as TOML";
-    let mut table = Table::try_from(Config::default()).expect(form);
-    table.extend(Table::try_from(ApiHosts::default()).expect(form));
-    table.extend(Table::try_from(HttpSettings::default()).expect(form));
-    table.extend(Table::try_from(OverlaySettings::default()).expect(form));
-    table
+    Table::try_from(Settings::default()).expect("the settings must be serializable as TOML")
 }
 
 /// Parses `text` as the same type as `known`, or returns `None` if that fails.
@@ -101,11 +142,11 @@ fn at(text: &str, error: &toml::de::Error) -> String {
 /// Describes a deserialisation error, and names the key that caused it. The parser does not report
 /// that key. We find it by deserialising the default settings repeatedly, each time with one of the
 /// user's values.
-fn blamed<T: DeserializeOwned>(table: &Table, error: &toml::de::Error) -> String {
+fn blamed(table: &Table, error: &toml::de::Error) -> String {
     let alone = table.iter().find_map(|(key, value)| {
         let mut others = defaults();
         let usual = others.insert(key.clone(), value.clone())?;
-        let read: Result<T, toml::de::Error> = others.try_into();
+        let read: Result<Settings, toml::de::Error> = others.try_into();
         let error = read.err()?;
         let message = error.message();
         Some(if usual.is_array() || usual.is_table() {
@@ -139,6 +180,7 @@ pub(super) fn with_pin(text: &str, pin: &Pin) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Config;
 
     fn parse(text: &str) -> Result<Config, ConfigError> {
         Config::parse("member.toml", text, |_| None)

@@ -25,9 +25,9 @@ use consortium_crypto::{Digest, Domain, Hasher};
 
 /// The name of the subdirectory that holds erasable (forgettable) values. A data directory and an
 /// archive use the same name.
-pub(crate) const FOLDER: &str = "forgettable";
+pub const FOLDER: &str = crate::store::FORGETTABLE;
 /// The maximum size of a file.
-pub(crate) const FILE_BYTES_MAX: usize = 2 + KEY_BYTES_MAX + 32 + VALUE_BYTES_MAX;
+pub const FILE_BYTES_MAX: usize = 2 + KEY_BYTES_MAX + 32 + VALUE_BYTES_MAX;
 
 /// The maximum number of one key's files that are erased before other keys get their turn. The
 /// limit is needed because erasing a file takes a disk sync.
@@ -35,21 +35,21 @@ pub(super) const ERASED_AT_ONCE: usize = if cfg!(test) { 8 } else { 256 };
 
 /// A value with its key and salt. The ledger stores only a digest of the three.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Salted {
-    pub(crate) key: Bytes,
-    pub(crate) salt: [u8; 32],
-    pub(crate) value: Bytes,
+pub struct Salted {
+    pub key: Bytes,
+    pub salt: [u8; 32],
+    pub value: Bytes,
 }
 
 impl Salted {
     /// Returns the salted digest that the ledger stores instead of the value.
-    pub(crate) fn digest(&self) -> Digest {
+    pub fn digest(&self) -> Digest {
         let stand_in = stand_in(&self.key, &self.salt, &self.value);
         digest_in(&stand_in).expect("the placeholder for a value must contain its digest")
     }
 
     /// Returns the encoding that is used in files, archive objects and frames.
-    pub(crate) fn to_bytes(&self) -> Bytes {
+    pub fn to_bytes(&self) -> Bytes {
         let length = u16::try_from(self.key.len()).expect("a key's length must fit into 16 bits");
         let parts = [
             &length.to_le_bytes()[..],
@@ -62,7 +62,7 @@ impl Salted {
 
     /// Decodes the output of [`Salted::to_bytes`], checking the size limits of the key and the
     /// value.
-    pub(crate) fn from_bytes(bytes: &Bytes) -> Option<Self> {
+    pub fn from_bytes(bytes: &Bytes) -> Option<Self> {
         let (length, rest) = bytes.split_first_chunk()?;
         let (key, rest) = rest.split_at_checked(u16::from_le_bytes(*length).into())?;
         let (salt, value) = rest.split_first_chunk()?;
@@ -75,7 +75,7 @@ impl Salted {
     }
 
     /// Like [`Salted::from_bytes`], but also checks that the result matches `place` and `digest`.
-    pub(crate) fn checked(bytes: &Bytes, place: &Place, digest: &Digest) -> Option<Self> {
+    pub fn checked(bytes: &Bytes, place: &Place, digest: &Digest) -> Option<Self> {
         let is_it = |found: &Self| Place::of(&found.key) == *place && found.digest() == *digest;
         Self::from_bytes(bytes).filter(is_it)
     }
@@ -83,17 +83,17 @@ impl Salted {
 
 /// The directory of one key, which is named after the key's hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Place(pub(crate) Digest);
+pub struct Place(pub(crate) Digest);
 
 impl Place {
     /// Returns the directory of `key`.
-    pub(crate) fn of(key: &[u8]) -> Self {
+    pub fn of(key: &[u8]) -> Self {
         let mut hasher = Hasher::new(Domain::Operation);
         Self(hasher.update(b"forgettable key\0").update(key).finish())
     }
 
     /// Parses the output of `Display`.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let place = Self(text.split_once('/')?.1.parse().ok()?);
         (place.to_string() == text).then_some(place)
     }
@@ -107,7 +107,7 @@ impl fmt::Display for Place {
 
 /// The name of a file in a key's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Name {
+pub enum Name {
     /// A value, identified by its version number and salted digest.
     Value(u64, Digest),
     /// A marker that the versions below this number are permanently erased.
@@ -118,7 +118,7 @@ pub(crate) enum Name {
 
 impl Name {
     /// Parses the output of `Display`.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let name = match text.split_once('.')? {
             ("work", "tmp") => Self::Work,
             (number, "floor") => Self::Floor(number.parse().ok()?),
@@ -129,7 +129,7 @@ impl Name {
 
     /// Returns the version below which all values are erased, according to the markers in `names`.
     /// It is 1 if there is no marker.
-    pub(crate) fn floor<'a>(names: impl IntoIterator<Item = &'a Self>) -> u64 {
+    pub fn floor<'a>(names: impl IntoIterator<Item = &'a Self>) -> u64 {
         let floors = names.into_iter().map(|name| match name {
             Self::Floor(floor) => *floor,
             Self::Value(..) | Self::Work => 1,
@@ -138,7 +138,7 @@ impl Name {
     }
 
     /// Returns whether this file is obsolete once the versions below `floor` are erased.
-    pub(crate) fn is_below(&self, floor: u64) -> bool {
+    pub fn is_below(&self, floor: u64) -> bool {
         match self {
             Self::Value(number, _) | Self::Floor(number) => *number < floor,
             Self::Work => true,
@@ -158,12 +158,12 @@ impl fmt::Display for Name {
 
 /// A directory of forgettable values. It is created when the first value is written.
 #[derive(Clone, Debug)]
-pub(crate) struct Files(pub(crate) PathBuf);
+pub struct Files(pub PathBuf);
 
 impl Files {
     /// Lazily lists the directories of all keys. An entry whose name we do not recognise is
     /// returned as the inner `Err`.
-    pub(crate) fn places(&self) -> impl Iterator<Item = io::Result<Result<Place, String>>> {
+    pub fn places(&self) -> impl Iterator<Item = io::Result<Result<Place, String>>> {
         let below = |shard: String| match listed(&self.0.join(&shard)) {
             Ok(names) => {
                 let texts = names.iter().map(|name| format!("{shard}/{name}"));
@@ -181,24 +181,24 @@ impl Files {
     }
 
     /// Returns the names of all files at `place`, including unrecognised ones.
-    pub(crate) fn texts(&self, place: &Place) -> io::Result<Vec<String>> {
+    pub fn texts(&self, place: &Place) -> io::Result<Vec<String>> {
         listed(&self.folder(place))
     }
 
     /// Returns the recognised files at `place`.
-    pub(crate) fn names(&self, place: &Place) -> io::Result<Vec<Name>> {
+    pub fn names(&self, place: &Place) -> io::Result<Vec<Name>> {
         let texts = self.texts(place)?;
         Ok(texts.iter().filter_map(|text| Name::parse(text)).collect())
     }
 
     /// Returns the path of a file.
-    pub(crate) fn path(&self, place: &Place, name: Name) -> PathBuf {
+    pub fn path(&self, place: &Place, name: Name) -> PathBuf {
         self.folder(place).join(name.to_string())
     }
 
     /// Reads the value of a version, or returns `None` if it is missing or was erased meanwhile.
     /// Fails with [`io::ErrorKind::InvalidData`] if the file does not match its name.
-    pub(crate) fn read(
+    pub fn read(
         &self,
         place: &Place,
         (number, digest): (u64, Digest),
@@ -220,7 +220,7 @@ impl Files {
     }
 
     /// Durably stores `salted` as the value of version `number`.
-    pub(crate) fn write(&self, number: u64, salted: &Salted) -> io::Result<()> {
+    pub fn write(&self, number: u64, salted: &Salted) -> io::Result<()> {
         let place = Place::of(&salted.key);
         let (folder, work) = (self.made(&place)?, self.path(&place, Name::Work));
         wipe(&work)?;
@@ -235,7 +235,7 @@ impl Files {
     /// Records that the key's versions below `floor` are erased, and deletes up to
     /// [`ERASED_AT_ONCE`] of their files. `names` lists the key's files. Returns whether no file of
     /// those versions is left.
-    pub(crate) fn raise(&self, place: &Place, floor: u64, names: &[Name]) -> io::Result<bool> {
+    pub fn raise(&self, place: &Place, floor: u64, names: &[Name]) -> io::Result<bool> {
         let is_higher = floor > Name::floor(names);
         if is_higher {
             self.made(place)?;
@@ -253,7 +253,7 @@ impl Files {
     }
 
     /// Overwrites a file with zeros, syncs it and unlinks it.
-    pub(crate) fn erase(&self, place: &Place, name: Name) -> io::Result<()> {
+    pub fn erase(&self, place: &Place, name: Name) -> io::Result<()> {
         let (path, work) = (self.path(place, name), self.path(place, Name::Work));
         wipe(&work)?;
         match name {

@@ -7,15 +7,14 @@
 //! invalidating a proof. See `docs/use/forgetting.md`.
 
 mod fetcher;
-pub(super) mod files;
+pub mod files;
 mod frame;
 mod holdings;
 mod inbox;
-#[doc(hidden)]
 pub mod successor;
 mod worker;
 
-pub(super) use self::files::{FOLDER, Salted};
+pub use self::files::{FOLDER, Salted};
 pub(crate) use self::frame::MARK;
 pub(super) use self::holdings::{Found, Holdings};
 pub(super) use self::inbox::Watch;

@@ -11,7 +11,6 @@ use consortium_application::records::wanted::Prefixes;
 use consortium_application::records::{Keep, Operation, Records, Rules, Who, stand_in};
 use consortium_application::{Application, Block, QueryError, Reader, Signer, Signers, kv};
 use consortium_crypto::{Digest, PublicKey};
-use consortium_storage::Objects;
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
@@ -19,7 +18,6 @@ use super::fetcher::{ANSWER_LIMIT, FIRST_PAUSE, Fetcher, Lacking, OPEN_MAX, SOUG
 use super::files::{ERASED_AT_ONCE, Files, Name, Place};
 use super::frame::{Frame, MARK};
 use super::{Found, Holdings, Salted, Watch};
-use crate::archive::forgettable::{Mirror, listed};
 use crate::messages::{FORGETTABLE_FRAMES_OF_ONE_MAX, FORGETTABLE_KEYS_MAX};
 
 /// An application with the forgettable space `p/` and the plain one `q/`, and its holdings.
@@ -297,27 +295,6 @@ fn a_key_with_many_values_is_erased_in_turns() {
     member.settle();
     let floor = Name::Floor(ERASED_AT_ONCE as u64 + 2);
     assert_eq!(member.names("p/a"), [floor].into());
-}
-
-#[test]
-fn an_archive_loses_a_value_by_a_floor_alone_and_never_gets_it_back() {
-    let (objects, chain) = (Objects::in_memory(1).remove(0), Digest::ZERO);
-    let archive = |member: &Member| {
-        let round = Mirror::new(member.files()).round(&objects, &chain);
-        round.expect("archived");
-        let mut held = listed(&objects, &chain).expect("listed");
-        held.remove(&Place::of(b"p/a")).unwrap_or_default()
-    };
-    let ([mut ahead, mut lagging, mut new], value) = ([0; 3].map(Member::new), salted("p/a", 1));
-    ahead.put_and_take(&value);
-    lagging.put_and_take(&value);
-    new.put_and_take(&salted("p/b", 1));
-    assert_eq!(archive(&ahead), [Name::Value(1, value.digest())]);
-    assert_eq!(archive(&new), [Name::Value(1, value.digest())]);
-    ahead.forget("p/a");
-    ahead.settle();
-    assert_eq!(archive(&ahead), [Name::Floor(2)]);
-    assert_eq!(archive(&lagging), [Name::Floor(2)]);
 }
 
 #[test]

@@ -27,7 +27,6 @@ use super::frame::Frame;
 use super::holdings::{Found, Holdings};
 use super::inbox::KeyQueue;
 use super::successor;
-use crate::http::readiness::behind_of;
 use crate::status::SharedStatus;
 
 /// The longest wait for work before the thread checks its timers and whether to stop.
@@ -244,7 +243,7 @@ impl Running {
             self.swept = None; // The new peer may have values that the others lacked.
         }
         self.peers = peers;
-        if behind_of(&self.worker.shared_status, self.worker.me).is_some() {
+        if self.worker.shared_status.behind(self.worker.me).is_some() {
             return;
         }
         let is_lacking = |it: &Lacking| {

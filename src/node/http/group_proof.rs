@@ -21,9 +21,6 @@ use crate::handle::Parts;
 use crate::intake::pending_replies::{Settled, Settlement};
 use crate::store::proofs::LookError;
 
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::binding";
-
 /// The results that one proof covers may be at most this many blocks apart. This is half the number
 /// of headers that a proof may contain. The other half is reserved for the headers between the last
 /// result and the next certified block.
@@ -69,7 +66,7 @@ pub(crate) fn bind(
         // Respond without a proof. The client can then request a separate proof for each
         // transaction, or ask other members.
         Err(error) => {
-            tracing::debug!(target: LOG_TARGET, %error, "responding without a group proof");
+            tracing::debug!(%error, "responding without a group proof");
             None
         }
     }

@@ -26,9 +26,6 @@ use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Promise, Refused};
 use crate::store::proofs::LookError;
 
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::host";
-
 impl api::Host for Handle {
     fn about(&self) -> api::About {
         let genesis = &self.parts.who.genesis;
@@ -318,7 +315,7 @@ pub(crate) fn not_found(error: LookError) -> Refusal {
     match error {
         LookError::Absent { what } => Refusal::NotFound { what },
         LookError::Index(error) => {
-            tracing::error!(target: LOG_TARGET, %error, "the disk cannot be read");
+            tracing::error!(%error, "the disk cannot be read");
             let reason = "the disk cannot be read".into();
             Refusal::Failed { reason }
         }

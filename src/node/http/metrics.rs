@@ -19,9 +19,6 @@ use super::{peer_warnings, retention};
 use crate::handle::Handle;
 use crate::sync::request_queue::Missed;
 
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::metrics";
-
 type Labels = Vec<(&'static str, String)>;
 type Counters = Family<Labels, Counter>;
 
@@ -98,7 +95,7 @@ fn written(registry: &Registry) -> String {
     let mut text = String::new();
     // Writing to a string fails only if a metric's encoder fails, which ours never do.
     if let Err(error) = encode(&mut text, registry) {
-        tracing::warn!(target: LOG_TARGET, %error, "cannot encode the metrics");
+        tracing::warn!(%error, "cannot encode the metrics");
     }
     text
 }
@@ -187,7 +184,7 @@ fn kept(handle: &Handle, registry: &mut Registry) {
     let retained = match retention::retained(parts) {
         Ok(retained) => retained,
         Err(error) => {
-            tracing::warn!(target: LOG_TARGET, %error, "cannot measure the retained data");
+            tracing::warn!(%error, "cannot measure the retained data");
             return;
         }
     };

@@ -4,7 +4,6 @@
 //! implemented in `host`. Submissions are passed on to `intake`.
 
 pub(super) mod answers;
-pub(super) mod api_hosts;
 mod ballots;
 mod block_readers;
 mod event_proof;
@@ -19,9 +18,9 @@ pub(super) mod readiness;
 pub(super) mod records;
 pub(super) mod responses;
 pub(super) mod retention;
-pub(super) mod settings;
 pub(super) mod signed_operations;
 pub(super) mod signed_reply;
 pub(super) mod signers;
+pub(super) mod startup;
 mod values;
-pub(super) mod view_health;
+mod view_status;

@@ -16,10 +16,10 @@ use consortium_membership::{Accusation, Liveness, PeerReport, UserEvent};
 use consortium_net::keyring::KeyId;
 use consortium_net::{PeerRoute, Route};
 
+use crate::clock::Clock;
 use crate::handle::Parts;
 use crate::messages::ToReplica;
 use crate::overlay::board::{Look, ORDER_LASTS, Order};
-use crate::replica::clock::Clock;
 
 /// Returns the response to `GET /v1/overlay`.
 pub(super) fn status(parts: &Parts) -> OverlayStatus {

@@ -15,9 +15,6 @@ use consortium_replica::SKEW_MAX;
 
 use crate::status::SharedStatus;
 
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::surroundings";
-
 /// The interval between checks for new problems.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 /// The clock offset at which we log a warning. Proposals are rejected only at the much larger
@@ -121,12 +118,11 @@ pub(crate) async fn tell(net: &Net, shared_status: &SharedStatus) {
         let kinds: Vec<_> = now.iter().map(std::mem::discriminant).collect();
         for (remark, kind) in now.iter().zip(&kinds) {
             if !told.contains(kind) {
-                tracing::error!(target: LOG_TARGET, "{}", shared_status.typed(&remark.to_string()));
+                tracing::error!("{}", shared_status.typed(&remark.to_string()));
             }
         }
         if kinds.is_empty() && !told.is_empty() {
             tracing::info!(
-                target: LOG_TARGET,
                 "the other members no longer report a problem with this machine's clock or identity"
             );
         }
@@ -135,7 +131,6 @@ pub(crate) async fn tell(net: &Net, shared_status: &SharedStatus) {
         for (address, error) in &unknown {
             if !lost.contains(address) {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     %address, %error,
                     "cannot resolve a member's host name. Check the name and this machine's DNS \
                      settings, or set another address in `peers` in member.toml"

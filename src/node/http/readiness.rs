@@ -3,15 +3,12 @@
 //! Nothing here waits for the replica thread. All values come from the shared status, so the routes
 //! respond even if the replica is busy. The checks are described in `docs/operate/monitor.md`.
 
-use std::time::Instant;
-
 use consortium_api as api;
 use consortium_committee::MemberId;
 
-use super::view_health;
+use super::view_status;
 use crate::handle::{Handle, Parts};
-use crate::status::{SharedStatus, of_removal};
-use crate::sync::lag::Place;
+use crate::status::of_removal;
 
 /// Returns the member's current status.
 pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {
@@ -57,35 +54,20 @@ pub(crate) fn status(parts: &Parts, retained: api::Retained) -> api::Status {
         last_checkpoint: tip.header.checkpoint.height,
         retained,
         faults_seen: overview.faults.values().sum(),
-        views: view_health::status(parts),
+        views: view_status::status(parts),
         note: removal
             .as_ref()
             .map(of_removal)
             .or_else(|| parts.shared_status.lapsed())
             .or_else(|| parts.shared_status.halted())
-            .or_else(|| view_health::vacancy(&overview, &register, &parts.who.me)),
+            .or_else(|| view_status::vacancy(&overview, &register, &parts.who.me)),
         version: env!("CARGO_PKG_VERSION").into(),
     }
 }
 
 /// Returns the reason why reads from this member may be stale, or `None` if it is up to date.
 pub(crate) fn behind(parts: &Parts) -> Option<String> {
-    behind_of(&parts.shared_status, parts.who.me)
-}
-
-/// Does the same as [`behind`], for a thread that has only the shared status.
-pub(crate) fn behind_of(shared_status: &SharedStatus, me: MemberId) -> Option<String> {
-    if let Some(removal) = shared_status.removal() {
-        return Some(format!("it was {removal}"));
-    }
-    let view = shared_status.view();
-    let place = Place {
-        me,
-        view: &view,
-        applied: shared_status.tip().header.height,
-        is_live: shared_status.condition().0 == api::Condition::Live,
-    };
-    shared_status.lag.behind(Instant::now(), &place)
+    parts.shared_status.behind(parts.who.me)
 }
 
 /// Rejects a request that a removed member cannot serve, so that the client asks another member.
@@ -111,7 +93,7 @@ pub(crate) fn ready(handle: &Handle) -> Vec<api::ReadyCheck> {
     let up = up.filter(|seat| connected.contains(&seat.member)).count();
     let (overview, held) = parts.shared_status.overview();
     let lapsed = parts.shared_status.lapsed().or_else(|| {
-        view_health::vacancy(&overview, &parts.shared_status.register().1, &parts.who.me)
+        view_status::vacancy(&overview, &parts.shared_status.register().1, &parts.who.me)
     });
     let (condition, reason) = parts.shared_status.condition();
     let check = |name: &str, ok: bool, detail: String| api::ReadyCheck {

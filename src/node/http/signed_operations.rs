@@ -7,16 +7,14 @@
 //! - A value that must stay erasable (a forgettable value) never gets into a block, because an
 //!   operation that contains such a value is not signed.
 
-use std::path::Path;
-
 use consortium_api::{self as api, Refusal};
 use consortium_application::records::wanted::{forgettable_space, plain_keys};
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
-use consortium_crypto::{Domain, Hasher, PublicKey, SecretKey};
+use consortium_crypto::{Domain, Hasher, PublicKey};
 
 use crate::handle::Parts;
-use crate::keys::{self, KeyError};
+use crate::keys;
 
 /// The most blocks for which an operation signed here stays valid.
 const EXPIRY_BLOCKS: u64 = 5_000;
@@ -95,22 +93,6 @@ fn sequence(client: &PublicKey, id: Option<&str>) -> Result<u64, Refusal> {
     };
     let [a, b, c, d, e, f, g, h, ..] = bytes;
     Ok(u64::from_le_bytes([a, b, c, d, e, f, g, h]))
-}
-
-/// Returns the key with which the member in `dir` signs for its callers. This is the shared client
-/// key if the member has one, and otherwise a key of its own.
-///
-/// # Errors
-///
-/// Returns a [`KeyError`] if the shared key exists but cannot be loaded.
-pub(crate) fn client_key(dir: &Path, identity: &SecretKey) -> Result<SecretKey, KeyError> {
-    if let Some(shared) = keys::client(dir)? {
-        return Ok(shared);
-    }
-    // Derive the key from the identity, so that it survives restarts without needing its own file.
-    let mut hasher = Hasher::new(Domain::Operation);
-    hasher.update(b"client of member\0").update(identity.seed());
-    Ok(SecretKey::from_seed(hasher.finish().0))
 }
 
 #[cfg(test)]

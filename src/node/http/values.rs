@@ -21,8 +21,7 @@ use super::host::not_found;
 use super::responses;
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::Promise;
-use crate::status::Certified;
-use crate::store::proofs;
+use crate::store::proofs::{self, Certified};
 
 /// How long to wait for our no-op transaction to be certified. It is shorter than the HTTP server's
 /// timeout for reads.

@@ -28,15 +28,23 @@ use consortium_machine::Input;
 use consortium_membership::register::{self, Act};
 use consortium_net::{Inbound, Lane};
 use consortium_replica::{Command, FrameChecker, HearError, Heard, Opened};
+use tokio::sync::oneshot;
 
-use super::pending_replies::{PendingReplies, Refused};
+use super::pending_replies::{PendingReplies, Promise, Refused, Settlement};
 use super::signature_cache::SignatureCache;
-use crate::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX, Submission};
-use crate::replica::executor::Latest;
-use crate::replica::wakeup::WakingSender;
+use crate::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX};
+use crate::status::latest::Latest;
+use crate::wakeup::WakingSender;
 
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::ears";
+/// A client's signed group of transactions that is waiting to be verified.
+pub(crate) struct Submission {
+    /// The signed transactions.
+    pub(crate) group: SignedGroup,
+    /// The stage that the client is waiting for.
+    pub(crate) promise: Promise,
+    /// The channel for the response.
+    pub(crate) reply: oneshot::Sender<Result<Settlement, Refused>>,
+}
 
 /// The maximum number of frames that are verified and passed to the replica together.
 const FRAMES_AT_ONCE: usize = 64;
@@ -447,7 +455,7 @@ fn refuse(
     (from, frame): (&MemberId, &[u8]),
     error: HearError,
 ) -> Option<Command> {
-    tracing::debug!(target: LOG_TARGET, %from, %error, "a frame was dropped");
+    tracing::debug!(%from, %error, "a frame was dropped");
     if let HearError::OtherView { got } = error {
         return Some(Command::Elsewhere(*from, got));
     }

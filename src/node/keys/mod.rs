@@ -11,7 +11,6 @@
 //!   `CONSORTIUM_KEYS_OF_GROUP=true`, users in the file's Unix group may have such access.
 //! - An erased key has been overwritten, synced and unlinked, and its directory has been synced.
 
-pub(super) mod key_worker;
 #[doc(hidden)]
 pub mod keyring_file;
 pub(super) mod seat_keys;

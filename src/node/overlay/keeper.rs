@@ -15,11 +15,11 @@ use consortium_net::{DatagramStats, Net};
 
 use super::board::{Board, Look};
 use super::files;
-use super::settings::OverlaySettings;
+use crate::config::Settings;
 use crate::error::NodeError;
 use crate::keys::keyring_file;
 use crate::messages::ToReplica;
-use crate::replica::wakeup::WakingSender;
+use crate::wakeup::WakingSender;
 
 /// The interval at which the files are read.
 const READ_EVERY: Duration = Duration::from_secs(1);
@@ -37,12 +37,7 @@ pub(crate) struct Keeper {
 
 impl Keeper {
     /// Creates the state for the member in `dir`, which starts with `keyring` and `tags`.
-    pub(super) fn new(
-        dir: &Path,
-        settings: &OverlaySettings,
-        keyring: Keyring,
-        tags: Tags,
-    ) -> Self {
+    pub(super) fn new(dir: &Path, settings: &Settings, keyring: Keyring, tags: Tags) -> Self {
         Self {
             dir: dir.into(),
             keyring,

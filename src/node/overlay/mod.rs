@@ -1,11 +1,10 @@
-//! The overlay's settings, files and thread, and the copy of its state that other threads read.
+//! The overlay's files and thread, and the copy of its state that other threads read.
 //!
 //! An overlay that only broadcasts needs no file, thread or UDP socket.
 
 pub(crate) mod board;
 pub mod files;
 pub(crate) mod keeper;
-pub mod settings;
 
 use std::path::Path;
 
@@ -14,8 +13,7 @@ use consortium_membership::{Notice, Overlay};
 use consortium_net::OverlayOptions;
 
 use self::keeper::Keeper;
-use self::settings::OverlaySettings;
-use super::config::Config;
+use super::config::{Config, Settings};
 use super::error::NodeError;
 use super::keys::keyring_file;
 
@@ -36,7 +34,7 @@ pub fn prepare(dir: &Path, config: &Config, overlay: &dyn Overlay) -> Result<Pre
     if overlay.offers().is_plain() {
         return Ok(Prepared::default());
     }
-    let settings = OverlaySettings::load(dir)?;
+    let settings = Settings::load_beside_config(dir)?;
     let (keyring, tags) = (keyring_file::read(dir)?, files::read_tags(dir)?);
     let has_datagrams = settings.datagrams && overlay.offers().datagrams;
     let percent = settings.datagram_loss_percent;

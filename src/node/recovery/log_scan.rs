@@ -18,9 +18,9 @@ use consortium_replica::log_records::{self, Name};
 use consortium_replica::log_replay::LogReplay;
 use consortium_storage::{LogError, Position, Record as LogRecord};
 
-use super::start_progress::Progress;
 use super::{Opening, Start};
 use crate::error::{NodeError, ReplayError, Unusable};
+use crate::progress::Progress;
 use crate::store::index::Index;
 use crate::store::snapshot_store::SnapshotStore;
 use crate::store::table_writer::Files;

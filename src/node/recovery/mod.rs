@@ -7,11 +7,9 @@
 pub(super) mod application_entries;
 mod beginning;
 pub(super) mod log_scan;
-pub(super) mod predecessor_state;
 pub(super) mod remove_damaged_tables;
 mod replay;
 pub(super) mod restore_snapshot;
-pub(super) mod start_progress;
 mod tables;
 
 use std::collections::BTreeMap;
@@ -32,12 +30,12 @@ use consortium_storage::{
 
 use self::beginning::{Beginning, beginning};
 use self::log_scan::{LogScan, reaches_back};
-use self::predecessor_state::PredecessorState;
 use self::replay::Replay;
 use self::restore_snapshot::{RestoreSnapshotError, clear_tables, restore_snapshot};
-use self::start_progress::Progress;
-pub(crate) use self::tables::{TABLES, remembered};
+pub use self::tables::{TABLES, remembered};
 use super::error::{NodeError, ReplayError};
+use super::predecessor_state::PredecessorState;
+use super::progress::Progress;
 use super::store::index::{Index, IndexError};
 use super::store::snapshot_store::SnapshotStore;
 use super::store::table_writer::{Files, TableWriter};

@@ -8,9 +8,6 @@ use consortium_storage::{remade_tables, remove_tables};
 
 use crate::error::NodeError;
 
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::remake";
-
 /// The maximum number of rebuilds within a day. A disk that damages the database more often is
 /// likely to damage the log too, and the log cannot be rebuilt.
 const REMAKES_MAX: usize = 3;
@@ -33,6 +30,6 @@ pub(crate) fn make_way(dir: &Path, why: &str) -> Result<(), NodeError> {
     })?;
     let what =
         "the local database is damaged; rebuilding it from the newest checkpoint and the log";
-    tracing::warn!(target: LOG_TARGET, %why, times, "{what}");
+    tracing::warn!(%why, times, "{what}");
     Ok(())
 }

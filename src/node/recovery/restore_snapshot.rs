@@ -14,17 +14,15 @@ use consortium_replica::ledger::RestoreError;
 use consortium_replica::snapshot::Content;
 use consortium_storage::{Batch, Position, Range, TableError, Tables};
 
-use super::predecessor_state::PredecessorState;
 use super::{Opening, Start};
+use crate::error::{NodeError, damaged};
+use crate::predecessor_state::PredecessorState;
 use crate::store::index::{self, Kept};
 use crate::store::receipt_tiles;
 use crate::store::result_rows::result_rows;
 use crate::store::snapshot_store::{Held, SnapshotStore, UnreadableError};
 use crate::store::state_runs::StateRuns;
 use crate::store::table_writer::{Files, STANDING, Standing, thin_out};
-
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::rebase";
 
 /// The maximum number of rows in one database commit.
 const ROWS_AT_ONCE: usize = 8192;
@@ -50,6 +48,16 @@ pub(crate) enum RestoreSnapshotError {
     Ended,
 }
 
+impl From<RestoreSnapshotError> for NodeError {
+    fn from(error: RestoreSnapshotError) -> Self {
+        match error {
+            RestoreSnapshotError::Ended => NodeError::Ended,
+            RestoreSnapshotError::Tables(error) => NodeError::Tables(error),
+            RestoreSnapshotError::Snapshot(_) | RestoreSnapshotError::Ledger(_) => damaged(&error),
+        }
+    }
+}
+
 /// Replaces the contents of `tables` with the snapshot `held`. After an error, the database is
 /// either unchanged or counts as empty.
 pub(crate) fn restore_snapshot(
@@ -59,7 +67,7 @@ pub(crate) fn restore_snapshot(
     held: &Held,
 ) -> Result<Start, RestoreSnapshotError> {
     let (height, bytes) = (held.taken.height, held.taken.bytes);
-    tracing::info!(target: LOG_TARGET, %height, bytes, "starting from a snapshot");
+    tracing::info!(%height, bytes, "starting from a snapshot");
     opening.progress.log_replay(height, bytes);
     let mut application = opening.application();
     let chain = opening.genesis.chain();

@@ -27,7 +27,7 @@ use crate::store::result_rows::{decode_results, expiry};
 use crate::store::table_writer::{Files, STANDING, Standing, remembered_from};
 
 /// The names of all tables.
-pub(crate) const TABLES: [&str; 10] = [
+pub const TABLES: [&str; 10] = [
     index::META,
     index::BLOCKS,
     index::CERTIFICATES,
@@ -186,7 +186,7 @@ fn register(
 
 /// Loads the executed transactions that have not expired at height `tip`. Also returns the highest
 /// expiry among them. Stops if `go_on` returns false.
-pub(crate) fn remembered(
+pub fn remembered(
     tables: &dyn Tables,
     (tip, parameters): (&Height, &Parameters),
     go_on: &dyn Fn() -> bool,

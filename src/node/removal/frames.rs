@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Removal;
 use crate::messages::SYNC_REQUESTS_OF_ONE_MAX;
-use crate::replica::wakeup::Wakeup;
+use crate::wakeup::Wakeup;
 
 /// The first bytes of a [`Frame`]. Other messages have their type number in this position, and no
 /// type has this number.

@@ -10,11 +10,8 @@ use consortium_machine::{Span, Time};
 use consortium_membership::register::{Marks, Operation, Register, Status};
 
 use super::own_transaction::OwnTransaction;
-use crate::handle::Who;
+use crate::identity::Who;
 use crate::intake::verifier::SubmissionQueue;
-
-/// The log target, which operators' filters rely on.
-const LOG_TARGET: &str = "consortium::node::newcomer";
 
 /// The number of blocks after which a "caught up" transaction expires. The transaction quotes a
 /// recent block's digest, and the ledger accepts that digest for about as many blocks.
@@ -67,7 +64,7 @@ impl CaughtUpNotice {
         if self.own_transaction.say(height, &operation) {
             let mark = mark.height;
             tracing::info!(
-                target: LOG_TARGET, %mark,
+                %mark,
                 "reporting to the ledger that this member has caught up"
             );
         }

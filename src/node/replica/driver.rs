@@ -26,14 +26,14 @@ use consortium_replica::{Command, Consortium, Event, Message, Timer};
 use consortium_storage::LogError;
 
 pub(crate) use self::overlay::OverlayPorts;
-use super::clock::Clock;
 use super::save_barrier::{Leaving, SaveBarrier};
-use super::timers::Timers;
-use super::wakeup::Wakeup;
+use crate::clock::Clock;
 use crate::messages::{
     ApplicationWork, CheckedGroup, InboxItem, Inputs, KeyWork, News, SyncRequest, ToReplica,
 };
 use crate::status::SharedStatus;
+use crate::timers::Timers;
+use crate::wakeup::Wakeup;
 
 /// The maximum number of inputs in one turn.
 const TURN_INPUTS_MAX: usize = 512;

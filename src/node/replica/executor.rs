@@ -4,19 +4,17 @@
 //! publishes the newest state for readers. At each block whose header the committee signs, it also
 //! sends the accumulated state changes to the `write-behind` thread, which stores them.
 
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender};
-use std::sync::{Arc, PoisonError, RwLock};
 
-use consortium_application::{self as application, Application, Reader};
+use consortium_application::{self as application, Application};
 use consortium_committee::Height;
 use consortium_replica::{Command, Execute, Execution, Outcome};
 
-use super::wakeup::WakingSender;
 use crate::forgettable::Watch;
 use crate::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplica};
-
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::executor";
+use crate::status::latest::Latest;
+use crate::wakeup::WakingSender;
 
 /// The application's state at the previous certified block is normally kept for readers. That state
 /// is released immediately if the next certified block is more than this many blocks later. Such a
@@ -24,27 +22,8 @@ const LOG_TARGET: &str = "consortium::node::executor";
 /// would fill its memory.
 const VERSIONS_MAX: u64 = 16;
 
-/// The application's state after the last executed block, which any thread can read.
-pub(crate) struct Latest(RwLock<Arc<dyn Reader>>);
-
-impl Latest {
-    /// Starts with the current state of `application`.
-    pub(crate) fn new(application: &dyn Application) -> Self {
-        Self(RwLock::new(application.reader()))
-    }
-
-    /// Returns the newest state.
-    pub(crate) fn get(&self) -> Arc<dyn Reader> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
-    }
-
-    fn set(&self, reader: Arc<dyn Reader>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = reader;
-    }
-}
-
 /// Executes `block` on `application`.
-pub(crate) fn execute(application: &mut dyn Application, block: &Execute) -> Execution {
+pub fn execute(application: &mut dyn Application, block: &Execute) -> Execution {
     let operations: Vec<&[u8]> = block.operations.iter().map(|bytes| &bytes[..]).collect();
     let asked = application::Block {
         height: block.height.0,
@@ -111,7 +90,6 @@ impl Executor {
                     let taking = CheckpointWork::Take(base, snapshot);
                     if self.checkpointer.try_send(taking).is_err() {
                         tracing::warn!(
-                            target: LOG_TARGET,
                             "skipping a snapshot, because the previous one is still being written"
                         );
                     }
@@ -147,7 +125,7 @@ mod tests {
     use consortium_application::kv::{Kv, Operation};
 
     use super::*;
-    use crate::replica::wakeup::{self, Wakeup};
+    use crate::wakeup::{self, Wakeup};
 
     fn put(height: u64) -> ApplicationWork {
         let (key, value) = (b"key", &height.to_be_bytes()[..]);

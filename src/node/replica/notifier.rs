@@ -24,9 +24,6 @@ use crate::status::SharedStatus;
 use crate::store::index::{Index, kept};
 use crate::sync::state_sync;
 
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::outlets";
-
 /// The state of the `notifier` thread.
 pub(crate) struct Notifier {
     pub(crate) index: Arc<Index>,
@@ -170,7 +167,6 @@ impl Notifier {
             Event::Anchored(..) => {}
             Event::TooFar => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     "the other members have pruned the blocks that we need; fetching a checkpoint"
                 );
                 self.go_back();
@@ -180,7 +176,6 @@ impl Notifier {
             Event::Shorter if self.keeps_blocks || self.anchor.is_some() => {}
             Event::Shorter => {
                 tracing::info!(
-                    target: LOG_TARGET,
                     "fetching a checkpoint, because it is smaller than the missing blocks"
                 );
                 self.go_back();

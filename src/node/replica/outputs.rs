@@ -9,22 +9,20 @@ use bytes::Bytes;
 use consortium_committee::MemberId;
 use consortium_machine::Time;
 use consortium_membership::register::Register;
-use consortium_net::{self as net, Net};
+use consortium_net::Net;
 use consortium_replica::hosted::Job;
-use consortium_replica::{Consortium, Lane, Message};
+use consortium_replica::{Consortium, Message};
 use consortium_storage::GroupCommit;
 
 use super::driver::Ports;
 use super::membership::Membership;
-use super::wakeup::WakingSender;
 use crate::intake::verifier::Checks;
 use crate::messages::{ApplicationWork, BlockRequest, KeyWork, News, SyncRequest, ToReplica};
+use crate::outbound::{send, send_overlay};
 use crate::sync::prefetched_blocks;
 use crate::sync::request_queue::RequestSender;
 use crate::sync::sync_server::SyncQueue;
-
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::outlets";
+use crate::wakeup::WakingSender;
 
 /// The implementation of [`Ports`] for a real member.
 pub(crate) struct OutputPorts {
@@ -74,10 +72,10 @@ impl Ports for OutputPorts {
         let to_replica = self.to_replica.clone();
         self.log.prune(before, move |pruned| match pruned {
             Ok(0) => {}
-            Ok(files) => tracing::info!(target: LOG_TARGET, files, "deleted old log files"),
+            Ok(files) => tracing::info!(files, "deleted old log files"),
             // The log has stopped, so the next save fails too and stops the member.
             Err(error) => {
-                tracing::error!(target: LOG_TARGET, %error, "cannot delete old log files");
+                tracing::error!(%error, "cannot delete old log files");
                 drop(to_replica);
             }
         });
@@ -118,24 +116,5 @@ impl Ports for OutputPorts {
 
     fn tell(&mut self, news: Vec<News>) {
         self.news.send(news).ok(); // see `execute`
-    }
-}
-
-pub(crate) fn send(net: &Net, to: &[MemberId], message: &Message, frame: Bytes) {
-    let peers: Vec<net::PeerId> = to.iter().map(|member| member.0).collect();
-    // The network counts the messages that a full queue drops, and the protocols resend them.
-    let _took = net.broadcast(&peers, lane(message), frame);
-}
-
-/// Sends a message of the gossip protocol (overlay). It uses UDP if `may_be_lost` is set and UDP
-/// works.
-pub(crate) fn send_overlay(net: &Net, to: MemberId, message: &Message, may_be_lost: bool) {
-    net.send_overlay(to.0, lane(message), message.to_bytes(), may_be_lost);
-}
-
-pub(crate) fn lane(message: &Message) -> net::Lane {
-    match message.lane() {
-        Lane::Votes => net::Lane::Votes,
-        Lane::Bulk => net::Lane::Bulk,
     }
 }

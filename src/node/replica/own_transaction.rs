@@ -11,11 +11,10 @@ use consortium_membership::register::Operation;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::handle::Who;
+use crate::identity::Who;
 use crate::intake::pending_replies::{Promise, Refused, Settlement};
-use crate::intake::verifier::SubmissionQueue;
+use crate::intake::verifier::{Submission, SubmissionQueue};
 use crate::keys;
-use crate::messages::Submission;
 
 /// Submits this member's own transactions, with at most one attempt pending at a time.
 pub(crate) struct OwnTransaction {

@@ -20,9 +20,7 @@ use consortium_replica::log_records::{self, Name};
 use consortium_replica::{Answer, Event, Lane, Message, Record};
 use consortium_storage::Position;
 
-/// The maximum number of groups of records that the log is writing at once. Further records are
-/// buffered.
-pub(crate) const GROUPS_MAX: usize = 8;
+use crate::messages::GROUPS_MAX;
 
 /// Once this many records are buffered, they are passed to the log even if no output is waiting for
 /// them.

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use consortium_api::Retained;
 
-use crate::forgettable;
+use super::FORGETTABLE;
 
 /// The age at which a measurement is repeated.
 const AGE_MAX: Duration = Duration::from_secs(1);
@@ -47,7 +47,7 @@ impl DiskUsage {
 
     /// Measures the data directory. Files that are deleted meanwhile are skipped.
     pub(crate) fn bytes(&self) -> u64 {
-        let values = self.data.join(forgettable::FOLDER);
+        let values = self.data.join(FORGETTABLE);
         let measure = |path: &Path, but: &Path| {
             fs::symlink_metadata(path).map_or(0, |found| taken(path, &found, but))
         };

@@ -29,48 +29,45 @@ use super::result_rows::decode_results;
 use super::snapshot_store::SnapshotStore;
 use super::view_chain::Trail;
 
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::index";
-
 /// The number of rows of results that are read at once. Each has up to 128 KiB.
 pub(super) const RESULT_ROWS_AT_ONCE: usize = 64;
 
 /// The table that maps a height to its block's position in the log.
-pub(crate) const BLOCKS: &str = "blocks";
+pub const BLOCKS: &str = "blocks";
 /// The table that maps a height to its certificate's position in the log.
-pub(crate) const CERTIFICATES: &str = "certificates";
+pub const CERTIFICATES: &str = "certificates";
 /// The table that maps a batch's digest to its position in the log.
-pub(crate) const BATCHES: &str = "batches";
+pub const BATCHES: &str = "batches";
 /// The table that maps a height and a row number to transaction results (see `result_rows`).
-pub(crate) const RESULTS: &str = "results";
+pub const RESULTS: &str = "results";
 /// The table that stores long results in full. [`RESULTS`] contains only their first bytes (see
 /// `long_results`).
-pub(crate) const LONG_RESULTS: &str = "long_results";
+pub const LONG_RESULTS: &str = "long_results";
 /// The table that maps the sequence number of a block's first transaction to the block's height.
-pub(crate) const SEQUENCES: &str = "sequences";
+pub const SEQUENCES: &str = "sequences";
 /// The table that stores the application's entries in sorted runs, as in an LSM tree. Its key is
 /// the run's number followed by a row number (see `state_runs`).
-pub(crate) const RUNS: &str = "runs";
+pub const RUNS: &str = "runs";
 /// The table in which the old database format stored one application entry per row. It is emptied
 /// when its rows are first merged into a sorted run.
 pub(crate) const STATE: &str = "state";
 /// The table that describes the state of the database as a whole.
-pub(crate) const META: &str = "meta";
+pub const META: &str = "meta";
 
 /// The stored result of a transaction in a block. The transaction either executed there or was a
 /// duplicate of an earlier one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Kept {
+pub struct Kept {
     /// The client's key.
     pub(crate) client: PublicKey,
     /// The sequence number that the client chose.
     pub(crate) client_sequence: u64,
     /// Where the transaction executed, and its result. If the result is truncated,
     /// [`Index::whole_result`] returns all of it.
-    pub(crate) executed: Executed,
+    pub executed: Executed,
     /// The digest of the group of transactions that the client signed, and this transaction's index
     /// in that group. It is `None` for a duplicate of an earlier transaction.
-    pub(crate) place: Option<(Digest, u32)>,
+    pub place: Option<(Digest, u32)>,
 }
 
 impl Kept {
@@ -91,7 +88,7 @@ impl Kept {
 
 /// Returns the results of the executed and duplicate transactions in `applied`, in order and with
 /// long results truncated.
-pub(crate) fn kept(applied: &Applied) -> Vec<Kept> {
+pub fn kept(applied: &Applied) -> Vec<Kept> {
     let (mut kept, mut truncated) = (kept_whole(applied), HashMap::new());
     for Kept { executed, .. } in &mut kept {
         if is_long(&executed.outcome) {
@@ -104,7 +101,7 @@ pub(crate) fn kept(applied: &Applied) -> Vec<Kept> {
 }
 
 /// Like [`kept`], but with whole results, as earlier releases stored them.
-pub(crate) fn kept_whole(applied: &Applied) -> Vec<Kept> {
+pub fn kept_whole(applied: &Applied) -> Vec<Kept> {
     let mut receipts = applied.receipts.iter();
     let mut kept = Vec::with_capacity(applied.answers.len());
     for answer in &applied.answers {
@@ -129,7 +126,7 @@ pub(crate) fn kept_whole(applied: &Applied) -> Vec<Kept> {
 
 /// A storage failure during a lookup.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum IndexError {
+pub enum IndexError {
     /// The local database failed.
     #[error(transparent)]
     Tables(#[from] TableError),
@@ -160,7 +157,7 @@ struct Recent {
 }
 
 /// The index, which any thread can query.
-pub(crate) struct Index {
+pub struct Index {
     tables: Arc<dyn Tables>,
     log: LogReader,
     /// The options that determine the sizes of the log files.
@@ -561,13 +558,13 @@ impl Archive for Index {
 /// Logs a storage error, and treats the item as missing.
 fn told<T>(found: Result<Option<T>, IndexError>) -> Option<T> {
     found.unwrap_or_else(|error| {
-        tracing::error!(target: LOG_TARGET, %error, "cannot read stored blocks");
+        tracing::error!(%error, "cannot read stored blocks");
         None
     })
 }
 
 /// Encodes a log position as a row.
-pub(crate) fn row(position: Position) -> Vec<u8> {
+pub fn row(position: Position) -> Vec<u8> {
     let mut row = position.file.to_be_bytes().to_vec();
     row.extend_from_slice(&position.offset.to_be_bytes());
     row

@@ -33,7 +33,7 @@ const ROWS_AT_ONCE: usize = 1024;
 
 /// A long transaction result, and the height of the last block in which a transaction returned it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct LongResult {
+pub struct LongResult {
     pub(crate) outcome: Outcome,
     pub(crate) height: Height,
 }
@@ -42,7 +42,7 @@ pub(crate) struct LongResult {
 pub(crate) type LongResults = BTreeMap<Digest, LongResult>;
 
 /// Returns the distinct long results of a block.
-pub(crate) fn of_block(applied: &Applied) -> LongResults {
+pub fn of_block(applied: &Applied) -> LongResults {
     let mut found = LongResults::new();
     for answer in &applied.answers {
         if let Verdict::Executed(executed) = &answer.verdict
@@ -57,7 +57,7 @@ pub(crate) fn of_block(applied: &Applied) -> LongResults {
 
 /// Returns whether `outcome` is longer than the prefix that the ledger keeps for answering
 /// duplicate submissions.
-pub(crate) fn is_long(outcome: &Outcome) -> bool {
+pub fn is_long(outcome: &Outcome) -> bool {
     outcome.bytes.len() > OUTCOME_BYTES_MAX
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn store(tables: &dyn Tables, results: &LongResults) -> Result<(), Ta
 }
 
 /// Returns the stored result with this digest.
-pub(crate) fn load(tables: &dyn Tables, digest: &Digest) -> Result<Option<Outcome>, TableError> {
+pub fn load(tables: &dyn Tables, digest: &Digest) -> Result<Option<Outcome>, TableError> {
     let row = tables.get(LONG_RESULTS, &key(VALUE, digest))?;
     Ok(row.map(Bytes::from).and_then(|row| {
         let code = u16::from_le_bytes(*row.first_chunk()?);
@@ -103,10 +103,7 @@ pub(crate) fn load(tables: &dyn Tables, digest: &Digest) -> Result<Option<Outcom
 
 /// Returns the height of the last block in which a transaction returned the result with this
 /// digest.
-pub(crate) fn last_height(
-    tables: &dyn Tables,
-    digest: &Digest,
-) -> Result<Option<Height>, TableError> {
+pub fn last_height(tables: &dyn Tables, digest: &Digest) -> Result<Option<Height>, TableError> {
     let row = tables.get(LONG_RESULTS, &key(HEIGHT, digest))?;
     Ok(row.and_then(|row| height_in(&row)))
 }
@@ -134,7 +131,7 @@ pub(crate) fn prune(tables: &dyn Tables, height: Height) -> Result<(), TableErro
 }
 
 /// Returns the digest in the key of a row, or `None` if the key is malformed.
-pub(crate) fn digest_in(key: &[u8]) -> Option<Digest> {
+pub fn digest_in(key: &[u8]) -> Option<Digest> {
     let [HEIGHT | VALUE, digest @ ..] = key else {
         return None;
     };

@@ -5,19 +5,27 @@
 
 use consortium_blocks::proof::{PROOF_STEPS_BYTES_MAX, StateProof, TransactionProof};
 use consortium_blocks::{
-    Batch, BatchRef, Bounds, Outcome, STEPS_MAX, SignedGroup, Step, Transaction, codec,
+    Batch, BatchRef, Bounds, Header, Outcome, STEPS_MAX, SignedGroup, Step, Transaction, codec,
 };
-use consortium_committee::{Height, ViewId};
+use consortium_committee::{Certificate, Height, ViewId};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_replica::{Block, Executed};
 
 use super::index::{Index, IndexError, Kept};
 use super::view_chain::{self, Opened};
-use crate::status::Certified;
+
+/// A header with its certificate.
+#[derive(Clone, Debug)]
+pub struct Certified {
+    /// The certified header.
+    pub header: Header,
+    /// A quorum of PERSIST votes for the header's digest.
+    pub certificate: Certificate,
+}
 
 /// The reason why a proof or a block is unavailable.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LookError {
+pub enum LookError {
     /// The storage failed.
     #[error(transparent)]
     Index(#[from] IndexError),

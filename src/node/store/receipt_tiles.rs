@@ -16,15 +16,15 @@ use consortium_crypto::Digest;
 use consortium_storage::{Batch, Direction, Range, TableError, Tables};
 
 /// The table of tiles, which are rows of up to 256 hashes of the receipt log's Merkle tree.
-pub(crate) const TILES: &str = "tiles";
+pub const TILES: &str = "tiles";
 /// The number of tree levels that one tile (a row of hashes) covers.
-pub(crate) const TILE_LEVELS: u8 = 8;
+pub const TILE_LEVELS: u8 = 8;
 /// The number of hashes in a full tile.
-pub(crate) const TILE_HASHES: u64 = 1 << TILE_LEVELS;
+pub const TILE_HASHES: u64 = 1 << TILE_LEVELS;
 
 /// The stored nodes of the receipt log's Merkle tree, with uncommitted changes in memory. They are
 /// stored in tiles of 256 hashes.
-pub(crate) struct ReceiptTiles {
+pub struct ReceiptTiles {
     tables: Arc<dyn Tables>,
     changed: BTreeMap<(u8, u64), Vec<Digest>>,
     /// The Merkle frontier (the roots of the complete subtrees) of the snapshot that we started
@@ -36,7 +36,7 @@ pub(crate) struct ReceiptTiles {
 
 impl ReceiptTiles {
     /// Opens the tiles in `tables`.
-    pub(crate) fn new(tables: Arc<dyn Tables>) -> Self {
+    pub fn new(tables: Arc<dyn Tables>) -> Self {
         let (pins, failure) = match pins(&*tables) {
             Ok(pins) => (pins, None),
             Err(error) => (BTreeMap::new(), Some(error)),
@@ -50,7 +50,7 @@ impl ReceiptTiles {
     }
 
     /// Moves the changed tiles into `batch`. Fails if an earlier read of a tile failed.
-    pub(crate) fn drain_into(&mut self, batch: &mut Batch) -> Result<(), TableError> {
+    pub fn drain_into(&mut self, batch: &mut Batch) -> Result<(), TableError> {
         if let Some(failure) = &self.failure {
             return Err(failure.clone());
         }
@@ -64,7 +64,7 @@ impl ReceiptTiles {
     /// Returns the key range of the tiles (rows of hashes) that can be deleted when the first
     /// `size` leaves are pruned. These are the lowest-level tiles that contain no later leaf. Their
     /// Merkle roots remain in the level above.
-    pub(crate) fn forgotten(size: u64) -> Range {
+    pub fn forgotten(size: u64) -> Range {
         Range::between(&key(0, 0), &key(0, size / TILE_HASHES))
     }
 
@@ -135,20 +135,20 @@ impl Nodes for ReceiptTiles {
 }
 
 /// Returns the database key of a tile (a row of Merkle tree hashes).
-pub(crate) fn key(level: u8, index: u64) -> Vec<u8> {
+pub fn key(level: u8, index: u64) -> Vec<u8> {
     let mut key = vec![level];
     key.extend_from_slice(&index.to_be_bytes());
     key
 }
 
 /// Returns the database key of a node from a snapshot's frontier, which is called a *pin*.
-pub(crate) fn pin_key(level: u8, index: u64) -> Vec<u8> {
+pub fn pin_key(level: u8, index: u64) -> Vec<u8> {
     key(PIN | level, index)
 }
 
 /// This bit is set in the level field of a database key if the row holds a single node of a
 /// snapshot's Merkle frontier. Other rows hold a tile of up to 256 hashes.
-pub(crate) const PIN: u8 = 0x80;
+pub const PIN: u8 = 0x80;
 
 fn pins(tables: &dyn Tables) -> Result<BTreeMap<(u8, u64), Digest>, TableError> {
     let range = Range::starting_at(&[PIN]);
@@ -162,12 +162,12 @@ fn pins(tables: &dyn Tables) -> Result<BTreeMap<(u8, u64), Digest>, TableError> 
 }
 
 /// Returns `hash` unless it is zero, which marks an unknown node.
-pub(crate) fn known(hash: &Digest) -> Option<Digest> {
+pub fn known(hash: &Digest) -> Option<Digest> {
     Some(*hash).filter(|hash| *hash != Digest::ZERO)
 }
 
 /// Splits a row into hashes, ignoring any incomplete one at the end.
-pub(crate) fn hashes(row: &[u8]) -> Vec<Digest> {
+pub fn hashes(row: &[u8]) -> Vec<Digest> {
     let (whole, _) = row.as_chunks::<32>();
     whole.iter().map(|hash| Digest(*hash)).collect()
 }

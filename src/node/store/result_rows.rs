@@ -48,7 +48,7 @@ const WHOLE: u8 = 64;
 
 /// Encodes the results of the block at `height` as database rows, including the results of
 /// duplicate transactions.
-pub(crate) fn result_rows(height: Height, kept: &[Kept]) -> Vec<Row> {
+pub fn result_rows(height: Height, kept: &[Kept]) -> Vec<Row> {
     let mut rows = Vec::new();
     let mut piece: u32 = 0;
     let mut rest = kept;
@@ -179,7 +179,7 @@ pub(crate) fn expiry(row: &[u8]) -> Option<Height> {
 }
 
 /// Converts a row from the old format to the current one. An unreadable row is left unchanged.
-pub(crate) fn renew((key, row): &mut Row) {
+pub fn renew((key, row): &mut Row) {
     if let Some(height) = key.first_chunk()
         && expiry(row).is_none()
         && let Ok(kept) = decode_results(row)
@@ -189,7 +189,7 @@ pub(crate) fn renew((key, row): &mut Row) {
 }
 
 /// Decodes a row in either format.
-pub(crate) fn decode_results(row: &[u8]) -> Result<Vec<Kept>, IndexError> {
+pub fn decode_results(row: &[u8]) -> Result<Vec<Kept>, IndexError> {
     if expiry(row).is_none() {
         return codec::decode(row, codec::ENCODED_BYTES_MAX)
             .map_err(|error| damaged("a row of results".into(), error));

@@ -18,7 +18,7 @@ use consortium_application::{Store, Stored};
 const UNIT: usize = 4096;
 
 /// The file's name between its creation and its removal.
-pub(crate) const NAME: &str = "scratch.tmp";
+pub const NAME: &str = "scratch.tmp";
 
 /// The temporary store of one application.
 #[derive(Debug)]

@@ -35,15 +35,12 @@ use serde::{Deserialize, Serialize};
 
 use super::disk_usage::DiskUsage;
 
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::shelf";
-
 /// The suffix of the file that contains a snapshot's proof.
 const CHECKPOINT: &str = ".checkpoint";
 /// The directory of snapshots within the data directory.
-pub(crate) const SNAPSHOTS: &str = "snapshots";
+pub const SNAPSHOTS: &str = "snapshots";
 /// The directory of reconfiguration blocks within the data directory.
-pub(crate) const VIEWS: &str = "views";
+pub const VIEWS: &str = "views";
 
 /// A snapshot is written in slices of this size. Each is followed by a sync and a pause.
 const SLICE_BYTES: usize = 4 << 20;
@@ -56,20 +53,20 @@ const RESTS_MAX: Duration = Duration::from_secs(300);
 
 /// The proof that a quorum certified a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Proof {
+pub struct Proof {
     /// The headers from the checkpoint block to the certified block, in order. If the certified
     /// block's header refers directly to the checkpoint block, the headers between the two may be
     /// omitted.
-    pub(crate) headers: Vec<Header>,
+    pub headers: Vec<Header>,
     /// The body of the checkpoint block.
-    pub(crate) body: Checkpoint,
+    pub body: Checkpoint,
     /// The certificate of the last header.
-    pub(crate) certificate: Certificate,
+    pub certificate: Certificate,
 }
 
 impl Proof {
     /// Returns the height of the checkpoint block.
-    pub(crate) fn height(&self) -> Height {
+    pub fn height(&self) -> Height {
         self.headers
             .first()
             .map_or(Height(0), |header| header.height)
@@ -78,16 +75,16 @@ impl Proof {
 
 /// A snapshot that is stored completely.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Held {
-    pub(crate) taken: Taken,
-    pub(crate) manifest: Manifest,
+pub struct Held {
+    pub taken: Taken,
+    pub manifest: Manifest,
     /// `None` until its checkpoint block is certified.
-    pub(crate) proof: Option<Proof>,
+    pub proof: Option<Proof>,
 }
 
 /// An error of the snapshot store.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum SnapshotStoreError {
+pub enum SnapshotStoreError {
     /// A file of snapshot segments could not be read or written.
     #[error(transparent)]
     Packs(#[from] PackError),
@@ -117,7 +114,7 @@ pub(crate) enum SnapshotStoreError {
 
 /// The reason why the state cannot be restored from a stored snapshot.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum UnreadableError {
+pub enum UnreadableError {
     /// A segment is missing or unreadable.
     #[error("snapshot {height}, segment {index}: {what}")]
     Segment {
@@ -144,7 +141,7 @@ struct Known {
 }
 
 /// The snapshot store, which any thread can read.
-pub(crate) struct SnapshotStore {
+pub struct SnapshotStore {
     /// Whether a damaged snapshot is an error. Otherwise it is logged and ignored.
     is_strict: bool,
     snapshots: PathBuf,
@@ -157,13 +154,13 @@ pub(crate) struct SnapshotStore {
 impl SnapshotStore {
     /// Opens the store in the data directory `data`. Fails with [`PackError::Ended`] if `go_on`
     /// returns false while the packs are being read.
-    pub(crate) fn open(data: &Path, go_on: &dyn Fn() -> bool) -> Result<Self, SnapshotStoreError> {
+    pub fn open(data: &Path, go_on: &dyn Fn() -> bool) -> Result<Self, SnapshotStoreError> {
         let packs = Packs::open_while(&data.join(SNAPSHOTS), go_on)?;
         Self::with(data, packs, false)
     }
 
     /// Opens the store without ever writing to it. Returns `None` if it does not exist.
-    pub(crate) fn read_only(data: &Path) -> Result<Option<Self>, SnapshotStoreError> {
+    pub fn read_only(data: &Path) -> Result<Option<Self>, SnapshotStoreError> {
         let dir = data.join(SNAPSHOTS);
         if !dir.is_dir() {
             return Ok(None);
@@ -201,7 +198,6 @@ impl SnapshotStore {
                 Err(error) if self.is_strict => return Err(error),
                 Err(error) => {
                     tracing::error!(
-                        target: LOG_TARGET,
                         %error, "ignoring a damaged snapshot"
                     )
                 }
@@ -246,7 +242,7 @@ impl SnapshotStore {
     }
 
     /// Returns the pack files, which contain the segments of all snapshots.
-    pub(crate) fn packs(&self) -> &Packs {
+    pub fn packs(&self) -> &Packs {
         &self.packs
     }
 
@@ -256,22 +252,22 @@ impl SnapshotStore {
     }
 
     /// Returns all stored snapshots, oldest first.
-    pub(crate) fn held(&self) -> Vec<Arc<Held>> {
+    pub fn held(&self) -> Vec<Arc<Held>> {
         self.read().held.values().cloned().collect()
     }
 
     /// Returns the snapshot at `height`.
-    pub(crate) fn at(&self, height: Height) -> Option<Arc<Held>> {
+    pub fn at(&self, height: Height) -> Option<Arc<Held>> {
         self.read().held.get(&height).cloned()
     }
 
     /// Returns the newest certified snapshot.
-    pub(crate) fn newest(&self) -> Option<Arc<Held>> {
+    pub fn newest(&self) -> Option<Arc<Held>> {
         self.certified().into_iter().next()
     }
 
     /// Returns all certified snapshots, newest first.
-    pub(crate) fn certified(&self) -> Vec<Arc<Held>> {
+    pub fn certified(&self) -> Vec<Arc<Held>> {
         let known = self.read();
         let held = known.held.values().rev();
         held.filter(|held| held.proof.is_some()).cloned().collect()
@@ -282,7 +278,7 @@ impl SnapshotStore {
     ///
     /// It pauses for at most `rests` in total. After every few megabytes it calls `go_on`, and
     /// fails with [`SnapshotStoreError::Cut`] if that returns false.
-    pub(crate) fn take<M, P>(
+    pub fn take<M, P>(
         &self,
         whole: Whole<M, P>,
         segment_bytes: usize,
@@ -320,7 +316,7 @@ impl SnapshotStore {
 
     /// Makes a snapshot available once all of its segments have been stored. Syncs the segments
     /// first, and then writes the snapshot's manifest.
-    pub(crate) fn list(&self, taken: Taken, manifest: Manifest) -> Result<(), SnapshotStoreError> {
+    pub fn list(&self, taken: Taken, manifest: Manifest) -> Result<(), SnapshotStoreError> {
         self.packs.sync()?;
         let bytes = write_snapshot(&taken, &manifest);
         write_sealed(&self.snapshots, &snapshot_name(taken.height), &bytes)?;
@@ -388,7 +384,7 @@ impl SnapshotStore {
     ///
     /// Unless the store is read-only, a damaged segment is removed from the index of stored
     /// segments, because later snapshots would otherwise reuse it.
-    pub(crate) fn segment(&self, leaf: &Leaf) -> Result<Bytes, String> {
+    pub fn segment(&self, leaf: &Leaf) -> Result<Bytes, String> {
         match self.packs.read(&leaf.digest) {
             Ok(Some(segment)) if leaf.is_of(&segment) => Ok(segment),
             Ok(Some(_)) => Err("it does not match the manifest".into()),
@@ -407,7 +403,7 @@ impl SnapshotStore {
     ///
     /// `go_on` is called with the size of each segment, and cancels by returning false. After an
     /// error, `application` must be discarded.
-    pub(crate) fn restore(
+    pub fn restore(
         &self,
         held: &Held,
         chain: &Digest,
@@ -456,14 +452,14 @@ impl SnapshotStore {
     }
 
     /// Returns the height of each stored reconfiguration block, and the view that it starts.
-    pub(crate) fn steps(&self) -> Vec<(Height, ViewId)> {
+    pub fn steps(&self) -> Vec<(Height, ViewId)> {
         let known = self.read();
         let steps = known.steps.iter();
         steps.map(|(height, view)| (*height, *view)).collect()
     }
 
     /// Returns the stored reconfiguration block at `height`, with its certificate.
-    pub(crate) fn step(&self, height: Height) -> Result<Option<Step>, SnapshotStoreError> {
+    pub fn step(&self, height: Height) -> Result<Option<Step>, SnapshotStoreError> {
         let Some(view) = self.read().steps.get(&height).copied() else {
             return Ok(None);
         };
@@ -529,7 +525,7 @@ fn snapshot_name(height: Height) -> String {
 }
 
 /// Returns whether `data` contains a certified snapshot, judging only by file names.
-pub(crate) fn has_checkpoint(data: &Path) -> bool {
+pub fn has_checkpoint(data: &Path) -> bool {
     let entries = fs::read_dir(data.join(SNAPSHOTS));
     let mut names = entries.into_iter().flatten().flatten();
     names.any(|entry| {
@@ -547,20 +543,20 @@ fn step_name(view: ViewId, height: Height) -> String {
 }
 
 /// Parses the height from the name of a snapshot file.
-pub(crate) fn parse_snapshot(name: &str) -> Option<Height> {
+pub fn parse_snapshot(name: &str) -> Option<Height> {
     let height = Height(name.strip_suffix(".snapshot")?.parse().ok()?);
     (snapshot_name(height) == name).then_some(height)
 }
 
 /// Parses the height from the name of a proof file.
-pub(crate) fn parse_checkpoint(name: &str) -> Option<Height> {
+pub fn parse_checkpoint(name: &str) -> Option<Height> {
     let height = Height(name.strip_suffix(CHECKPOINT)?.parse().ok()?);
     (checkpoint_name(height) == name).then_some(height)
 }
 
 /// Parses the new view and the block's height from the name of the file that stores a
 /// reconfiguration block.
-pub(crate) fn parse_step(name: &str) -> Option<(ViewId, Height)> {
+pub fn parse_step(name: &str) -> Option<(ViewId, Height)> {
     let (view, height) = name.strip_suffix(".step")?.split_once('-')?;
     let (view, height) = (ViewId(view.parse().ok()?), Height(height.parse().ok()?));
     (step_name(view, height) == name).then_some((view, height))

@@ -316,7 +316,7 @@ impl PartialEq for Reader {
 impl Eq for Reader {}
 
 /// Merges several sources, and returns each key once with its newest value.
-pub(crate) struct Merged {
+pub struct Merged {
     readers: BinaryHeap<Reader>,
     /// The key and value of the entry that was returned last.
     entry: Vec<u8>,
@@ -357,7 +357,7 @@ impl Merged {
     }
 
     /// Returns the next entry, which may be a tombstone.
-    pub(crate) fn next(&mut self, tables: &dyn Tables) -> Result<Option<Entry<'_>>, TableError> {
+    pub fn next(&mut self, tables: &dyn Tables) -> Result<Option<Entry<'_>>, TableError> {
         let Some(newest) = self.readers.peek() else {
             return Ok(None);
         };

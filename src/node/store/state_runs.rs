@@ -18,7 +18,7 @@ use super::sorted_run::{Merged, Run, RunWriter, Source, old_rows, row_key, run_k
 use super::table_writer::STANDING;
 
 /// The key of the row in [`META`] that lists the live runs.
-pub(crate) const NAMED: &[u8] = b"runs";
+pub const NAMED: &[u8] = b"runs";
 
 /// A run is merged with all newer runs once their total size is this many times its own size. A
 /// higher value writes less but leaves more runs.
@@ -156,7 +156,7 @@ struct Due {
 
 /// Returns the newest entry for each application key in `tables`, in key order. The entry of a
 /// removed key may be a tombstone.
-pub(crate) fn entries(tables: &dyn Tables) -> Result<Merged, TableError> {
+pub fn entries(tables: &dyn Tables) -> Result<Merged, TableError> {
     Merged::new(Named::read(tables)?.sources(), tables)
 }
 

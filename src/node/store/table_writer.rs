@@ -31,7 +31,17 @@ use super::long_results::{self, LongResults};
 use super::receipt_tiles::{ReceiptTiles, TILES};
 use super::result_rows::result_rows;
 use super::state_runs::StateRuns;
-use super::write_behind::Pruning;
+
+/// A request to delete the blocks up to `floor` and the log files below `before`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pruning {
+    pub floor: Height,
+    pub receipts: u64,
+    pub before: u64,
+    /// The batches that the transaction pool still holds, which must be kept even if they are in
+    /// old log files.
+    pub held: BTreeSet<Digest>,
+}
 
 /// The number of buffered changes that forces a commit.
 const PENDING_MAX: usize = 100_000;
@@ -50,11 +60,11 @@ const PIECES_UNFLUSHED_MAX: u64 = 64;
 const BATCHES_AT_ONCE: usize = 4096;
 
 /// The key of the row in [`META`] that contains the [`Standing`].
-pub(crate) const STANDING: &[u8] = b"standing";
+pub const STANDING: &[u8] = b"standing";
 
 /// The key of a row in [`META`] that stores a height. All transactions in [`RESULTS`] below that
 /// height have expired, so startup does not read them.
-pub(crate) const REMEMBERED: &[u8] = b"remembered";
+pub const REMEMBERED: &[u8] = b"remembered";
 
 /// Returns the first height that startup must read to find all transactions that have not expired
 /// at `tip`.
@@ -73,32 +83,32 @@ pub(crate) fn remembered_from(
 
 /// The metadata that describes how far the local database has been written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Standing {
+pub struct Standing {
     /// The ledger's state, except for the results of unexpired transactions, which have their own
     /// table.
-    pub(crate) parts: Parts,
+    pub parts: Parts,
     /// The file and offset of the last log record that the database covers.
-    pub(crate) saved: (u64, u32),
+    pub saved: (u64, u32),
     /// The batches that are in the log but not in any applied block yet, each with its log
     /// position. They are called *open* batches.
-    pub(crate) open: Vec<(Digest, (u64, u32))>,
+    pub open: Vec<(Digest, (u64, u32))>,
     /// Maps each log file to the height of the last block that needs a record in that file.
-    pub(crate) needed: Vec<(u64, Height)>,
+    pub needed: Vec<(u64, Height)>,
     /// The snapshot that the database was restored from, as a block height and a receipt count. The
     /// database has no rows for earlier blocks.
-    pub(crate) base: (Height, u64),
+    pub base: (Height, u64),
     /// The first log file that startup must read. Everything that startup needs from earlier files
     /// is either in the database or has been copied to a later file.
-    pub(crate) settled: u64,
+    pub settled: u64,
     /// The pruning boundary, as a block height and a receipt count. Rows up to it were pruned or
     /// never stored. The boundary is committed before the rows are deleted, so a crash can leave
     /// extra rows but no missing ones.
-    pub(crate) pruned: (Height, u64),
+    pub pruned: (Height, u64),
 }
 
 impl Standing {
     /// Returns the position of the last log record that the database covers.
-    pub(crate) fn saved(&self) -> Position {
+    pub fn saved(&self) -> Position {
         let (file, offset) = self.saved;
         Position { file, offset }
     }
@@ -122,17 +132,17 @@ struct Waiting {
 
 /// The bookkeeping with which a [`TableWriter`] starts, from the database and the log scan.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Files {
+pub struct Files {
     /// See [`Standing::open`].
-    pub(crate) open: BTreeMap<Digest, Position>,
+    pub open: BTreeMap<Digest, Position>,
     /// See [`Standing::needed`].
-    pub(crate) needed: BTreeMap<u64, Height>,
+    pub needed: BTreeMap<u64, Height>,
     /// See [`Standing::base`].
-    pub(crate) base: (Height, u64),
+    pub base: (Height, u64),
     /// See [`Standing::settled`].
-    pub(crate) settled: u64,
+    pub settled: u64,
     /// See [`Standing::pruned`].
-    pub(crate) pruned: (Height, u64),
+    pub pruned: (Height, u64),
     /// The highest expiry height among the executed transactions that have not expired yet, or
     /// `None` if it is unknown.
     pub(crate) expiry: Option<Height>,
@@ -141,7 +151,7 @@ pub(crate) struct Files {
 }
 
 /// The only writer of the local database while the member runs.
-pub(crate) struct TableWriter {
+pub struct TableWriter {
     index: Arc<Index>,
     receipts: ReceiptTree<ReceiptTiles>,
     runs: StateRuns,
@@ -171,7 +181,7 @@ pub(crate) struct TableWriter {
 
 impl TableWriter {
     /// Creates a writer that continues from the current state of the database in `index`.
-    pub(crate) fn new(
+    pub fn new(
         index: Arc<Index>,
         span: u64,
         parts: Parts,
@@ -214,7 +224,7 @@ impl TableWriter {
     }
 
     /// Records a durable log record.
-    pub(crate) fn saved(&mut self, name: Name, position: Position) {
+    pub fn saved(&mut self, name: Name, position: Position) {
         assert!(
             position >= self.saved,
             "log records must become durable in order"
@@ -234,12 +244,12 @@ impl TableWriter {
     /// Records that startup may skip the log files below `file`. The file with the newest record is
     /// never skipped. If records were copied out of the skipped files, the caller must first report
     /// each copy to `saved`.
-    pub(crate) fn settle(&mut self, file: u64) {
+    pub fn settle(&mut self, file: u64) {
         self.settled = self.settled.max(file.min(self.saved.file));
     }
 
     /// See [`Standing::settled`].
-    pub(crate) fn settled(&self) -> u64 {
+    pub fn settled(&self) -> u64 {
         self.settled
     }
 
@@ -272,7 +282,7 @@ impl TableWriter {
     }
 
     /// Buffers an applied block, whose log record must be durable.
-    pub(crate) fn applied(&mut self, applied: &Applied, kept: Arc<Vec<Kept>>) {
+    pub fn applied(&mut self, applied: &Applied, kept: Arc<Vec<Kept>>) {
         let header = applied.block.header.clone();
         let last = self.blocks.back().map_or(&self.parts.tip, |w| &w.header);
         assert_eq!(
@@ -307,7 +317,7 @@ impl TableWriter {
 
     /// Buffers the application's changes up to `height`, which is a height whose header the
     /// committee signs.
-    pub(crate) fn changed(&mut self, height: Height, changes: Vec<application::Change>) {
+    pub fn changed(&mut self, height: Height, changes: Vec<application::Change>) {
         self.pending += changes.len();
         self.changes.push_back((height, changes));
     }
@@ -322,7 +332,7 @@ impl TableWriter {
     /// Commits the buffered blocks to the database, as far as the application's state changes for
     /// them have arrived. Returns the new height, or `None` if no block is ready. After an error,
     /// the database is unchanged.
-    pub(crate) fn commit(&mut self) -> Result<Option<Height>, TableError> {
+    pub fn commit(&mut self) -> Result<Option<Height>, TableError> {
         let Some(top) = self.blocks.back().map(|block| block.header.height) else {
             return Ok(None);
         };
@@ -395,7 +405,7 @@ impl TableWriter {
     }
 
     /// Makes the commits so far durable. After an error, the member must stop.
-    pub(crate) fn flush(&self) -> Result<(), TableError> {
+    pub fn flush(&self) -> Result<(), TableError> {
         self.index.tables().flush()
     }
 
@@ -463,7 +473,7 @@ impl TableWriter {
 
     /// Deletes the rows of blocks up to `pruning.floor`, and returns the first log file that is
     /// still needed. Returns `None` if the database has not reached that height yet.
-    pub(crate) fn prune(&mut self, pruning: &Pruning) -> Result<Option<u64>, TableError> {
+    pub fn prune(&mut self, pruning: &Pruning) -> Result<Option<u64>, TableError> {
         let (floor, before, held) = (pruning.floor, pruning.before, &pruning.held);
         if self.parts.tip.height < floor {
             return Ok(None);

@@ -14,8 +14,7 @@ use consortium_crypto::Digest;
 use consortium_replica::Block;
 
 use super::index::{Index, IndexError};
-use super::proofs::LookError;
-use crate::status::Certified;
+use super::proofs::{Certified, LookError};
 
 /// The cached heights of the blocks that started views 1, 2 and so on.
 #[derive(Debug, Default)]
@@ -23,14 +22,14 @@ pub(crate) struct Trail(Mutex<Vec<Height>>);
 
 /// A view, and the height of the block that started it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Opened {
-    pub(crate) view: ViewId,
-    pub(crate) at: Height,
+pub struct Opened {
+    pub view: ViewId,
+    pub at: Height,
 }
 
 impl Opened {
     /// Returns the view to which `header` belongs.
-    pub(crate) fn of(header: &Header) -> Self {
+    pub fn of(header: &Header) -> Self {
         Self {
             view: header.view,
             at: header.reconfiguration.height,
@@ -55,7 +54,7 @@ impl Opened {
 /// Returns the reconfiguration blocks that start the views from `first` to `last`, in order and
 /// with their certificates. `most` limits the number of blocks and their total size. The first
 /// block is returned even if it exceeds the size limit.
-pub(crate) fn steps(
+pub fn steps(
     index: &Index,
     first: ViewId,
     last: Opened,

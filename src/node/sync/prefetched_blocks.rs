@@ -15,12 +15,9 @@ use consortium_replica::{Message, PrefetchedBlocks};
 
 use crate::intake::verifier::Checks;
 use crate::messages::{BlockRequest, InboxItem};
-use crate::replica::outputs::send;
-use crate::replica::wakeup::WakingSender;
+use crate::outbound::send;
 use crate::status::SharedStatus;
-
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::deferred";
+use crate::wakeup::WakingSender;
 
 /// How often the thread checks whether the replica has applied all prefetched blocks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
@@ -56,8 +53,8 @@ impl PrefetchedServer {
                 .applied(self.shared_status.tip().header.height);
         }
         tracing::info!(
-            target: LOG_TARGET,
-            bytes, "applied the blocks that were fetched with the checkpoint"
+            bytes,
+            "applied the blocks that were fetched with the checkpoint"
         );
     }
 

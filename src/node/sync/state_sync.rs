@@ -43,19 +43,16 @@ use self::files::{ANCHOR, TARGET, WANTED, forget_from, forget_target, held, page
 pub(crate) use self::files::{FOLDER, anchor, forget_anchor, want, wanted};
 use super::partial_snapshot::PartialSnapshot;
 use super::sync_server::quota;
+use crate::clock::Clock;
 use crate::config::{Neighbours, Resources};
 use crate::error::{NodeError, RootError};
+use crate::outbound::send;
 use crate::overlay::Prepared;
-use crate::recovery::start_progress::Progress;
+use crate::progress::Progress;
 use crate::removal::frames::Frame as RemovalFrame;
-use crate::replica::clock::Clock;
-use crate::replica::outputs::send;
-use crate::replica::timers::Timers;
 use crate::store::pack_flusher::PackFlusher;
 use crate::store::snapshot_store::{Proof, SnapshotStore};
-
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::bootstrap";
+use crate::timers::Timers;
 
 /// The capacity of the input queue. If it is full, the network waits.
 const INPUTS_MAX: usize = 1024;
@@ -218,7 +215,7 @@ struct StateSync<'a> {
 
 impl StateSync<'_> {
     fn run(&mut self, notices: Vec<Notice>, received: &Receiver<Arrival>) -> Result<(), NodeError> {
-        tracing::info!(target: LOG_TARGET, "fetching a checkpoint from the other members");
+        tracing::info!("fetching a checkpoint from the other members");
         self.tell();
         for notice in notices {
             self.tell_overlay(Input::Command(newcomer_overlay::Command::Notice(notice)))?;
@@ -274,7 +271,6 @@ impl StateSync<'_> {
                 {
                     if self.refusing.insert(from) {
                         tracing::warn!(
-                            target: LOG_TARGET,
                             %from,
                             "a peer will not serve a checkpoint, because this member was {removal}"
                         );
@@ -392,7 +388,6 @@ impl StateSync<'_> {
         let heard = { self.deferred.as_mut() }.map_or(Ok(()), |one| one.hear(now, from, message));
         if let Err(error) = heard {
             tracing::warn!(
-                target: LOG_TARGET,
                 %from, %error, "a member sent invalid blocks"
             );
             self.linked.remove(&from);
@@ -433,7 +428,7 @@ impl StateSync<'_> {
                 self.tell_overlay(Input::Command(newcomer_overlay::Command::Members(contacts)))?;
             }
             Event::Stage(stage) => {
-                tracing::info!(target: LOG_TARGET, stage = stage.name(), "bootstrap");
+                tracing::info!(stage = stage.name(), "bootstrap");
                 self.progress.entered(stage);
             }
             Event::Segment(_, leaf, bytes) => {
@@ -445,14 +440,12 @@ impl StateSync<'_> {
             }
             Event::Banned(who, misdeed) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     %who, %misdeed, "a member sent invalid data and will not be asked again"
                 );
                 self.linked.remove(&who);
             }
             Event::Serve(who, ask) => self.serve(who, &ask),
             Event::NotFresh { view, have, need } => tracing::warn!(
-                target: LOG_TARGET,
                 %view,
                 have,
                 need,
@@ -462,7 +455,7 @@ impl StateSync<'_> {
             Event::Gone(taken) => {
                 let height = taken.height;
                 tracing::warn!(
-                    target: LOG_TARGET, %height,
+                    %height,
                     "no member has this checkpoint any more"
                 );
             }
@@ -477,7 +470,6 @@ impl StateSync<'_> {
             }
             Event::Replay(fresh) => {
                 tracing::info!(
-                    target: LOG_TARGET,
                     height = %fresh.header.height, "no checkpoint is needed; fetching blocks \
                         instead"
                 );
@@ -516,7 +508,7 @@ impl StateSync<'_> {
         })?;
         let (height, bytes) = (taken.height, taken.bytes);
         let tally = self.machine.tally();
-        tracing::info!(target: LOG_TARGET, %height, bytes, ?tally, "fetched the checkpoint");
+        tracing::info!(%height, bytes, ?tally, "fetched the checkpoint");
         self.finish(&anchor)
     }
 
@@ -595,7 +587,6 @@ impl StateSync<'_> {
         let rate = gained(self.before, tally.bytes_received) as f64 / seconds / 1e6;
         (self.told, self.before) = (Instant::now(), tally.bytes_received);
         tracing::info!(
-            target: LOG_TARGET,
             segments = tally.segments_held,
             of = tally.segments,
             megabytes_per_second = %format!("{rate:.1}"),

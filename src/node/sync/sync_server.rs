@@ -20,12 +20,12 @@ use consortium_net::Net;
 use consortium_replica::{Message as Frame, Standing, Wanted, serve};
 
 use super::request_queue::RequestQueue;
+use crate::clock::Clock;
 use crate::config::Resources;
 use crate::messages::SyncRequest;
+use crate::outbound::{lane, send};
 use crate::removal::frames::Mailbox;
 use crate::removal::serve::Truncated;
-use crate::replica::clock::Clock;
-use crate::replica::outputs::{lane, send};
 use crate::status::SharedStatus;
 use crate::store::index::Index;
 use crate::store::snapshot_store::Held;

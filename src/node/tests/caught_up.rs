@@ -7,9 +7,8 @@ use consortium_membership::register::Operation;
 
 use super::register::{Members, id, key};
 use crate::Refused;
-use crate::handle::Who;
-use crate::intake::verifier::SubmissionQueue;
-use crate::messages::Submission;
+use crate::identity::Who;
+use crate::intake::verifier::{Submission, SubmissionQueue};
 use crate::replica::caught_up::CaughtUpNotice;
 
 /// Member 3, which has asked for a seat with consensus key 21.

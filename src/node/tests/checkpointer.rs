@@ -16,16 +16,17 @@ use consortium_committee::{Certificate, Height, MemberId, Seat, Taken};
 use consortium_crypto::{Digest, Signature};
 use consortium_replica::{Ledger, Record};
 
+use crate::clock::Clock;
 use crate::error::NodeError;
-use crate::http::view_health::tests::overview;
 use crate::messages::{CheckpointWork, TableNote};
-use crate::replica::clock::Clock;
-use crate::replica::wakeup;
-use crate::status::{Certified, SharedStatus, Tip};
-use crate::store::checkpointer::{Checkpointer, Retention, fits_checkpoints};
+use crate::replica::checkpointer::{Checkpointer, Retention, fits_checkpoints};
+use crate::status::view_health::tests::overview;
+use crate::status::{SharedStatus, Tip};
 use crate::store::index::Index;
+use crate::store::proofs::Certified;
 use crate::sync::sync_server::SharedLeases;
 use crate::testing::{World, block_at, block_mut};
+use crate::wakeup;
 
 /// Blocks from one checkpoint block to the next; each names the snapshot of two blocks before.
 const PERIOD: u64 = 8;

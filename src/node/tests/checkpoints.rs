@@ -14,6 +14,7 @@ use consortium_blocks::{
 use consortium_committee::{Height, Taken};
 use consortium_crypto::{Digest, Verifier};
 use consortium_membership::register;
+use consortium_offline::{SnapshotsVerdict, VerifyDir, verify_snapshots};
 use consortium_replica::Change;
 use consortium_storage::{Direction, Range, TableOptions, open_tables, write_sealed};
 use futures_util::StreamExt;
@@ -26,9 +27,7 @@ use crate::init::{member_dir, observer_dir};
 use crate::recovery::TABLES;
 use crate::store::receipt_tiles;
 use crate::store::snapshot_store::SnapshotStore;
-use crate::{
-    Config, Handle, Node, Promise, SnapshotsVerdict, VerifyDir, read_genesis, verify_snapshots,
-};
+use crate::{Config, Handle, Node, Promise, read_genesis};
 
 /// A value of this size fills log files soon.
 const VALUE: usize = 100 << 10;

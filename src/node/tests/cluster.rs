@@ -11,15 +11,15 @@ use consortium_blocks::proof::Proof;
 use consortium_blocks::{Parameters, SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey, Verifier};
+use consortium_offline::{Verdict as Verified, VerifyDir, verify_dir};
 use consortium_replica::{Denied, Verdict};
 use futures_util::StreamExt;
 
 use crate::init::{self, Cluster};
 use crate::{
     Config, Handle, Node, NodeError, Options, Promise, Refused, Resources, Settled, Settlement,
-    Unusable,
+    Unusable, read_genesis,
 };
-use crate::{Verdict as Verified, VerifyDir, read_genesis, verify_dir};
 
 pub(super) const PATIENCE: Duration = Duration::from_secs(60);
 

@@ -10,8 +10,9 @@ use consortium_replica::log_records::{self, Name};
 use consortium_replica::{Event, Message, Record};
 use consortium_storage::Position;
 
-use crate::replica::save_barrier::{GROUPS_MAX, HELD_MAX, Leaving, SaveBarrier};
-use crate::replica::timers::Timers;
+use crate::messages::GROUPS_MAX;
+use crate::replica::save_barrier::{HELD_MAX, Leaving, SaveBarrier};
+use crate::timers::Timers;
 
 fn record(text: &'static str) -> Record {
     Record::Batch(Bytes::from_static(text.as_bytes()))

@@ -20,12 +20,12 @@ use consortium_storage::{
 
 use crate::messages::{TableNote, ToReplica};
 use crate::recovery::TABLES;
-use crate::replica::wakeup;
+use crate::replica::write_behind::WriteBehind;
 use crate::store::index::{BATCHES, BLOCKS, META, SEQUENCES};
 use crate::store::receipt_tiles;
-use crate::store::table_writer::{Files, STANDING, Standing, TableWriter};
-use crate::store::write_behind::{Pruning, WriteBehind};
+use crate::store::table_writer::{Files, Pruning, STANDING, Standing, TableWriter};
 use crate::testing::World;
+use crate::wakeup;
 
 /// Rows of each table: more than go in one commit.
 const ROWS: u64 = 700;

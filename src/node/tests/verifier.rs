@@ -15,7 +15,7 @@ use consortium_crypto::{Digest, SecretKey, Verifier};
 use consortium_replica::{FrameChecker, HearError, Heard, Message, Opened};
 
 use crate::intake::signature_cache::SignatureCache;
-use crate::replica::wakeup::{self, Wakeup};
+use crate::wakeup::{self, Wakeup};
 
 const CHAIN: Digest = Digest([7; 32]);
 

@@ -16,7 +16,7 @@ use consortium_crypto::Digest;
 use super::cluster::{PATIENCE, executed, prepare_as, put, start};
 use crate::error::RootError;
 use crate::init::member_dir;
-use crate::recovery::start_progress::Progress;
+use crate::progress::Progress;
 use crate::{Node, NodeError, Options, Promise, keys};
 
 fn rotating() -> Parameters {

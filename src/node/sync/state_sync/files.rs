@@ -15,11 +15,8 @@ use consortium_committee::{Height, ViewId};
 use consortium_storage::{SealedError, read_sealed, write_sealed};
 
 use crate::error::NodeError;
-use crate::recovery::start_progress::Progress;
+use crate::progress::Progress;
 use crate::store::snapshot_store::{SnapshotStore, SnapshotStoreError};
-
-/// The log target. It is fixed so that operators' filters do not depend on the module's path.
-const LOG_TARGET: &str = "consortium::node::bootstrap::folder";
 
 /// The directory of these files within the data directory.
 pub(crate) const FOLDER: &str = "bootstrap";
@@ -68,7 +65,6 @@ pub(crate) fn forget_from(
     folder: &Path,
 ) -> Result<(), NodeError> {
     tracing::warn!(
-        target: LOG_TARGET,
         view = %pinned,
         "discarding the membership history on disk, because it does not match the pinned \
          (trusted) view"
@@ -96,7 +92,6 @@ pub(crate) fn held(
                 | SnapshotStoreError::Wrong { .. }),
             ) => {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     %error, "the stored history of committee changes is damaged; fetching \
                      it again from the first damaged entry"
                 );
@@ -109,7 +104,6 @@ pub(crate) fn held(
     let damaged = { snapshot_store.packs() }.forget_damaged(&|| !progress.is_ended())?;
     if damaged > 0 {
         tracing::warn!(
-            target: LOG_TARGET,
             damaged,
             "some segments on disk are damaged; fetching them again"
         );
@@ -157,7 +151,6 @@ fn read<T: serde::Serialize + serde::de::DeserializeOwned>(
     let bytes = match read_sealed(folder, name) {
         Err(SealedError::Damaged { path }) => {
             tracing::warn!(
-                target: LOG_TARGET,
                 path = %path.display(), "a bootstrap file is damaged; fetching it again"
             );
             None

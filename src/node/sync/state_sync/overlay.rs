@@ -11,7 +11,7 @@ use consortium_replica::newcomer_overlay::{Command, NewcomerOverlay};
 
 use super::StateSync;
 use crate::error::NodeError;
-use crate::replica::outputs::send_overlay;
+use crate::outbound::send_overlay;
 
 impl StateSync<'_> {
     /// Tells the overlay that a peer has gone up or down.

@@ -1,0 +1,264 @@
+//! Every key of `member.toml` in one struct, with the file's only reader and writer.
+//!
+//! [`Config`] is public and cannot gain fields without breaking existing programs, so new settings
+//! are added to [`Settings`] instead.
+
+use std::net::Ipv6Addr;
+use std::path::Path;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::text::{explain, merged, refused};
+use super::{Config, ConfigError, text_in};
+
+/// The largest allowed idle timeout, which is one day.
+const IDLE_SECONDS_MAX: u64 = 86_400;
+/// The environment variable that overrides `api_hosts`. It contains names separated by commas.
+const API_HOSTS_VARIABLE: &str = "CONSORTIUM_API_HOSTS";
+/// The keys that [`Settings::to_toml`] writes only if they differ from their defaults.
+const RARELY_SET: [&str; 4] = [
+    "api_idle_seconds",
+    "datagrams",
+    "datagram_loss_percent",
+    "statistics_seconds",
+];
+
+/// All settings of one member. The default is what a new member directory gets.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Settings {
+    /// The host names under which clients may reach the member.
+    ///
+    /// Omitting the key is not the same as giving an empty list. New member directories get
+    /// `api_hosts = []`, so a file without the key was written by an earlier release. Such a member
+    /// may be behind a proxy whose host name is not in any list. It therefore serves requests for
+    /// unlisted host names, and only logs a warning.
+    pub api_hosts: Option<Vec<String>>,
+    /// The number of seconds after which an idle HTTP connection is closed.
+    pub api_idle_seconds: u64,
+    /// Whether the overlay may send small messages over UDP.
+    pub datagrams: bool,
+    /// The percentage of outgoing datagrams to drop deliberately, for testing.
+    pub datagram_loss_percent: u8,
+    /// The interval between log lines with the overlay's statistics, or 0 for none.
+    pub statistics_seconds: u32,
+    /// The remaining settings. In the file, these are top-level keys.
+    #[serde(flatten)]
+    pub config: Config,
+}
+
+impl Default for Settings {
+    fn default() -> Self {
+        Config::default().into()
+    }
+}
+
+impl From<Config> for Settings {
+    fn from(config: Config) -> Self {
+        Self {
+            api_hosts: Some(Vec::new()),
+            api_idle_seconds: consortium_api::IDLE.as_secs(),
+            datagrams: true,
+            datagram_loss_percent: 0,
+            statistics_seconds: 60,
+            config,
+        }
+    }
+}
+
+impl Settings {
+    /// Loads the settings of the member in `dir` from its file, if there is one, and from the
+    /// environment. Fails if the file cannot be read or a setting is invalid.
+    pub fn load(dir: &Path) -> Result<Self, ConfigError> {
+        let (place, text) = text_in(dir)?;
+        Self::parse(&place, &text, |name| std::env::var(name).ok())
+    }
+
+    /// Like [`Settings::load`], but does not check the ranges of the values in `config`. A program
+    /// can start a member with a [`Config`] of its own, which then replaces those values.
+    pub(crate) fn load_beside_config(dir: &Path) -> Result<Self, ConfigError> {
+        let (place, text) = text_in(dir)?;
+        Self::read(&place, &text, |name| std::env::var(name).ok())
+    }
+
+    /// Parses and checks `text`. See [`Config::parse`] for the arguments.
+    pub(super) fn parse(
+        place: &str,
+        text: &str,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, ConfigError> {
+        let settings = Self::read(place, text, variable)?;
+        settings.config.check(place)?;
+        Ok(settings)
+    }
+
+    fn read(
+        place: &str,
+        text: &str,
+        variable: impl Fn(&str) -> Option<String>,
+    ) -> Result<Self, ConfigError> {
+        let mut settings = merged(place, text, &variable)?;
+        let mut hosts_place = place;
+        if let Some(list) = variable(API_HOSTS_VARIABLE).filter(|list| !list.is_empty()) {
+            settings.api_hosts = Some(list.split(',').map(|name| name.trim().into()).collect());
+            hosts_place = API_HOSTS_VARIABLE;
+        }
+        let mut names = settings.api_hosts.iter().flatten();
+        if let Some(name) = names.find(|name| !is_host_name(name)) {
+            let reason = format!(
+                "api_hosts contains {name:?}, which is not a host name; write it like \
+                 \"ledger.example\", without a scheme, port or wildcard"
+            );
+            return Err(refused(hosts_place, reason));
+        }
+        let seconds = settings.api_idle_seconds;
+        if !(1..=IDLE_SECONDS_MAX).contains(&seconds) {
+            let reason = format!(
+                "api_idle_seconds = {seconds}: it must be between 1 and {IDLE_SECONDS_MAX}"
+            );
+            return Err(refused(place, reason));
+        }
+        let percent = settings.datagram_loss_percent;
+        if percent > 100 {
+            let reason = format!("datagram_loss_percent = {percent}: it must be between 0 and 100");
+            return Err(refused(place, reason));
+        }
+        Ok(settings)
+    }
+
+    /// Returns [`Settings::api_idle_seconds`] as a duration.
+    pub fn api_idle(&self) -> Duration {
+        Duration::from_secs(self.api_idle_seconds)
+    }
+
+    /// Returns the text to save as `member.toml`.
+    pub fn to_toml(&self) -> String {
+        let defaults = Self::default().all_keys();
+        let is_omitted = |line: &str| {
+            let key = line.split_once(" = ").map_or("", |(key, _)| key);
+            RARELY_SET.contains(&key) && defaults.lines().any(|default| default == line)
+        };
+        let all_keys = self.all_keys();
+        let lines: Vec<&str> = all_keys.lines().filter(|line| !is_omitted(line)).collect();
+        explain(&lines.join("\n"), |key| key.starts_with("api_"))
+    }
+
+    /// Returns every setting as TOML, with comments that explain some of them.
+    pub fn explained(&self) -> String {
+        explain(&self.all_keys(), |_| true)
+    }
+
+    fn all_keys(&self) -> String {
+        let text = toml::to_string_pretty(self).expect("the settings must be serializable as TOML");
+        match self.api_hosts {
+            Some(_) => text,
+            None => format!(
+                "# Until you set api_hosts, requests for unknown host names are accepted and \
+                 logged.\n{text}"
+            ),
+        }
+    }
+}
+
+fn is_host_name(name: &str) -> bool {
+    let is_letter = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+    let is_label = |label: &str| !label.is_empty() && label.chars().all(is_letter);
+    let bracketed = name.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+    name.split('.').all(is_label) || bracketed.is_some_and(|it| it.parse::<Ipv6Addr>().is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::HttpSettings;
+
+    fn parse(text: &str) -> Result<Settings, ConfigError> {
+        Settings::parse("member.toml", text, |_| None)
+    }
+
+    #[test]
+    fn written_settings_read_back() {
+        let changed = Settings {
+            api_hosts: None,
+            api_idle_seconds: 620,
+            datagrams: false,
+            datagram_loss_percent: 100,
+            statistics_seconds: 0,
+            config: Config::default(),
+        };
+        for settings in [Settings::default(), changed] {
+            for text in [settings.to_toml(), settings.explained()] {
+                assert_eq!(parse(&text).expect(&text), settings);
+            }
+        }
+        let new_file = Settings::default().to_toml();
+        assert!(new_file.ends_with(&format!(
+            "\napi_hosts = []\n{}",
+            Config::default().to_toml()
+        )));
+    }
+
+    #[test]
+    fn the_public_structs_read_and_write_the_same_file() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let load = || HttpSettings::load(dir.path()).expect("settings");
+        assert_eq!(load(), HttpSettings::default());
+        let http = HttpSettings {
+            api_idle_seconds: 620,
+        };
+        let text = http.and(&Config::default().explained());
+        std::fs::write(dir.path().join(crate::config::CONFIG_FILE), text).expect("written");
+        assert_eq!(load(), http);
+        assert_eq!(
+            Config::load(dir.path()).expect("settings"),
+            Config::default()
+        );
+    }
+
+    #[test]
+    fn an_invalid_value_is_rejected_with_its_key() {
+        for text in [
+            "api_idle_seconds = 0",
+            "api_idle_seconds = 86401",
+            "api_idle_seconds = \"1\"",
+            "datagram_loss_percent = 101",
+            "datagram_loss_percent = 1000",
+            "statistics_seconds = -1",
+        ] {
+            let error = Config::parse("member.toml", text, |_| None).expect_err(text);
+            assert!(error.to_string().contains(text), "{error}");
+        }
+    }
+
+    #[test]
+    fn api_hosts_is_absent_in_old_files_and_the_environment_overrides_it() {
+        let names = |text: &str, list: &str| {
+            let variable = |name: &str| (name == API_HOSTS_VARIABLE).then(|| list.to_owned());
+            let settings = Settings::parse("member.toml", text, variable).expect(text);
+            assert_eq!(parse(&settings.to_toml()).expect("it reads back"), settings);
+            settings.api_hosts
+        };
+        assert_eq!(names("name = \"alice\"", ""), None);
+        assert_eq!(names("api_hosts = []", ""), Some(vec![]));
+        let file = "api_hosts = [\"a.example\"]";
+        assert_eq!(names(file, "").expect("set"), ["a.example"]);
+        let overridden = names(file, "b.example, c.example").expect("set");
+        assert_eq!(overridden, ["b.example", "c.example"]);
+    }
+
+    #[test]
+    fn an_entry_that_could_never_match_is_rejected() {
+        for entry in [
+            "'https://a.example'",
+            "'a.example:443'",
+            "'*.example'",
+            "''",
+            "7",
+        ] {
+            let text = format!("api_hosts = [{entry}]");
+            let error = Config::parse("member.toml", &text, |_| None).expect_err(entry);
+            assert!(error.to_string().contains("api_hosts"), "{error}");
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Classifies the current view (committee epoch) as live, stalled or dead.
+//!
+//! A view is *dead* only if it certainly cannot continue. Either so many committee members have
+//! lost their keys that the rest cannot form a quorum, or evidence proves that more than f members
+//! are faulty. If no quorum has been reachable for [`STALLED_AFTER`], the view is only *stalled*,
+//! because the unreachable members may return.
+//!
+//! A member that reaches no peer cannot tell whether it is cut off or the others are down. The
+//! `status` command finds out by asking all members.
+
+use std::time::{Duration, Instant};
+
+use consortium_api::Condition;
+use consortium_committee::{MemberId, Sizes, View, ViewId};
+use consortium_replica::Overview;
+
+/// How long a quorum must be unreachable before the view counts as stalled. The delay gives a
+/// starting member time to connect.
+pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(10);
+
+/// Tracks the condition of the current view.
+#[derive(Debug, Default)]
+pub(crate) struct ViewHealth {
+    /// The time since which fewer than a quorum of committee members have been reachable.
+    starved: Option<Instant>,
+    /// The number of committee members that have been proved faulty by evidence from this view.
+    convicted: usize,
+    /// The condition that was last logged.
+    told: Condition,
+}
+
+impl ViewHealth {
+    /// Processes a periodic report from the replica, and logs any change of the condition.
+    pub(crate) fn beat(&mut self, overview: &Overview, view: &View) {
+        let (sizes, now) = (view.sizes(), Instant::now());
+        if overview.losses.reachable >= sizes.q {
+            self.starved = None;
+        } else {
+            self.starved.get_or_insert(now);
+        }
+        let (condition, reason) = self.judge(overview, view);
+        if condition == self.told {
+            return;
+        }
+        self.told = condition;
+        let reason = reason.unwrap_or_default();
+        match condition {
+            Condition::Live => tracing::info!("a quorum is reachable again"),
+            Condition::Stalled => {
+                tracing::warn!(%reason, "the view has stalled")
+            }
+            Condition::Dead => tracing::error!(%reason, "the view is dead"),
+        }
+    }
+
+    /// Records how many committee members have been proved faulty by evidence from this view.
+    pub(crate) fn convicted(&mut self, count: usize) {
+        self.convicted = count;
+    }
+
+    /// Returns the view's condition, with the reason if it is not live.
+    pub(crate) fn judge(&self, overview: &Overview, view: &View) -> (Condition, Option<String>) {
+        let Sizes { n, f, q } = view.sizes();
+        let losses = &overview.losses;
+        if view.id() != ViewId(overview.view) {
+            return (Condition::Live, None); // The view is changing.
+        }
+        if losses.is_dead(&view.sizes()) {
+            let (count, who) = (losses.lost.len(), names(&losses.lost));
+            let why = format!(
+                "{count} of {n} seats have lost their keys ({who}). A quorum needs {q} seats \
+                 (committee members) that can sign, so this view can never order another \
+                 block. Create a successor ledger: see consortium restore --help"
+            );
+            return (Condition::Dead, Some(why));
+        }
+        if self.convicted > f {
+            let count = self.convicted;
+            let why = format!(
+                "evidence convicts {count} of {n} seats (committee members) of faults, but the \
+                 view tolerates only {f}, so its certificates can no longer be trusted (see \
+                 consortium faults). Create a successor ledger: \
+                 see consortium restore --help"
+            );
+            return (Condition::Dead, Some(why));
+        }
+        let starved = self.starved.map(|since| since.elapsed());
+        match starved.filter(|long| *long >= STALLED_AFTER) {
+            None => (Condition::Live, None),
+            Some(long) => {
+                let (k, seconds) = (losses.reachable, long.as_secs());
+                let why = format!(
+                    "no quorum: {k} of {n} seats reachable, {q} needed, for {seconds} s. \
+                     Start the members that are down, or fix this member's network \
+                     connection. A seat is a place on the committee. To see which members are \
+                     down, run consortium status against all members"
+                );
+                (Condition::Stalled, Some(why))
+            }
+        }
+    }
+}
+
+fn names(members: &[MemberId]) -> String {
+    let short = |member: &MemberId| member.to_string().chars().take(12).collect::<String>();
+    members.iter().map(short).collect::<Vec<_>>().join(" ")
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

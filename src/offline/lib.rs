@@ -1,0 +1,19 @@
+//! Tools that read a member's data from outside the running member.
+//!
+//! [`verify_dir`] and [`verify_archive`] check a member's directory or an archive by executing its
+//! blocks again, and an [`Archiver`] copies the chain to a directory or an object store. None of
+//! them writes to the member's directory. The top package exports them as part of `node`.
+
+mod archive;
+#[doc(hidden)]
+pub mod forgettable_successor;
+mod verify;
+
+pub use self::archive::{ArchiveError, Archiver, Round, Tail};
+pub use self::verify::{
+    FAULTS_MAX, Fault, Legacy, SnapshotFault, SnapshotVerdict, SnapshotsVerdict, Verdict,
+    VerifyArchive, VerifyDir, VerifyError, archive_legacy, verify_archive, verify_dir,
+    verify_legacy, verify_snapshots,
+};
+#[doc(hidden)]
+pub use self::verify::{GroupSeen, archive_group, process_on, verify_group};

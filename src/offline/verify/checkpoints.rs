@@ -1,0 +1,239 @@
+//! Verifies the snapshot store, which contains the view chain and the snapshots.
+//!
+//! A snapshot is trusted if certificates lead from genesis to its checkpoint, a quorum voted for
+//! it, and every segment matches its manifest. A pruned log is replayed from such a snapshot.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+
+use consortium_blocks::{Link, Step, ViewChain};
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::Verifier;
+use consortium_node::store::snapshot_store::{
+    Held, Proof, SNAPSHOTS, SnapshotStore, SnapshotStoreError, VIEWS, parse_checkpoint,
+    parse_snapshot, parse_step,
+};
+use consortium_storage::is_pack_name;
+
+use super::findings::{Findings, Place};
+use super::walk::Context;
+
+/// The verified contents of the snapshot store.
+#[derive(Default)]
+pub(super) struct Kept {
+    /// `None` if the store does not exist or cannot be opened.
+    pub(super) snapshot_store: Option<SnapshotStore>,
+    /// The valid prefix of the stored view chain.
+    pub(super) steps: Vec<Step>,
+    /// The trusted snapshots, oldest first.
+    pub(super) bases: Vec<Arc<Held>>,
+    /// The number of signatures that were verified.
+    pub(super) signatures: u64,
+}
+
+impl Kept {
+    /// Verifies the snapshot store in `data`. If the member is running, missing or damaged segments
+    /// are not reported here, because the member may be deleting them.
+    pub(super) fn look(
+        context: &Context,
+        data: &Path,
+        is_running: bool,
+        findings: &mut Findings,
+    ) -> Self {
+        if !is_running {
+            names(data, findings);
+        }
+        let snapshot_store = match SnapshotStore::read_only(data) {
+            Ok(Some(snapshot_store)) => snapshot_store,
+            Ok(None) => return Self::default(),
+            Err(error) => {
+                findings.add(file(data, &error), Place::Tip, error.to_string());
+                return Self::default();
+            }
+        };
+        let mut kept = Self::default();
+        let chain = kept.views(context, &snapshot_store, findings);
+        for problem in snapshot_store
+            .packs()
+            .problems()
+            .into_iter()
+            .filter(|_| !is_running)
+        {
+            findings.add(SNAPSHOTS, Place::Tip, problem.to_string());
+        }
+        for held in snapshot_store.held() {
+            let height = held.taken.height;
+            let place = Place::Height(height);
+            let whole = (0..)
+                .zip(held.manifest.leaves())
+                .find_map(|(index, leaf): (u32, _)| {
+                    let looked = snapshot_store.segment(leaf);
+                    looked.err().map(|what| format!("segment {index}: {what}"))
+                });
+            if let Some(what) = whole.filter(|_| !is_running) {
+                findings.add(SNAPSHOTS, place, format!("snapshot {height}: {what}"));
+                continue;
+            }
+            match &held.proof {
+                None => findings.note(format!("snapshot {height} is not certified yet")),
+                Some(proof) => match chain.as_ref().ok_or(()).map(|chain| prove(chain, proof)) {
+                    Ok(Ok(signatures)) => {
+                        kept.signatures += signatures;
+                        kept.bases.push(held);
+                    }
+                    Ok(Err(what)) => {
+                        let name = format!("{SNAPSHOTS}/{:020}.checkpoint", height.0);
+                        findings.add(name, place, what);
+                    }
+                    Err(()) => {}
+                },
+            }
+        }
+        kept.snapshot_store = Some(snapshot_store);
+        kept
+    }
+
+    pub(super) fn views(
+        &mut self,
+        context: &Context,
+        snapshot_store: &SnapshotStore,
+        findings: &mut Findings,
+    ) -> Option<ViewChain> {
+        let mut chain = ViewChain::of(&context.genesis).ok()?;
+        let mut steps = snapshot_store.steps();
+        steps.sort_by_key(|(_, view)| *view);
+        for (height, view) in steps {
+            let name = format!("{VIEWS}/{:020}-{:020}.step", view.0, height.0);
+            let step = match snapshot_store.step(height) {
+                Ok(Some(step)) => step,
+                Ok(None) => continue,
+                Err(error) => {
+                    findings.add(name, Place::Height(height), error.to_string());
+                    return None;
+                }
+            };
+            let walked = chain.walk(std::slice::from_ref(&step), &Verifier::ed25519());
+            let is_named = step.header.height == height && step.body.next == view;
+            match walked {
+                Ok(()) if is_named => self.steps.push(step),
+                Ok(()) => {
+                    findings.add(
+                        name,
+                        Place::Height(height),
+                        "its contents do not match its name",
+                    );
+                    return None;
+                }
+                Err(error) => {
+                    findings.add(name, Place::Height(height), error.to_string());
+                    return None;
+                }
+            }
+        }
+        self.signatures += chain.signatures();
+        Some(chain)
+    }
+
+    /// Returns the oldest snapshot from which replay can start if the log's first block is at
+    /// height `first`.
+    pub(super) fn base_for(&self, first: Height) -> Option<Arc<Held>> {
+        let mut bases = self.bases.iter();
+        bases
+            .find(|held| held.taken.height.next() >= first)
+            .cloned()
+    }
+}
+
+/// Verifies a checkpoint's proof against the view chain, and returns the number of signatures.
+pub(super) fn prove(chain: &ViewChain, proof: &Proof) -> Result<u64, String> {
+    let [first, ..] = &proof.headers[..] else {
+        return Err("it contains no header".into());
+    };
+    for pair in proof.headers.windows(2) {
+        let digest = pair[0].digest();
+        let link = Link {
+            height: pair[0].height,
+            digest,
+        };
+        // If the proof was downloaded during a bootstrap, it skips the intermediate headers. The
+        // later header must then refer directly to the checkpoint block.
+        if pair[1].checkpoint != link {
+            let followed = pair[1].follows(&pair[0], &digest);
+            followed.map_err(|error| error.to_string())?;
+        }
+    }
+    let last = proof.headers.last().unwrap_or(first);
+    let ballot = &proof.certificate.ballot;
+    if (ballot.height, ballot.digest) != (last.height, last.digest()) {
+        return Err("its certificate is for a different block".into());
+    }
+    let body = consortium_blocks::Body::Checkpoint(proof.body.clone());
+    if body.root() != first.body || proof.body.height >= first.height {
+        return Err("its body does not match its header".into());
+    }
+    let view = |id: ViewId, height: Height| {
+        let seated = chain.certifier(id, height);
+        seated.ok_or_else(|| {
+            format!(
+                "the stored history of committee changes does not prove the committee of view {id}"
+            )
+        })
+    };
+    let certifier = &view(ballot.view, ballot.height)?.view;
+    let mut checks = { proof.certificate.checks(certifier) }.map_err(|e| e.to_string())?;
+    let voters = &view(first.view, first.height)?.view;
+    checks.extend(
+        proof
+            .body
+            .checks(voters)
+            .map_err(|error| error.to_string())?,
+    );
+    if Verifier::ed25519().all_valid(&checks) {
+        Ok(checks.len() as u64)
+    } else {
+        Err("a signature is invalid".into())
+    }
+}
+
+/// Reports unexpected files in the snapshot store.
+pub(super) fn names(data: &Path, findings: &mut Findings) {
+    for folder in [SNAPSHOTS, VIEWS] {
+        let entries = fs::read_dir(data.join(folder)).into_iter().flatten();
+        for name in entries.flatten().map(|entry| entry.file_name()) {
+            let name = name.to_string_lossy();
+            let is_ours = match folder {
+                VIEWS => parse_step(&name).is_some(),
+                _ => {
+                    let small = parse_snapshot(&name).or(parse_checkpoint(&name));
+                    small.is_some() || is_pack_name(&name)
+                }
+            };
+            if name.ends_with(".tmp") {
+                findings.note(format!(
+                    "{folder}/{name} is left over from an interrupted write, and is not used"
+                ));
+            } else if !is_ours {
+                let file = format!("{folder}/{name}");
+                findings.add(file, Place::Tip, "unexpected file");
+            }
+        }
+    }
+}
+
+/// Returns the path that an error refers to, relative to the data directory.
+pub(super) fn file(data: &Path, error: &SnapshotStoreError) -> String {
+    let path = match error {
+        SnapshotStoreError::Sealed(
+            consortium_storage::SealedError::Damaged { path }
+            | consortium_storage::SealedError::Io { path, .. },
+        )
+        | SnapshotStoreError::Wrong { path, .. }
+        | SnapshotStoreError::Io { path, .. } => path.clone(),
+        SnapshotStoreError::Packs(_) | SnapshotStoreError::Cut(_) => data.join(SNAPSHOTS),
+    };
+    path.strip_prefix(data)
+        .unwrap_or(&path)
+        .display()
+        .to_string()
+}

@@ -1,0 +1,81 @@
+//! Checks the erasable (forgettable) values of a member or an archive against their digests.
+//!
+//! Values are read one at a time. It is not a fault if one is erased during the check.
+
+use std::io;
+use std::path::Path;
+
+use consortium_crypto::Digest;
+use consortium_node::forgettable::files::{FOLDER, Files, Name, Place};
+use consortium_storage::{Objects, ObjectsError};
+
+use super::VerifyError;
+use super::findings::Findings;
+use super::findings::Place::Tip;
+use crate::archive::forgettable::{fetch, object};
+
+const FOREIGN: &str = "unexpected file";
+
+/// Checks the values in the data directory `data`.
+pub(super) fn folder(data: &Path, findings: &mut Findings) -> Result<(), VerifyError> {
+    let files = Files(data.join(FOLDER));
+    if !files.0.is_dir() {
+        return Ok(());
+    }
+    let checked = files.places().try_for_each(|place| match place? {
+        Ok(place) => key(&files, &place, findings),
+        Err(name) => {
+            findings.add(format!("{FOLDER}/{name}"), Tip, FOREIGN);
+            Ok(())
+        }
+    });
+    let path = files.0;
+    checked.map_err(|source| VerifyError::Io { path, source })
+}
+
+fn key(files: &Files, place: &Place, findings: &mut Findings) -> io::Result<()> {
+    for text in files.texts(place)? {
+        let file = format!("{FOLDER}/{place}/{text}");
+        match Name::parse(&text) {
+            None => findings.add(file, Tip, FOREIGN),
+            Some(Name::Work) => findings.note(format!(
+                "{file} is left over from an interrupted write, and is not used"
+            )),
+            Some(name @ Name::Floor(_)) => {
+                let found = files.path(place, name).metadata();
+                if found.is_ok_and(|found| found.len() > 0) {
+                    findings.add(
+                        file,
+                        Tip,
+                        "byte 0: this marker file is not empty, but it must be empty",
+                    );
+                }
+            }
+            Some(Name::Value(number, digest)) => match files.read(place, (number, digest)) {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                    let next =
+                        "remove the file, and the next start will fetch it from other members";
+                    findings.add(file, Tip, format!("{error}: {next}"));
+                }
+                other => drop(other?),
+            },
+        }
+    }
+    Ok(())
+}
+
+/// Checks the erasable values of `chain` in an archive. `listed` contains the archive's objects.
+pub(super) fn objects(
+    (objects, chain): (&Objects, &Digest),
+    listed: &[(Place, Name)],
+    findings: &mut Findings,
+) -> Result<(), ObjectsError> {
+    for (place, name) in listed {
+        if let Name::Value(number, digest) = *name
+            && let Err(what) = fetch(objects, chain, place, (number, digest))?
+        {
+            findings.add(object(chain, place, *name), Tip, what);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,102 @@
+//! Compares the table of long results with the results that a replay produces.
+
+use std::collections::BTreeMap;
+
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_node::store::index::{Kept, LONG_RESULTS, RESULTS, kept, kept_whole};
+use consortium_node::store::long_results::{self, is_long};
+use consortium_node::store::result_rows::decode_results;
+use consortium_replica::Applied;
+use consortium_storage::{Direction, Range, TableError, Tables};
+
+use super::row_differences::Difference;
+
+/// The number of rows that are read at once. Each can be as long as a value.
+const ROWS_AT_ONCE: usize = 32;
+
+/// The long transaction results that the table must contain. Each has the height of the last block
+/// in which a transaction returned it.
+#[derive(Default)]
+pub(super) struct Expected(BTreeMap<Digest, Height>);
+
+impl Expected {
+    /// Notes the long results of a block, and returns what the block's own rows must contain.
+    pub(super) fn note(&mut self, tables: &dyn Tables, applied: &Applied) -> Vec<Kept> {
+        let (height, long) = (applied.block.header.height, long_results::of_block(applied));
+        // Ignore a read error here, because it is reported later, when the rows are compared.
+        if !long.is_empty() && has_whole_results(tables, height).unwrap_or(false) {
+            return kept_whole(applied);
+        }
+        self.0.extend(long.into_keys().map(|it| (it, height)));
+        kept(applied)
+    }
+
+    /// Reports missing, wrong and superfluous long results. Each result is stored with the last
+    /// block in which a transaction returned it. If the replay skipped that block, the result is
+    /// only checked against its digest.
+    pub(super) fn compare(
+        &self,
+        tables: &dyn Tables,
+        was_replayed: impl Fn(Height) -> bool,
+        found: &mut Vec<Difference>,
+    ) -> Result<(), TableError> {
+        let mut report = |key: &[u8], what| {
+            found.push(Difference::row(LONG_RESULTS, key.to_vec(), what));
+        };
+        for (digest, height) in &self.0 {
+            if long_results::last_height(tables, digest)? < Some(*height) {
+                report(
+                    &digest.0,
+                    "a result is missing or would be pruned too early",
+                );
+            }
+        }
+        let mut range = Range::all();
+        loop {
+            let rows = tables.scan(LONG_RESULTS, &range, Direction::Forward, ROWS_AT_ONCE)?;
+            let Some((last, _)) = rows.last() else {
+                return Ok(());
+            };
+            range.from = [last, &[0][..]].concat();
+            for (key, _) in rows {
+                let Some(digest) = long_results::digest_in(&key) else {
+                    report(&key, "the row's key is not a valid key for a stored result");
+                    continue;
+                };
+                let is_intact = long_results::load(tables, &digest)?
+                    .is_some_and(|outcome| outcome.digest() == digest);
+                let is_expected = long_results::last_height(tables, &digest)?
+                    .is_some_and(|last| !was_replayed(last) || self.0.get(&digest) == Some(&last));
+                if !is_intact {
+                    report(&key, "the result is missing or does not match its digest");
+                } else if !is_expected {
+                    report(
+                        &key,
+                        "replaying the log does not produce this result at the height stored with \
+                         it",
+                    );
+                }
+            }
+        }
+    }
+}
+
+/// Returns whether an earlier release wrote long results into the rows of the block at `height`.
+fn has_whole_results(tables: &dyn Tables, height: Height) -> Result<bool, TableError> {
+    let mut range = Range::prefix(&height.0.to_be_bytes());
+    loop {
+        let rows = tables.scan(RESULTS, &range, Direction::Forward, ROWS_AT_ONCE)?;
+        let Some((last, _)) = rows.last() else {
+            return Ok(false);
+        };
+        range.from = [last, &[0][..]].concat();
+        let mut kept = rows
+            .iter()
+            .flat_map(|(_, row)| decode_results(row))
+            .flatten();
+        if kept.any(|one| is_long(&one.executed.outcome)) {
+            return Ok(true);
+        }
+    }
+}

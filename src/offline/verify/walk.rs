@@ -1,0 +1,588 @@
+//! Reads the log once, and checks each record.
+//!
+//! A block is valid if it links to the previous one, its body matches its header, and all of its
+//! batches were logged before it. After a fault, execution stops but reading continues, so that one
+//! run reports as many faults as possible.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::thread;
+
+use bytes::Bytes;
+use consortium_application::Application;
+use consortium_blocks::{BatchRef, Body, Bounds, CheckedBatch, Genesis, Group, Header};
+use consortium_committee::{Certificate, Height, Kind, Opening, View};
+use consortium_crypto::{Check, Digest};
+use consortium_node::PredecessorState;
+use consortium_replica::log_records::{self, Name};
+use consortium_replica::{Block, Record};
+use consortium_storage::{
+    self as storage, DetailedReport, FrameDamage, LogError, Position, StoreId, verify_log_in_detail,
+};
+
+use super::batches::Batches;
+use super::checkpoints::Kept;
+use super::compare::Compare;
+use super::findings::{Findings, Place, log_file};
+use super::group::GroupSeen;
+use super::locate;
+use super::replay::Replay;
+use super::signatures::{Checker, Subject};
+use super::views::Views;
+use super::votes::{self, Votes};
+
+/// The number of log bytes between two progress reports.
+const PROGRESS_BYTES: u64 = 4 << 20;
+/// The member's votes are remembered for this many blocks below the latest certified height, so
+/// that a late conflicting vote in the log is still detected.
+const PROMISES_KEPT: u64 = 4096;
+
+/// The ledger's definition, against which the data is checked.
+pub(super) struct Context {
+    pub(super) genesis: Genesis,
+    /// View 0. Later views come from the log.
+    pub(super) founders: View,
+    pub(super) bounds: Bounds,
+    /// Creates an empty application.
+    pub(super) make: fn() -> Box<dyn Application>,
+    /// The initial state, if this ledger continues another one.
+    pub(super) carried: Option<PredecessorState>,
+}
+
+/// The log to verify.
+pub(super) struct Log {
+    pub(super) dir: PathBuf,
+    pub(super) store: StoreId,
+    /// Whether a member is writing to it.
+    pub(super) is_running: bool,
+}
+
+/// The result of verifying a log: the last valid block, and counts of what the log contained.
+pub(super) struct Walked {
+    pub(super) height: Height,
+    pub(super) digest: Digest,
+    pub(super) state_digest: Digest,
+    pub(super) blocks: u64,
+    pub(super) views: u64,
+    pub(super) checkpoints: u64,
+    pub(super) signatures: u64,
+    pub(super) group: GroupSeen,
+    pub(super) certified: Option<Height>,
+    /// Whether a member was running on the directory.
+    pub(super) is_running: bool,
+    /// The state of the ledger and the application after the last valid block.
+    pub(super) replay: Replay,
+}
+
+impl Walked {
+    /// Returns the result for an empty chain.
+    pub(super) fn nothing(context: &Context) -> Self {
+        let replay = Replay::new(context);
+        let (height, digest) = replay.good();
+        Self {
+            height,
+            digest,
+            state_digest: replay.state_digest(),
+            blocks: 0,
+            views: 1,
+            checkpoints: 0,
+            signatures: 0,
+            group: GroupSeen::new(&Views::of(context), 0),
+            certified: None,
+            is_running: false,
+            replay,
+        }
+    }
+}
+
+/// Verifies the log. Fails only if its directory cannot be read.
+pub(super) fn walk(
+    context: &Context,
+    log: &Log,
+    (compare, kept): (Option<Compare>, &Kept),
+    findings: &mut Findings,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<Walked, LogError> {
+    if !log.dir.is_dir() {
+        return Ok(Walked::nothing(context));
+    }
+    let mut told = Progress::new(log);
+    let (walked, is_foreign, wrong, report) = thread::scope(|scope| {
+        let (checker, workers) = Checker::start(scope);
+        let mut walk = Walk::new(context, log, (compare, checker, kept), findings);
+        if told.is_pruned() {
+            walk.begin();
+        }
+        let report = verify_log_in_detail(&log.dir, log.store, |record| {
+            told.tell(record.position, progress);
+            walk.visit(record);
+        });
+        let (walked, is_foreign) = walk.finish();
+        (walked, is_foreign, workers.join(), report)
+    });
+    let report = report?;
+    progress(told.total, told.total);
+    if !is_foreign {
+        told.first(kept, findings);
+        problems(log, report, findings);
+        wrong
+            .into_iter()
+            .for_each(|subject| unsigned(subject, findings));
+    }
+    Ok(walked)
+}
+
+/// Converts log positions to progress, using the offset of each file within the whole log.
+struct Progress {
+    starts: BTreeMap<u64, u64>,
+    total: u64,
+    next: u64,
+}
+
+impl Progress {
+    fn new(log: &Log) -> Self {
+        let entries = std::fs::read_dir(&log.dir).into_iter().flatten().flatten();
+        let files = entries.filter_map(|entry| {
+            let name = entry.file_name().into_string().ok()?;
+            let number: u64 = name.strip_suffix(".log")?.parse().ok()?;
+            Some((number, entry.metadata().ok()?.len()))
+        });
+        let mut starts: BTreeMap<u64, u64> = files.collect();
+        let mut total = 0;
+        for bytes in starts.values_mut() {
+            (*bytes, total) = (total, total + *bytes);
+        }
+        Self {
+            starts,
+            total,
+            next: 0,
+        }
+    }
+
+    fn tell(&mut self, position: Position, progress: &mut dyn FnMut(u64, u64)) {
+        let start = self.starts.get(&position.file).copied().unwrap_or(0);
+        let done = start + u64::from(position.offset);
+        if done >= self.next {
+            self.next = done + PROGRESS_BYTES;
+            progress(done, self.total.max(done));
+        }
+    }
+
+    /// Returns whether the first log file is missing.
+    fn is_pruned(&self) -> bool {
+        self.starts.keys().next().is_some_and(|first| *first > 1)
+    }
+
+    /// Reports a fault if the oldest log files are missing. They may be missing if the member has a
+    /// trusted snapshot, because it is then allowed to prune them.
+    fn first(&self, kept: &Kept, findings: &mut Findings) {
+        if self.is_pruned() && kept.bases.is_empty() {
+            let what = "the file is missing: the log starts at a later one, and no valid snapshot \
+                covers the earlier blocks";
+            findings.add(log_file(1), Place::Height(Height(1)), what);
+        }
+    }
+}
+
+/// Reports damaged frames. A torn write at the end of the log is only a note.
+fn problems(log: &Log, detailed: DetailedReport, findings: &mut Findings) {
+    for problem in detailed.report.problems {
+        let file = format!("log/{}", problem.file);
+        let what = format!("byte {}: {}", problem.offset, problem.what);
+        let number = problem.file.strip_suffix(".log");
+        let number = number.and_then(|number| number.parse().ok());
+        let offset = u32::try_from(problem.offset).unwrap_or(u32::MAX);
+        let position = number.map(|file| Position { file, offset });
+        let damage = position.and_then(|position| detailed.damage.get(&position));
+        let is_torn = || {
+            let path = log.dir.join(&problem.file);
+            damage == Some(&FrameDamage::Checksum) && locate::is_torn(&path, problem.offset)
+        };
+        if problem.is_tail && (log.is_running || is_torn()) {
+            findings.note(format!(
+                "{file}, {what}: this is an unfinished write that was never durable"
+            ));
+            continue;
+        }
+        findings.add(file, position.map_or(Place::Tip, Place::At), what);
+    }
+}
+
+/// Reports an invalid signature.
+fn unsigned(subject: Subject, findings: &mut Findings) {
+    let (position, place, what) = match subject {
+        Subject::Batch(digest, position) => {
+            let what = format!("batch {digest}: a client's signature is invalid");
+            (position, Place::Batch(digest, position), what)
+        }
+        Subject::Inline(height, position) => {
+            let what = "a client's signature is invalid".to_owned();
+            (position, Place::Height(height), what)
+        }
+        Subject::Votes(height, position) => {
+            let what = "a member's signature is invalid".to_owned();
+            (position, Place::Height(height), what)
+        }
+    };
+    let what = format!("record at byte {}: {what}", position.offset);
+    findings.add(log_file(position.file), place, what);
+}
+
+/// The state of one pass over the log.
+pub(super) struct Walk<'a> {
+    pub(super) context: &'a Context,
+    pub(super) findings: &'a mut Findings,
+    checker: Checker,
+    pub(super) compare: Option<Compare>,
+    pub(super) kept: &'a Kept,
+    /// The height of the snapshot from which the replay started. Blocks up to it are not executed.
+    pub(super) base: Height,
+    /// The last block that was checked without being executed.
+    pub(super) passed: Option<(Header, Digest)>,
+    pub(super) batches: Batches,
+    pub(super) views: Views,
+    pub(super) votes: Votes,
+    pub(super) replay: Replay,
+    /// The last block read, with its header's digest.
+    pub(super) last: (Header, Digest),
+    counts: Counts,
+    /// The position of the last record.
+    end: Position,
+    /// Whether the log belongs to another chain, which makes all other checks meaningless.
+    is_foreign: bool,
+}
+
+#[derive(Default)]
+struct Counts {
+    blocks: u64,
+    checkpoints: u64,
+    rounds: u64,
+    round_signatures: u64,
+    certified: Option<Height>,
+}
+
+impl<'a> Walk<'a> {
+    fn new(
+        context: &'a Context,
+        log: &Log,
+        (compare, checker, kept): (Option<Compare>, Checker, &'a Kept),
+        findings: &'a mut Findings,
+    ) -> Self {
+        let header = context.genesis.header();
+        let digest = header.digest();
+        Self {
+            context,
+            findings,
+            checker,
+            compare,
+            kept,
+            base: Height(0),
+            passed: None,
+            batches: Batches::new(log),
+            views: Views::of(context),
+            votes: Votes::default(),
+            replay: Replay::new(context),
+            last: (header, digest),
+            counts: Counts::default(),
+            end: Position { file: 0, offset: 0 },
+            is_foreign: false,
+        }
+    }
+
+    fn visit(&mut self, record: storage::Record<'_>) {
+        self.end = record.position;
+        if self.is_foreign {
+            return;
+        }
+        match log_records::decode(record.kind, record.payload) {
+            Ok(decoded) => self.take(decoded, record.position),
+            Err(error) => {
+                let height = self.last.0.height.next();
+                self.findings.at(record.position, height, error);
+            }
+        }
+    }
+
+    fn take(&mut self, record: Record, position: Position) {
+        self.meet(&record);
+        let name = log_records::name(&record);
+        match record {
+            Record::Batch(bytes) => self.batch(name, bytes, position),
+            Record::Block(block) => self.block(block, position),
+            Record::Certificate(certificate) => self.certificate(&certificate, position),
+            Record::Voter(view, promise) => {
+                let looked = self.votes.promise(&self.views, view, &promise);
+                self.looked(looked, position);
+            }
+            Record::Payload(height, payload) => {
+                let law = (self.context, &self.views);
+                let looked = self.votes.payload(law, height, &payload);
+                self.looked(looked, position);
+            }
+            Record::Decision(decision) => {
+                let looked = self.votes.decision(&self.views, &decision);
+                self.looked(looked, position);
+            }
+            Record::Engine(_, bytes) => {
+                if let Some(round) = self.finished_round(&bytes, position) {
+                    self.counts.rounds += 1;
+                    self.counts.round_signatures += round.signatures.len() as u64;
+                }
+            }
+            Record::Fault(fault) => {
+                let looked = votes::fault((self.context, &self.views), &fault);
+                self.looked(looked, position);
+            }
+        }
+    }
+
+    fn looked(
+        &mut self,
+        looked: Result<(Height, Vec<Check>), (Height, String)>,
+        position: Position,
+    ) {
+        match looked {
+            Ok((_, checks)) if checks.is_empty() => {}
+            Ok((height, checks)) => self.checker.add(Subject::Votes(height, position), checks),
+            Err((height, what)) => self.findings.at(position, height, what),
+        }
+    }
+
+    pub(super) fn known(&mut self, name: Name, position: Position) {
+        if let Some(compare) = &mut self.compare {
+            compare.record(name, position);
+        }
+    }
+
+    fn batch(&mut self, name: Name, bytes: Bytes, position: Position) {
+        self.known(name, position);
+        let chain = self.context.founders.chain();
+        match CheckedBatch::decode(bytes.clone(), chain, &self.context.bounds) {
+            Err(error) => {
+                let (height, what) = (self.last.0.height.next(), format!("batch: {error}"));
+                self.findings.at(position, height, what);
+            }
+            Ok((batch, checks)) => {
+                if self.batches.take(batch.digest, &bytes, position) {
+                    let subject = Subject::Batch(batch.digest, position);
+                    self.checker.add(subject, checks);
+                }
+            }
+        }
+    }
+
+    fn block(&mut self, block: Block, position: Position) {
+        let (height, ours) = (block.header.height, *self.context.founders.chain());
+        if block.header.chain != ours {
+            let found = block.header.chain;
+            let what = format!(
+                "found a block of chain {found}, but the genesis file defines chain {ours}"
+            );
+            self.findings.clear();
+            self.findings.at(position, height, what);
+            (self.is_foreign, self.compare) = (true, None);
+            return self.replay.stop();
+        }
+        self.counts.blocks += 1;
+        self.counts.checkpoints += u64::from(matches!(block.body, Body::Checkpoint(_)));
+        if height > self.last.0.height.next() {
+            // If there is no snapshot, the gap is reported below.
+            self.rebase(height);
+        }
+        if height <= self.base {
+            return self.pass(&block, position);
+        }
+        let tip = self.last.0.height;
+        if height <= tip {
+            let what = format!("block {height} appears after block {tip}");
+            return self.findings.at(position, height, what);
+        }
+        let digest = block.header.digest();
+        let linked = self.links(&block, digest);
+        // Record the committee change even if this block does not link to the previous one, because
+        // later blocks are signed by the new committee.
+        let handed = self.hand_over(&block, digest, position);
+        if let Err((at, what)) = linked.and(handed) {
+            self.findings.at(position, at, what);
+            self.replay.stop();
+        }
+        self.last = (block.header.clone(), digest);
+        self.known(Name::Block(height), position);
+        match self.groups(&block, position) {
+            Err(what) => {
+                self.findings.at(position, height, what);
+                self.replay.stop();
+            }
+            Ok(groups) if !self.replay.is_stopped() => self.apply(block, groups, position),
+            Ok(_) => {}
+        }
+    }
+
+    /// Checks that the block follows the previous one. The error gives the faulty height.
+    fn links(&mut self, block: &Block, digest: Digest) -> Result<(), (Height, String)> {
+        let (tip, tip_digest) = &self.last;
+        let Block { header, body } = block;
+        let (height, want) = (header.height, tip.height.next());
+        self.votes
+            .block(block, digest)
+            .map_err(|what| (height, what))?;
+        if height != want {
+            let what = format!("block {want} is missing: block {height} is in its place");
+            return Err((want, what));
+        }
+        let wrong = |what: String| Err((height, what));
+        if let Err(error) = header.follows(tip, tip_digest) {
+            return wrong(error.to_string());
+        }
+        let present = self.views.present().id();
+        if header.view != present {
+            let got = header.view;
+            return wrong(format!(
+                "it belongs to view {got}, but the previous blocks lead to view {present}"
+            ));
+        }
+        if header.body != body.root() {
+            return wrong("its body does not match its header".into());
+        }
+        match body.check() {
+            Ok(()) => Ok(()),
+            Err(error) => wrong(format!("its body: {error}")),
+        }
+    }
+
+    /// Records the view that the block starts, if it is a reconfiguration block.
+    fn hand_over(
+        &mut self,
+        block: &Block,
+        digest: Digest,
+        position: Position,
+    ) -> Result<(), (Height, String)> {
+        let Body::Reconfiguration(body) = &block.body else {
+            return Ok(());
+        };
+        let height = block.header.height;
+        let made = self.views.make(body, Opening { height, digest });
+        let checks =
+            made.map_err(|what| (height, format!("it does not define a valid view: {what}")))?;
+        self.checker.add(Subject::Votes(height, position), checks);
+        Ok(())
+    }
+
+    /// Returns the groups of transactions in a block's batches.
+    fn groups(&mut self, block: &Block, position: Position) -> Result<Vec<Group>, String> {
+        let (chain, bounds) = (*self.context.founders.chain(), self.context.bounds);
+        let mut groups = Vec::new();
+        for batch in block.body.batches() {
+            let digest = batch.digest();
+            let (bytes, is_checked) = match batch {
+                BatchRef::Inline(bytes) => {
+                    self.batches.release(&digest);
+                    (Some(bytes.clone()), self.batches.has(&digest))
+                }
+                BatchRef::Named(_) => (self.batches.give(&digest), true),
+            };
+            let bytes = bytes.ok_or_else(|| {
+                format!("it refers to batch {digest}, which is not in the log before it")
+            })?;
+            let decoded = CheckedBatch::decode(bytes, &chain, &bounds);
+            let (batch, checks) = decoded.map_err(|error| format!("batch {digest}: {error}"))?;
+            if !is_checked {
+                let subject = Subject::Inline(block.header.height, position);
+                self.checker.add(subject, checks);
+            }
+            groups.extend(batch.groups);
+        }
+        Ok(groups)
+    }
+
+    fn apply(&mut self, block: Block, groups: Vec<Group>, position: Position) {
+        let height = block.header.height;
+        match self.replay.apply(block, groups) {
+            Err(what) => self.findings.at(position, height, what),
+            Ok(applied) => {
+                if let Some(compare) = &mut self.compare {
+                    compare.applied(&applied, &self.replay, self.findings);
+                }
+            }
+        }
+    }
+
+    fn certificate(&mut self, certificate: &Certificate, position: Position) {
+        let ballot = certificate.ballot;
+        let height = ballot.height;
+        self.known(Name::Certificate(height), position);
+        if height <= self.base {
+            return;
+        }
+        let checks = self.views.certifier(&ballot).and_then(|view| {
+            let checks = certificate.checks(view);
+            checks.map_err(|error| error.to_string())
+        });
+        let looked = match checks {
+            Err(what) => Err(format!("a certificate: {what}")),
+            Ok(_) if ballot.kind != Kind::Persist => {
+                Err("found a block certificate without PERSIST votes, which it requires".into())
+            }
+            Ok(checks) => match self.votes.header(height) {
+                Some((_, header)) if header == ballot.digest => Ok(checks),
+                Some((_, header)) => Err(format!(
+                    "a certificate is for header {}, but the stored one is {header}",
+                    ballot.digest
+                )),
+                // This certificate is for a block that started a view. The member copies such
+                // certificates to newer log files, so the block itself need not appear earlier in
+                // the log.
+                None if self.views.is_opening(&ballot) => Ok(checks),
+                None => Err(
+                    "a certificate is for a block that is not stored before it in the log".into(),
+                ),
+            },
+        };
+        match looked {
+            Err(what) => self.findings.at(position, height, what),
+            Ok(checks) => {
+                self.checker.add(Subject::Votes(height, position), checks);
+                self.counts.certified = self.counts.certified.max(Some(height));
+                self.views.certified(&ballot);
+                self.votes.forget_below(height.minus(PROMISES_KEPT));
+            }
+        }
+    }
+
+    /// Runs the checks that need the end of the log. Also returns whether the log belongs to
+    /// another chain.
+    fn finish(mut self) -> (Walked, bool) {
+        let filled = self.compare.as_ref().map_or(Height(0), Compare::filled);
+        if filled > self.last.0.height && !self.is_foreign {
+            // The log has no blocks above the snapshot yet.
+            self.rebase(filled.next());
+        }
+        if let Some(compare) = self.compare.take() {
+            let newest = self.kept.bases.last().map(|held| held.taken.height);
+            let replayed = (&self.replay, newest.unwrap_or_default());
+            compare.finish(self.end, replayed, self.findings);
+        }
+        let (height, digest) = self.replay.good();
+        let last = self.last.0.height;
+        if self.replay.is_stopped() && !self.is_foreign {
+            self.findings.note(format!(
+                "blocks were executed up to height {height}, and their hash links were checked up \
+                 to {last}"
+            ));
+        }
+        let walked = Walked {
+            height,
+            digest,
+            state_digest: self.replay.state_digest(),
+            blocks: self.counts.blocks,
+            views: self.views.count(),
+            checkpoints: self.counts.checkpoints,
+            signatures: self.checker.finish() + self.kept.signatures + self.counts.round_signatures,
+            group: GroupSeen::new(&self.views, self.counts.rounds),
+            certified: self.counts.certified,
+            is_running: false,
+            replay: self.replay,
+        };
+        (walked, self.is_foreign)
+    }
+}
