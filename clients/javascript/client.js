@@ -382,9 +382,9 @@ export class Client {
     }
     bytes(prefix ?? "");
     bytes(signer);
-    const { urls } = this.#members;
+    const { urls, timeoutMs } = this.#members;
     const verifier = new EventVerifier(urls, this.verifier, this.#seen.seats, { ...following });
-    return follow(urls, verifier, following);
+    return follow(urls, verifier, following, timeoutMs);
   }
 
   /** @param {Ask} ask @param {string} client @param {bigint} sequence */

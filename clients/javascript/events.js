@@ -38,10 +38,11 @@ const PASSED_MAX = 1 << 20;
 /**
  * Goes on until `signal`, or until every member refuses, as when the events are pruned. Throws a
  * `ProofError` if every member has failed since the last progress, and one of them lied.
+ * Throws a `LedgerError` if members have offered events for `timeoutMs` without proving them.
  * @param {URL[]} urls @param {import("./receipts.js").EventVerifier} verifier
- * @param {Following} following @returns {AsyncGenerator<Event>}
+ * @param {Following} following @param {number} timeoutMs @returns {AsyncGenerator<Event>}
  */
-export async function* follow(urls, verifier, { from = 0, prefix, signer, signal }) {
+export async function* follow(urls, verifier, { from = 0, prefix, signer, signal }, timeoutMs) {
   const filter = new URLSearchParams(signer === undefined ? {} : { signer });
   if (prefix?.length) {
     filter.set("prefix", hex(bytes(prefix)));
@@ -51,27 +52,34 @@ export async function* follow(urls, verifier, { from = 0, prefix, signer, signal
   let [next, failures, refusals] = [from, 0, 0];
   /** The last lie since the stream made progress. @type {ProofError | undefined} */
   let lie;
+  /** The time spent on events that nobody proved, since the stream last made progress. */
+  let unprovedMs = 0;
   const advance = (/** @type {number} */ to) => {
-    [next, failures, refusals, lie] = [to, 0, 0, undefined];
+    [next, failures, refusals, lie, unprovedMs] = [to, 0, 0, undefined, 0];
   };
   for (let turn = 0; !signal?.aborted; turn++) {
     const member = urls[turn % urls.length];
     const url = new URL(`v1/events?from=${next}`, member);
     for (const [name, value] of filter) url.searchParams.set(name, value);
     let [wishedMs, isIdle] = [0, false];
+    /** When we began to wait for the proof of this member's events. @type {number | undefined} */
+    let waitingSince;
     try {
       await verifier.checkChain(member, OPENING_MS);
       for await (const batch of messages(url, signal)) {
         const { claims, due } = claimsIn(batch, next, isWhole);
+        waitingSince = performance.now();
         for await (const event of verifier.verify(member, claims)) {
           advance(event.sequence + 1);
           yield event;
           if (signal?.aborted) return;
+          waitingSince = performance.now();
         }
         if (next < due) {
           await verifier.verifyExists(member, due - 1);
           advance(due);
         }
+        waitingSince = undefined;
         const ending = batch.find((fields) => fields.event === "error");
         if (ending) throw refusalOf(503, ending.data);
         if (batch.some((fields) => "" in fields)) {
@@ -87,12 +95,14 @@ export async function* follow(urls, verifier, { from = 0, prefix, signer, signal
       else if (!(error instanceof LedgerError)) throw error;
       refusals = isRefusal(error) ? refusals + 1 : 0;
       if (refusals >= urls.length) throw error;
+      if (waitingSince && unprovedMs > timeoutMs && failures >= urls.length) throw error;
       wishedMs = urls.length === 1 && error instanceof LedgerError ? error.retryAfterMs : 0;
     }
     const round = Math.floor(failures / urls.length);
     if (!isIdle) failures++;
     if (lie && failures >= urls.length) throw lie;
     await pause(backoffMs(round, wishedMs), signal);
+    if (waitingSince) unprovedMs += performance.now() - waitingSince;
   }
 }
 

@@ -103,6 +103,8 @@ struct Current {
     /// newer events.
     is_replacement: bool,
     batch: Batch,
+    /// When the first event arrived that is still waiting for its proof.
+    unverified_since: Option<Instant>,
     /// The error that ended the stream. It is handled after the events that arrived before it.
     ended: Option<AskError>,
 }
@@ -179,9 +181,9 @@ impl Tail {
     /// either.
     ///
     /// Two things have no proof, and are instead compared with what other members report. One is
-    /// [`signer`](consortium_api::DetailedEvent::signer). The other is the operation's JSON form, if
-    /// this program was built without the ledger's application. With [`Rules::unchecked`], only the
-    /// chain id is checked.
+    /// [`signer`](consortium_api::DetailedEvent::signer). The other is the operation's JSON form,
+    /// if this program was built without the ledger's application. With [`Rules::unchecked`], only
+    /// the chain id is checked.
     pub fn verified(self, rules: &Rules) -> Self {
         let doors = Doors(self.source.doors().to_vec());
         let verifier = || Arc::new(EventVerifier::new(doors, rules.clone()));
@@ -317,8 +319,10 @@ impl Tail {
             self.hedge.pass_over(current.member);
             self.failures += 1;
             // Restart the timeout if the failed stream had worked for a while. Also restart it if
-            // we had switched to this stream from a working one.
-            let has_worked = current.is_replacement || current.opened.elapsed() > ROUND * 4;
+            // we had switched to this stream from a working one. The time spent waiting for a proof
+            // does not count, or a member that is slow to refuse proofs could stall us forever.
+            let worked_until = current.unverified_since.unwrap_or_else(Instant::now);
+            let has_worked = current.is_replacement || worked_until - current.opened > ROUND * 4;
             since = has_worked.then(Instant::now);
         }
         // Do not time out while a member is starting up. Startup can take a long time, but the
@@ -403,12 +407,14 @@ impl Current {
             opened: Instant::now(),
             is_replacement,
             batch: Batch::Empty,
+            unverified_since: None,
             ended: None,
         }
     }
 
     /// Starts collecting a batch of events to verify, beginning with `claims`.
     fn gather(&mut self, claims: VecDeque<Chosen>) {
+        self.unverified_since = Some(Instant::now());
         self.batch = Batch::Gathering {
             claims,
             first_at: Instant::now(),
@@ -451,6 +457,7 @@ impl Current {
         let verdict = verdict.await;
         self.batch = Batch::Empty;
         Some(verdict.map(|Verified { steps, rest }| {
+            self.unverified_since = None;
             if !rest.is_empty() {
                 self.batch = Batch::verifying(verifier, self.member, filter, rest);
             }

@@ -53,9 +53,11 @@ pub(super) async fn follow(
     };
     let walked = walk_views(&mut chain, transport, member).await;
     rules.learn(chain);
-    // The caller would mistake a `Problem` for a rejection of its submission.
+    // The caller would mistake a `Problem` for a rejection of its submission. A member that is only
+    // busy has not lied, so it may be asked again.
     walked.map_err(|error| match error {
-        AskError::Problem(problem) => AskError::Malformed(problem.message.clone()),
+        AskError::Problem(problem) if problem.passes() => AskError::Broken(problem.message),
+        AskError::Problem(problem) => AskError::Malformed(problem.message),
         AskError::Broken(_) | AskError::Silent | AskError::Malformed(_) => error,
     })
 }

@@ -7,11 +7,11 @@ import { Client, Key, LedgerError, ProofError, text, unhex } from "../index.js";
 
 const genesis = readFileSync(process.argv[2]);
 const signer = await Key.fromText(`consortium client key 1\nsecret ${process.argv[3]}`);
-let client, timeoutMs;
+let client;
 
 const CALLS = {
   async connect({ members, seconds }) {
-    timeoutMs = 1000 * seconds;
+    const timeoutMs = 1000 * seconds;
     client = await Client.connect({ members, genesis, key: signer, timeoutMs });
   },
   submit: async ({ operation }) => void (await client.submit(unhex(operation))),
@@ -26,7 +26,7 @@ const CALLS = {
     return page.entries.map(({ value }) => text(value));
   },
   async events({ from, count, prefix }) {
-    const [events, signal] = [[], AbortSignal.timeout(timeoutMs)];
+    const [events, signal] = [[], AbortSignal.timeout(60000)];
     for await (const { clientSequence, result, ...rest } of client.events({
       from,
       prefix,

@@ -170,7 +170,8 @@ impl Cursor {
             // Fail if a sequence number is missing, because the client would otherwise assume that
             // the filter skipped that event.
             let is_next = kept.executed.sequence == self.unread;
-            let operation = operations.remove(&place).filter(|_| is_next);
+            // Several clients may have signed identical transactions, which share one entry.
+            let operation = operations.get(&place).filter(|_| is_next).cloned();
             self.pending.push_back(Pending {
                 kept: kept.clone(),
                 operation: operation.ok_or_else(missing)?,

@@ -177,9 +177,10 @@ fn page_of(
     page: api::Page,
 ) -> Result<(u32, Vec<BlockTransaction>), LookError> {
     let kept = parts.index.results(block.header.height)?;
-    let results: HashMap<(Digest, u32), &Kept> = kept
+    // A group's digest does not cover its client, so two clients' groups may have the same one.
+    let results: HashMap<_, &Kept> = kept
         .iter()
-        .filter_map(|one| Some((one.place?, one)))
+        .filter_map(|one| Some(((one.client, one.place?), one)))
         .collect();
     let last = page.first.saturating_add(page.limit);
     let (mut count, mut shown, mut bytes) = (0, Vec::new(), 0);
@@ -189,7 +190,7 @@ fn page_of(
         let transactions = proofs::transactions(&group, &bounds)?;
         for (index, transaction) in (0..).zip(&transactions) {
             if (page.first..last).contains(&count) && bytes < PAGE_TRANSACTIONS_BYTES {
-                let result = results.get(&(digest, index));
+                let result = results.get(&(group.client, (digest, index)));
                 let result = result.map(|kept| proofs::whole_result(&parts.index, &kept.executed));
                 let result = result.transpose()?;
                 bytes += transaction.operation.len();

@@ -5,14 +5,17 @@
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use consortium::application::kv;
 use consortium::blocks::proof::Proof;
+use consortium::blocks::{SignedGroup, Transaction, codec};
+use consortium::committee::Height;
+use consortium::crypto::SecretKey;
 use serde_json::{Value, json};
 
 use super::drivers::{self, Rust};
-use super::liar::{Liar, fetch};
+use super::liar::{Liar, fetch, submit_together};
 use super::scene::Scene;
 use crate::support::{Dev, Place};
 
@@ -27,6 +30,9 @@ const BEHAVIOURS: &[(&str, Behaviour)] = table![
     a_read_takes_no_invented_value,
     a_read_takes_the_newest_response,
     a_follower_gets_every_kind_of_operation,
+    a_follower_gets_identical_transactions_of_several_clients,
+    a_follower_waits_for_a_proof_that_is_late,
+    a_follower_reports_events_that_are_never_proved,
     a_follower_takes_no_altered_event,
     a_follower_takes_no_write_inside_an_operation_of_the_ledger,
     a_follower_takes_no_false_signer_name,
@@ -234,6 +240,87 @@ fn a_follower_gets_every_kind_of_operation(scene: &mut Scene<'_>) {
     assert_eq!(scene.ok(&events(from, 1, &prefix))[0], truth[6]);
 }
 
+/// The digest of a signed group does not cover its client, so these groups all have the same one.
+/// The members of a new ledger submit such groups when they announce that they have caught up.
+fn a_follower_gets_identical_transactions_of_several_clients(scene: &mut Scene<'_>) {
+    let (place, member) = (scene.place, scene.members[0].clone());
+    let (from, submitted) = place.until("one block with several of the transactions", || {
+        let (from, status) = (scene.settle(), fetch(&member, "/v1/status"));
+        // Only the first of the transactions succeeds, so their results differ.
+        let key = format!("claimed/{from}");
+        let operation = kv::Operation::CompareAndSet {
+            key: key.as_bytes(),
+            old: None,
+            new: b"mine",
+        };
+        let transactions = [Transaction {
+            sequence: from,
+            expiry: Height(status["height"].as_u64()? + 100),
+            operation: operation.to_bytes().ok()?.into(),
+        }];
+        let chain = status["chain"].as_str()?.parse().ok()?;
+        let sign = |seed| SignedGroup::sign(&chain, &SecretKey::from_seed(seed), &transactions);
+        let groups = [1, 2, 3, 4, 5, 6].map(|seed| codec::encode(&sign([seed; 32])));
+        let responses = submit_together(&member, &groups).into_iter();
+        let mut submitted: Vec<Value> = responses.map(|it| it["transactions"][0].clone()).collect();
+        submitted.sort_by_key(|it| (it["height"].as_u64(), it["index"].as_u64()));
+        let is_shared = |pair: &[Value]| pair[0]["height"] == pair[1]["height"];
+        let has_shared_block = submitted.windows(2).any(is_shared);
+        has_shared_block.then_some((from, submitted))
+    });
+    scene.settle();
+    let all = events(from, submitted.len() as u64, "");
+    let truth = scene.ok(&all);
+    for (index, transaction) in submitted.iter().enumerate() {
+        assert_eq!(truth[index]["client"], transaction["client"]);
+        assert_eq!(truth[index]["code"], transaction["result"]["code"]);
+        assert_eq!(truth[index]["code"] == 0, index == 0);
+    }
+    let old = without_receipts(&member);
+    scene.connect_first_to(old.url());
+    assert_eq!(scene.ok(&all), truth, "by agreement");
+}
+
+fn a_follower_waits_for_a_proof_that_is_late(scene: &mut Scene<'_>) {
+    let from = scene.settle();
+    scene.ok(&put(&scene.key("late"), "value"));
+    scene.settle();
+    let truth = scene.ok(&events(from, 1, ""));
+    // The member responds to the first requests for either kind of proof with `not_found`.
+    let requests = AtomicU32::new(0);
+    let too_early = move |path: &str| {
+        let is_proof = path.starts_with("/v1/receipts") || path.contains("proof=true");
+        if is_proof && requests.fetch_add(1, Ordering::Relaxed) < 4 {
+            return format!("/v1/receipts?sequences={}", from + 1000);
+        }
+        path.to_owned()
+    };
+    let late = Liar::new(&scene.members[0], too_early, |_, line| line.to_owned());
+    scene.connect_only_to(late.url());
+    assert_eq!(scene.ok(&events(from, 1, "")), truth);
+}
+
+fn a_follower_reports_events_that_are_never_proved(scene: &mut Scene<'_>) {
+    let (from, key) = (scene.settle(), scene.key("unproved"));
+    scene.ok(&put(&key, "value"));
+    scene.settle();
+    // With two members, a client also waits in vain for the other one to confirm each claim.
+    let liars = [0, 1].map(|member| skipping_to(&scene.members[member], from + 1000));
+    scene.connect_within(&liars.each_ref().map(Liar::url), 1);
+    let reply = scene.call(&events(from, 1, &key));
+    assert!(reply.get("error").is_some(), "{reply}");
+}
+
+/// A member that claims that no event up to `last` matches the reader's filter.
+fn skipping_to(member: &str, last: u64) -> Liar {
+    Liar::new(member, str::to_owned, move |_, line| {
+        if line.starts_with("id: ") || line.starts_with("data: ") {
+            return format!("id: {last}");
+        }
+        line.to_owned()
+    })
+}
+
 /// A member that applies `change` to the event with this `sequence`.
 fn altering(member: &str, sequence: u64, change: fn(&mut Value)) -> Liar {
     Liar::new(member, str::to_owned, move |_, line| {
@@ -322,12 +409,7 @@ fn a_follower_is_not_moved_into_the_future(scene: &mut Scene<'_>) {
     let (from, key) = (scene.settle(), scene.key("wanted"));
     scene.ok(&put(&key, "value"));
     scene.settle();
-    let liar = Liar::new(&scene.members[0], str::to_owned, move |_, line| {
-        if line.starts_with("id: ") || line.starts_with("data: ") {
-            return format!("id: {}", from + 1000);
-        }
-        line.to_owned()
-    });
+    let liar = skipping_to(&scene.members[0], from + 1000);
     scene.connect_first_to(liar.url());
     assert_eq!(scene.ok(&events(from, 1, &key))[0]["sequence"], from);
     scene.connect_within(&[liar.url(), scene.members[1].clone()], 60);

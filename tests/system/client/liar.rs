@@ -79,7 +79,18 @@ impl Drop for Liar {
 
 /// Returns the JSON that `member` responds with at `path`.
 pub(crate) fn fetch(member: &str, path: &str) -> serde_json::Value {
-    let mut response = send(member, "GET", path, &[]).expect("the member runs");
+    json_of(send(member, "GET", path, &[]))
+}
+
+/// Submits all `groups` to `member` before it reads any response, and returns the responses.
+pub(crate) fn submit_together(member: &str, groups: &[Vec<u8>]) -> Vec<serde_json::Value> {
+    let post = |group: &Vec<u8>| send(member, "POST", "/v1/transactions", group);
+    let responses: Vec<_> = groups.iter().map(post).collect();
+    responses.into_iter().map(json_of).collect()
+}
+
+fn json_of(response: io::Result<BufReader<TcpStream>>) -> serde_json::Value {
+    let mut response = response.expect("the member runs");
     read_head(&mut response).expect("a head");
     serde_json::from_reader(response).expect("JSON")
 }
