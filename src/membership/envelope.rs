@@ -180,29 +180,29 @@ impl Seal {
     }
 
     /// Signs a statement whose format the overlay defines. If the overlay has several kinds of
-    /// statement, it must encode `words` so that they cannot be confused.
-    pub(super) fn sign_statement(&self, words: &[u8]) -> Signature {
-        self.identity.sign(&self.statement_bytes(&self.me, words))
+    /// statement, it must encode `bytes` so that they cannot be confused.
+    pub(super) fn sign_statement(&self, bytes: &[u8]) -> Signature {
+        self.identity.sign(&self.statement_bytes(&self.me, bytes))
     }
 
     /// Verifies a signature that member `who`, whose key is `key`, made with [`Seal::say`].
-    pub(super) fn has_said(
+    pub(super) fn is_signed_by(
         &self,
         who: &MemberId,
         key: &PublicKey,
-        words: &[u8],
+        bytes: &[u8],
         signature: &Signature,
     ) -> bool {
-        let statement = self.statement_bytes(who, words);
+        let statement = self.statement_bytes(who, bytes);
         self.verifier.is_valid(key, &statement, signature)
     }
 
-    fn statement_bytes(&self, who: &MemberId, words: &[u8]) -> SignBytes {
+    fn statement_bytes(&self, who: &MemberId, bytes: &[u8]) -> SignBytes {
         SignBytes::new(Tag::Overlay, &self.chain)
             .digest(&who.0)
             .u8(SAYS)
             .bytes(self.overlay.as_bytes())
-            .bytes(words)
+            .bytes(bytes)
     }
 
     /// Signs an accusation that `accused` did not respond at `incarnation`.

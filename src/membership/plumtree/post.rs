@@ -284,7 +284,7 @@ impl Post {
             return None;
         };
         let signature = Signature(*signature);
-        if !self.seal.has_said(&from, &key, words, &signature) {
+        if !self.seal.is_signed_by(&from, &key, words, &signature) {
             self.refuse(from, OverlayFaultKind::BadSignature);
             return None;
         }

@@ -475,11 +475,11 @@ impl Overlay for Swim {
             return None; // observers are not probed
         }
         let entry = self.table.entry(*id);
-        let word = entry.record.word.as_ref();
+        let statement = entry.record.statement.as_ref();
         Some(PeerReport {
             liveness: entry.liveness(),
             incarnation: Some(entry.record.incarnation()),
-            tags: packet::tags_of(word.map_or(&[], |word| &word.tags)),
+            tags: packet::tags_of(statement.map_or(&[], |statement| &statement.tags)),
             round_trip: self.probes.round_trips.of(id),
         })
     }

@@ -1,7 +1,7 @@
 //! Suspicion and gossip in SWIM (sections 4.1 and 4.2 of the paper, with Lifeguard's timeouts).
 //!
 //! Members gossip *records*. A record contains the latest statement that a member signed about
-//! itself (a [`Word`]: its incarnation, its tags and whether it has left) and the signed
+//! itself (a [`Statement`]: its incarnation, its tags and whether it has left) and the signed
 //! accusations against that incarnation. A member that receives an accusation starts a local
 //! suspicion timer, which further accusers shorten. The accused refutes all accusations by signing
 //! a higher incarnation. If the timer expires first, the accused is declared dead locally.
@@ -21,7 +21,7 @@ use consortium_crypto::Signature;
 use consortium_machine::{Span, Time};
 use rand::RngExt as _;
 
-use super::packet::{BUCKETS, Body, Head, RECORDS_MAX, Record, Word};
+use super::packet::{BUCKETS, Body, Head, RECORDS_MAX, Record, Statement};
 use super::queue::Queue;
 use super::table::{Entry, Trial};
 use super::{Out, Sender, Swim, VERDICT, arm};
@@ -50,7 +50,7 @@ const SIGNED_MAX: u64 = 36;
 #[derive(Debug, Default)]
 pub(super) struct News {
     pub(super) queue: Queue,
-    /// Our own tags, encoded as in a [`Word`].
+    /// Our own tags, encoded as in a [`Statement`].
     pub(super) tags: Box<[u8]>,
     pub(super) has_left: bool,
     /// The incarnation number in an accusation against us that we have not refuted yet. To refute
@@ -128,7 +128,7 @@ impl Swim {
             }
             return;
         }
-        let is_newer = record.word > entry.record.word;
+        let is_newer = record.statement > entry.record.statement;
         if is_newer {
             if !self.has_signed(now, from, &record, None, out) {
                 return;
@@ -136,7 +136,7 @@ impl Swim {
             if record.incarnation() > entry.record.incarnation() || record.has_left() {
                 (entry.record.accusers, entry.trial) = (Vec::new(), Trial::None);
             }
-            entry.record.word.clone_from(&record.word);
+            entry.record.statement.clone_from(&record.statement);
         }
         // A record that we fetched from a peer's table may be stale, so take only one accusation
         // from it. If we took more, they would count as confirmations and shorten the suspicion
@@ -182,10 +182,17 @@ impl Swim {
             return false;
         }
         let (seal, key) = (&self.seal, self.group.members.key(place));
-        let said = |word: &Word| seal.has_said(&signer, key, &word.words(), &word.signature);
+        let said = |statement: &Statement| {
+            seal.is_signed_by(
+                &signer,
+                key,
+                &statement.signed_bytes(),
+                &statement.signature,
+            )
+        };
         let holds = match accuser {
             Some(by) => seal.has_accused(&accusation(record, by), key),
-            None => record.word.as_ref().is_some_and(said),
+            None => record.statement.as_ref().is_some_and(said),
         };
         if !holds {
             self.fault(now, from, OverlayFaultKind::BadSignature, out);
@@ -329,7 +336,10 @@ impl Swim {
 
     /// Returns whether `record` matches this member's current tags and leave flag.
     fn is_current(&self, record: &Record) -> bool {
-        let tags = record.word.as_ref().map_or(&[][..], |word| &word.tags);
+        let tags = record
+            .statement
+            .as_ref()
+            .map_or(&[][..], |statement| &statement.tags);
         *tags == *self.news.tags && record.has_left() == self.news.has_left
     }
 
@@ -340,15 +350,15 @@ impl Swim {
         }
         // Only we can raise our incarnation, and we add one at a time, so it cannot overflow.
         let last = self.table.incarnation(&me).max(refuted.unwrap_or(0));
-        let mut word = Word {
+        let mut statement = Statement {
             incarnation: last.saturating_add(1),
             has_left: self.news.has_left,
             tags: self.news.tags.clone(),
             signature: Signature([0; 64]),
         };
-        word.signature = self.seal.sign_statement(&word.words());
+        statement.signature = self.seal.sign_statement(&statement.signed_bytes());
         let mut entry = self.table.entry(me);
-        entry.record.word = Some(word);
+        entry.record.statement = Some(statement);
         self.table.put(entry);
         self.spread(me);
     }

@@ -66,7 +66,7 @@ pub(super) enum Body {
 
 /// A statement that a member signed about itself.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Word {
+pub(super) struct Statement {
     /// The member's incarnation number. A statement with a higher number replaces one with a lower
     /// number. Numbers start at 1, because 0 means that a member has signed nothing.
     pub(super) incarnation: u64,
@@ -80,9 +80,9 @@ pub(super) struct Word {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
     pub(super) member: MemberId,
-    pub(super) word: Option<Word>,
+    pub(super) statement: Option<Statement>,
     /// The accusations that the member did not respond. They refer to the incarnation number in
-    /// `word`, which the member itself signed, so an accuser cannot invent a higher number.
+    /// `statement`, which the member itself signed, so an accuser cannot invent a higher number.
     pub(super) accusers: Vec<(MemberId, Signature)>,
 }
 
@@ -167,20 +167,24 @@ impl Head {
 
 impl Record {
     pub(super) fn incarnation(&self) -> u64 {
-        self.word.as_ref().map_or(0, |word| word.incarnation)
+        self.statement
+            .as_ref()
+            .map_or(0, |statement| statement.incarnation)
     }
 
     pub(super) fn has_left(&self) -> bool {
-        self.word.as_ref().is_some_and(|word| word.has_left)
+        self.statement
+            .as_ref()
+            .is_some_and(|statement| statement.has_left)
     }
 
     /// Encodes the record with at most `accusers` of its accusations.
     pub(super) fn write(&self, accusers: usize, to: &mut Vec<u8>) {
         to.put_slice(self.member.0.as_bytes());
-        match &self.word {
-            Some(word) => {
-                word.write(to);
-                to.put_slice(&word.signature.0);
+        match &self.statement {
+            Some(statement) => {
+                statement.write(to);
+                to.put_slice(&statement.signature.0);
             }
             None => to.put_u64_le(0),
         }
@@ -193,12 +197,12 @@ impl Record {
     }
 }
 
-impl Word {
+impl Statement {
     /// Returns the bytes that the signature covers.
-    pub(super) fn words(&self) -> Vec<u8> {
-        let mut words = Vec::with_capacity(11 + self.tags.len());
-        self.write(&mut words);
-        words
+    pub(super) fn signed_bytes(&self) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(11 + self.tags.len());
+        self.write(&mut bytes);
+        bytes
     }
 
     fn write(&self, to: &mut Vec<u8>) {
@@ -209,13 +213,13 @@ impl Word {
     }
 }
 
-/// Encodes tags for a [`Word`].
+/// Encodes tags for a [`Statement`].
 pub(super) fn lines_of(tags: &Tags) -> Box<[u8]> {
     let line = |(name, value): (&String, &String)| format!("{name}={value}\n").into_bytes();
     tags.as_map().iter().flat_map(line).collect()
 }
 
-/// Decodes the tags of a [`Word`]. Returns no tags if they are invalid.
+/// Decodes the tags of a [`Statement`]. Returns no tags if they are invalid.
 pub(super) fn tags_of(lines: &[u8]) -> Tags {
     let lines = std::str::from_utf8(lines).unwrap_or_default().lines();
     let pairs = lines.filter_map(|line| line.split_once('='));
@@ -281,9 +285,9 @@ fn read_body(reader: &mut Reader<'_>, kind: u8) -> Result<Body, Malformed> {
 
 fn read_record(reader: &mut Reader<'_>) -> Result<Record, Malformed> {
     let member = read_id(reader)?;
-    let word = match reader.u64()? {
+    let statement = match reader.u64()? {
         0 => None,
-        incarnation => Some(Word {
+        incarnation => Some(Statement {
             incarnation,
             has_left: read_count(reader, 1)? == 1,
             tags: read_tags(reader)?,
@@ -296,7 +300,7 @@ fn read_record(reader: &mut Reader<'_>) -> Result<Record, Malformed> {
     }
     Ok(Record {
         member,
-        word,
+        statement,
         accusers,
     })
 }

@@ -60,9 +60,9 @@ impl Entry {
     /// collisions, because a collision only delays the detection of a missed update.
     fn mark(&self) -> u64 {
         let number = |bytes: &[u8]| bytes.last_chunk().map_or(0, |b| u64::from_le_bytes(*b));
-        let word = self.record.word.as_ref();
-        let word = word.map_or(0, |word| number(&word.signature.0[..8]));
-        let mark = number(self.record.member.0.as_bytes()) ^ word;
+        let statement = self.record.statement.as_ref();
+        let statement = statement.map_or(0, |statement| number(&statement.signature.0[..8]));
+        let mark = number(self.record.member.0.as_bytes()) ^ statement;
         mark.rotate_left((self.trial != Trial::None).into())
     }
 }
@@ -89,7 +89,7 @@ impl Table {
         self.get(&id).cloned().unwrap_or(Entry {
             record: Record {
                 member: id,
-                word: None,
+                statement: None,
                 accusers: Vec::new(),
             },
             trial: Trial::None,
@@ -137,7 +137,7 @@ impl Table {
                 acquitted.extend((entry.trial == Trial::Lost).then_some(id));
                 entry.trial = Trial::None;
             }
-            if entry.record.word.is_some() || entry.trial != Trial::None {
+            if entry.record.statement.is_some() || entry.trial != Trial::None {
                 self.put(entry);
             }
         }

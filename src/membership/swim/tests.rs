@@ -5,7 +5,7 @@ use consortium_crypto::internal::simulated_verifier;
 use consortium_crypto::{Digest, Domain, PublicKey, Signature};
 use rand::rngs::ChaCha12Rng;
 
-use super::packet::{ACCUSERS_MAX, BUCKETS, OFFERS_MAX, Word};
+use super::packet::{ACCUSERS_MAX, BUCKETS, OFFERS_MAX, Statement};
 use super::queue::Queue;
 use super::round_trips::RoundTrips;
 use super::turns::Turns;
@@ -39,16 +39,16 @@ fn seal(i: usize) -> Seal {
 
 /// What member `i` says of itself; at incarnation 0 nothing.
 fn said(i: usize, incarnation: u64, tags: &[u8]) -> Record {
-    let mut word = Word {
+    let mut statement = Statement {
         incarnation,
         has_left: false,
         tags: tags.into(),
         signature: Signature([0; 64]),
     };
-    word.signature = seal(i).sign_statement(&word.words());
+    statement.signature = seal(i).sign_statement(&statement.signed_bytes());
     Record {
         member: id(i),
-        word: Some(word).filter(|_| incarnation > 0),
+        statement: Some(statement).filter(|_| incarnation > 0),
         accusers: Vec::new(),
     }
 }
