@@ -18,7 +18,7 @@ use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
 use consortium_fsm::PaceOptions;
 use consortium_machine::Span;
-use consortium_storage::replace_file;
+use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use consortium_blocks::{GENESIS_VERSION, Genesis, Parameters};
-use consortium_storage::create_file;
+use consortium_util::fs::create_file;
 
 use super::config::{CONFIG_FILE, Config, Neighbours, Observer, Settings};
 use super::error::NodeError;

@@ -22,6 +22,7 @@ use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
 use consortium_replica::Ledger;
 use consortium_replica::ledger::Name;
+use consortium_util::{Malformed, Reader};
 
 /// The first bytes of a state file.
 const HEAD: &[u8] = b"consortium state 1\n";
@@ -119,7 +120,7 @@ impl PredecessorState {
             path: path.clone(),
             what,
         };
-        let carried = read(&bytes.into()).ok_or_else(|| damaged("it is malformed".into()))?;
+        let carried = read(&bytes.into()).map_err(|Malformed| damaged("it is malformed".into()))?;
         let mut application = make();
         let filled = carried.fill(&mut *application);
         filled.map_err(|error| damaged(error.to_string()))?;
@@ -199,56 +200,25 @@ fn failed(path: &Path, source: io::Error) -> PredecessorStateError {
     PredecessorStateError::Io { path, source }
 }
 
-/// Parses the output of [`PredecessorState::write`], or returns `None` if it is malformed. No
-/// memory is allocated on the basis of an unchecked length.
-fn read(bytes: &Bytes) -> Option<PredecessorState> {
-    let mut reader = Reader {
-        rest: bytes.strip_prefix(HEAD)?,
-        whole: bytes,
-    };
+/// Parses the output of [`PredecessorState::write`]. No memory is allocated on the basis of an
+/// unchecked length.
+fn read(bytes: &Bytes) -> Result<PredecessorState, Malformed> {
+    let mut reader = Reader::new(bytes.strip_prefix(HEAD).ok_or(Malformed)?);
     let mut names = BTreeMap::new();
-    for _ in 0..reader.number()? {
+    for _ in 0..reader.u64()? {
         let client = PublicKey(Digest(reader.array()?));
-        let name = (client, reader.number()?);
-        let last = Height(reader.number()?);
-        let is_after = names.last_key_value().is_none_or(|(last, _)| *last < name);
-        if !is_after || names.insert(name, last).is_some() {
-            return None;
-        }
+        let name = (client, reader.u64()?);
+        Malformed::unless(names.last_key_value().is_none_or(|(last, _)| *last < name))?;
+        names.insert(name, Height(reader.u64()?));
     }
     let mut entries = Vec::new();
-    for _ in 0..reader.number()? {
-        entries.push((reader.part()?, reader.part()?));
+    for _ in 0..reader.u64()? {
+        let key = bytes.slice_ref(reader.prefixed()?);
+        entries.push((key, bytes.slice_ref(reader.prefixed()?)));
     }
+    Malformed::unless(reader.is_empty())?;
     let names = Arc::new(names);
-    reader
-        .rest
-        .is_empty()
-        .then_some(PredecessorState { names, entries })
-}
-
-struct Reader<'a> {
-    rest: &'a [u8],
-    whole: &'a Bytes,
-}
-
-impl Reader<'_> {
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (taken, rest) = self.rest.split_first_chunk()?;
-        self.rest = rest;
-        Some(*taken)
-    }
-
-    fn number(&mut self) -> Option<u64> {
-        self.array().map(u64::from_le_bytes)
-    }
-
-    fn part(&mut self) -> Option<Bytes> {
-        let length = u32::from_le_bytes(self.array()?) as usize;
-        let (taken, rest) = self.rest.split_at_checked(length)?;
-        self.rest = rest;
-        Some(self.whole.slice_ref(taken))
-    }
+    Ok(PredecessorState { names, entries })
 }
 
 #[cfg(test)]

@@ -148,13 +148,12 @@ fn write_head(parts: &Parts, register: &Register) -> Bytes {
 }
 
 fn read_head(bytes: &[u8]) -> Option<[&[u8]; HEAD_PARTS]> {
-    let (version, mut rest) = bytes.split_first()?;
+    let mut reader = consortium_util::Reader::new(bytes.strip_prefix(&[VERSION])?);
     let mut parts = [&[][..]; HEAD_PARTS];
     for part in &mut parts {
-        let (length, behind) = rest.split_first_chunk()?;
-        (*part, rest) = behind.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        *part = reader.prefixed().ok()?;
     }
-    (*version == VERSION && rest.is_empty()).then_some(parts)
+    reader.is_empty().then_some(parts)
 }
 
 /// Computes the state digest. It covers the version, the chain state, the membership register, the

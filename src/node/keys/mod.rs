@@ -16,14 +16,15 @@ pub mod keyring_file;
 pub(super) mod seat_keys;
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt, PermissionsExt};
+use std::io::{self, Read};
+use std::os::unix::fs::{DirBuilderExt, FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use consortium_blocks::{Call, Founder};
 use consortium_committee::{KeyProof, MemberId, ViewId};
 use consortium_crypto::{Digest, SecretKey};
 use consortium_storage::StoreId;
+use consortium_util::fs::{FileMode, sync_parent, write_then_rename};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use zeroize::Zeroizing;
@@ -195,7 +196,7 @@ pub fn take_next(dir: &Path) -> Result<(), KeyError> {
     if to.exists() {
         erase(&to)?;
     }
-    let renamed = fs::rename(&from, &to).and_then(|()| sync_folder_of(&to));
+    let renamed = fs::rename(&from, &to).and_then(|()| sync_parent(&to));
     renamed.map_err(failed(&from))
 }
 
@@ -384,7 +385,7 @@ pub fn erase(path: &Path) -> Result<(), KeyError> {
         file.write_all_at(&vec![0; length.unwrap_or_default()], 0)?;
         file.sync_all()?;
         fs::remove_file(path)?;
-        sync_folder_of(path)
+        sync_parent(path)
     };
     wipe().map_err(failed(path))
 }
@@ -459,20 +460,8 @@ fn write_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> {
 
 /// Like [`write_secret`], but replaces an existing file.
 fn replace_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> {
-    let new = path.with_extension("new");
-    let write = || {
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        sync_folder_of(path)
-    };
-    write().map_err(failed(path))
+    let draft = path.with_extension("new");
+    write_then_rename(&draft, path, text.as_bytes(), FileMode::OwnerOnly).map_err(failed(path))
 }
 
 fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyError> {
@@ -526,13 +515,6 @@ fn way_for_groups(mode: u32) -> String {
     match mode & 0o007 {
         0 => format!(", or allow access for the file's group with {GROUP_VARIABLE}=true"),
         _ => String::new(),
-    }
-}
-
-fn sync_folder_of(path: &Path) -> io::Result<()> {
-    match path.parent() {
-        Some(folder) => File::open(folder)?.sync_all(),
-        None => Ok(()),
     }
 }
 

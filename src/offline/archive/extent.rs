@@ -13,9 +13,15 @@ use consortium_blocks::{BLOCK_BATCHES_MAX, BatchRef, Body, Bounds, Header};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{Digest, Domain};
 use consortium_replica::Block;
+use consortium_util::Reader;
 
 use super::proof::PROOF_BYTES_MAX;
 
+/// A reader for a file of an archive. Its error is [`TRUNCATED`].
+type FileReader<'a> = Reader<'a, &'static str>;
+
+/// The error for a file that ends too early.
+pub(super) const TRUNCATED: &str = "it is truncated";
 /// The first bytes of an extent.
 const HEAD: &[u8; 20] = b"consortium extent 1\n";
 /// The size of an extent's preamble, which contains the magic bytes, the chain id, the view, the
@@ -158,12 +164,8 @@ impl Extent {
             height: None,
             what: what.into(),
         };
-        let (content, is_whole) = sealed(bytes).ok_or_else(|| fails("it is truncated"))?;
-        let mut reader = Reader {
-            rest: &content,
-            whole: &content,
-        };
-        let opening = reader.opening().map_err(fails)?;
+        let (content, is_whole) = sealed(bytes).ok_or_else(|| fails(TRUNCATED))?;
+        let (opening, mut reader) = read_opening(&content).map_err(fails)?;
         let count =
             (opening.last.0.checked_sub(opening.first.0)).map(|more| more.saturating_add(1));
         let count = count.filter(|count| *count <= EXTENT_BLOCKS_MAX as u64);
@@ -177,15 +179,15 @@ impl Extent {
         };
         let length = bytes.len() as u64;
         for height in (0..count).map(|more| opening.first.plus(more)) {
-            let taken = extent.block(height, &mut reader);
+            let taken = extent.block(height, &mut reader, &content);
             taken.map_err(|what| ExtentError {
                 height: Some(height),
                 what: format!("block {height}: {what}"),
             })?;
-            extent.sizes.push(length - reader.rest.len() as u64);
+            extent.sizes.push(length - reader.rest().len() as u64);
         }
-        if !reader.rest.is_empty() {
-            let left = reader.rest.len();
+        if !reader.is_empty() {
+            let left = reader.rest().len();
             return Err(ExtentError {
                 height: Some(opening.last),
                 what: format!("{left} unexpected bytes follow the last block"),
@@ -207,13 +209,16 @@ impl Extent {
         (&block.header, *digest)
     }
 
-    fn block(&mut self, height: Height, reader: &mut Reader<'_>) -> Result<(), String> {
-        let cut = || "it is truncated".to_owned();
+    /// Decodes the next block from `reader`, which reads `content`.
+    fn block(
+        &mut self,
+        height: Height,
+        reader: &mut FileReader<'_>,
+        content: &Bytes,
+    ) -> Result<(), String> {
         let wrong = |error: codec::DecodeError| error.to_string();
-        let header = reader.part().ok_or_else(cut)?;
-        let header: Header = codec::decode(&header, HEADER_BYTES_MAX).map_err(wrong)?;
-        let body = reader.part().ok_or_else(cut)?;
-        let body: Body = codec::decode(&body, BODY_BYTES_MAX).map_err(wrong)?;
+        let header: Header = codec::decode(reader.prefixed()?, HEADER_BYTES_MAX).map_err(wrong)?;
+        let body: Body = codec::decode(reader.prefixed()?, BODY_BYTES_MAX).map_err(wrong)?;
         let digest = header.digest();
         self.links(height, &header)?;
         if header.body != body.root() {
@@ -229,7 +234,7 @@ impl Extent {
                 fresh.push(*digest);
             }
         }
-        let got = reader.count().ok_or_else(cut)? as usize;
+        let got = reader.u32()? as usize;
         if got != fresh.len() {
             let want = fresh.len();
             return Err(format!(
@@ -237,7 +242,7 @@ impl Extent {
             ));
         }
         for digest in fresh {
-            let bytes = reader.part().ok_or_else(cut)?;
+            let bytes = content.slice_ref(reader.prefixed()?);
             if Digest::of(Domain::Batch, &bytes) != digest {
                 return Err(format!("batch {digest} does not match its digest"));
             }
@@ -276,53 +281,22 @@ impl Extent {
     }
 }
 
-/// Reads fixed-width numbers and length-prefixed parts.
-pub(super) struct Reader<'a> {
-    pub(super) rest: &'a [u8],
-    pub(super) whole: &'a Bytes,
+/// Returns a reader for the bytes that follow `head`, which names the file's type and version.
+pub(super) fn after_head<'a>(bytes: &'a [u8], head: &[u8]) -> Result<FileReader<'a>, &'static str> {
+    let other = "it does not start with the expected file type and version";
+    let rest = bytes.strip_prefix(head).ok_or(other)?;
+    Ok(Reader::with_error(rest, TRUNCATED))
 }
 
-impl Reader<'_> {
-    pub(super) fn opening(&mut self) -> Result<Opening, &'static str> {
-        let cut = "it is truncated";
-        self.head(HEAD)?;
-        Ok(Opening {
-            chain: Digest(self.array().ok_or(cut)?),
-            view: ViewId(self.number().ok_or(cut)?),
-            first: Height(self.number().ok_or(cut)?),
-            last: Height(self.number().ok_or(cut)?),
-            previous: Digest(self.array().ok_or(cut)?),
-        })
-    }
-
-    pub(super) fn head(&mut self, head: &[u8]) -> Result<(), &'static str> {
-        let other = "it does not start with the expected file type and version";
-        self.rest = self.rest.strip_prefix(head).ok_or(other)?;
-        Ok(())
-    }
-
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (taken, rest) = self.rest.split_first_chunk()?;
-        self.rest = rest;
-        Some(*taken)
-    }
-
-    pub(super) fn number(&mut self) -> Option<u64> {
-        self.array().map(u64::from_le_bytes)
-    }
-
-    pub(super) fn count(&mut self) -> Option<u32> {
-        self.array().map(u32::from_le_bytes)
-    }
-
-    pub(super) fn part(&mut self) -> Option<Bytes> {
-        let length = self.count()? as usize;
-        self.take(length)
-    }
-
-    pub(super) fn take(&mut self, length: usize) -> Option<Bytes> {
-        let (taken, rest) = self.rest.split_at_checked(length)?;
-        self.rest = rest;
-        Some(self.whole.slice_ref(taken))
-    }
+/// Reads the preamble of the extent in `bytes`, and returns it with a reader for the blocks.
+pub(super) fn read_opening(bytes: &[u8]) -> Result<(Opening, FileReader<'_>), &'static str> {
+    let mut reader = after_head(bytes, HEAD)?;
+    let opening = Opening {
+        chain: Digest(reader.array()?),
+        view: ViewId(reader.u64()?),
+        first: Height(reader.u64()?),
+        last: Height(reader.u64()?),
+        previous: Digest(reader.array()?),
+    };
+    Ok((opening, reader))
 }

@@ -13,7 +13,8 @@ use consortium_committee::{Certificate, Kind};
 use consortium_crypto::Digest;
 
 use super::extent::{
-    EXTENT_BLOCKS_MAX, Extent, ExtentError, OPENING_BYTES, Opening, Reader, seal, sealed,
+    EXTENT_BLOCKS_MAX, Extent, ExtentError, OPENING_BYTES, Opening, TRUNCATED, after_head,
+    read_opening, seal, sealed,
 };
 
 /// The first bytes of a proof.
@@ -58,23 +59,18 @@ impl Proof {
 
     /// Decodes a proof. The caller must still check [`Proof::covers`] and the signatures.
     pub(crate) fn decode(bytes: &Bytes) -> Result<Self, String> {
-        let cut = || "it is truncated".to_owned();
         let wrong = |error: codec::DecodeError| error.to_string();
-        let (content, is_whole) = sealed(bytes).ok_or_else(cut)?;
-        let mut reader = Reader {
-            rest: &content,
-            whole: &content,
-        };
-        reader.head(HEAD)?;
-        let certificate = reader.part().ok_or_else(cut)?;
-        let certificate = codec::decode(&certificate, CERTIFICATE_BYTES_MAX).map_err(wrong)?;
+        let (content, is_whole) = sealed(bytes).ok_or(TRUNCATED)?;
+        let mut reader = after_head(&content, HEAD)?;
+        let certificate = reader.prefixed()?;
+        let certificate = codec::decode(certificate, CERTIFICATE_BYTES_MAX).map_err(wrong)?;
         let mut headers = Vec::new();
-        while !reader.rest.is_empty() {
+        while !reader.is_empty() {
             if headers.len() == EXTENT_BLOCKS_MAX {
                 return Err("the proof has more block headers than the format allows".into());
             }
-            let header = reader.part().ok_or_else(cut)?;
-            headers.push(codec::decode(&header, HEADER_BYTES_MAX).map_err(wrong)?);
+            let header = reader.prefixed()?;
+            headers.push(codec::decode(header, HEADER_BYTES_MAX).map_err(wrong)?);
         }
         if is_whole {
             Ok(Self {
@@ -134,29 +130,21 @@ pub(crate) const TAIL_OPENING_BYTES: u64 = TAIL_HEAD.len() as u64 + 8 + OPENING_
 /// Parses the chain id and the heights from the first bytes of the tail object, without verifying
 /// them.
 pub(crate) fn tail_opening(bytes: &Bytes) -> Option<Opening> {
-    let mut reader = Reader {
-        rest: bytes,
-        whole: bytes,
-    };
-    reader.head(TAIL_HEAD).ok()?;
-    reader.number()?;
-    reader.opening().ok()
+    let mut reader = after_head(bytes, TAIL_HEAD).ok()?;
+    let _extent_bytes = reader.u64().ok()?;
+    read_opening(reader.rest()).ok().map(|(opening, _)| opening)
 }
 
 /// Decodes the tail object into the newest blocks and their proof.
 pub(crate) fn decode_tail(bytes: &Bytes) -> Result<(Extent, Proof), ExtentError> {
-    let wrong = |what: String| ExtentError { height: None, what };
-    let cut = || wrong("it is truncated".into());
-    let mut reader = Reader {
-        rest: bytes,
-        whole: bytes,
+    let wrong = |what: &str| ExtentError {
+        height: None,
+        what: what.into(),
     };
-    reader.head(TAIL_HEAD).map_err(|what| wrong(what.into()))?;
-    let length = reader.number().ok_or_else(cut)?;
-    let length = usize::try_from(length).map_err(|_| cut())?;
-    let extent = Extent::decode(&reader.take(length).ok_or_else(cut)?)?;
-    let rest = reader.rest.len();
-    let proof = Proof::decode(&reader.take(rest).ok_or_else(cut)?);
+    let mut reader = after_head(bytes, TAIL_HEAD).map_err(wrong)?;
+    let length = usize::try_from(reader.u64().map_err(wrong)?).unwrap_or(usize::MAX);
+    let extent = Extent::decode(&bytes.slice_ref(reader.take(length).map_err(wrong)?))?;
+    let proof = Proof::decode(&bytes.slice_ref(reader.rest()));
     let proof = proof.map_err(|what| ExtentError {
         height: Some(extent.opening.last),
         what: format!("its certificate: {what}"),
