@@ -551,7 +551,7 @@ fn syncs_seen(act: &str) -> Option<usize> {
         .arg(std::env::current_exe().expect("this test has a path"))
         .args([
             "--exact",
-            "storage::tables::tests::flushes_for_the_trace",
+            "tables::tests::flushes_for_the_trace",
             "--ignored",
         ])
         .env("CONSORTIUM_TEST_ACT", act)
@@ -561,8 +561,8 @@ fn syncs_seen(act: &str) -> Option<usize> {
         return None;
     }
     let text = fs::read_to_string(trace).ok()?;
-    let from = text.find("flushes-begin")?;
-    let to = text.find("flushes-end")?;
+    let from = text.find("flushes-begin").expect("the traced test ran");
+    let to = text.find("flushes-end").expect("the traced test ended");
     let is_sync = |line: &&str| line.contains("fdatasync(") || line.contains("fsync(");
     Some(text[from..to].lines().filter(is_sync).count())
 }
