@@ -82,6 +82,7 @@ pub use consortium_client as client;
 pub use consortium_committee as committee;
 #[doc(inline)]
 pub use consortium_consensus as consensus;
+#[cfg(feature = "lab")]
 use consortium_lab as lab;
 #[doc(inline)]
 pub use consortium_machine as machine;
@@ -89,6 +90,9 @@ pub use consortium_machine as machine;
 pub use consortium_membership as membership;
 #[cfg(feature = "postgres")]
 use consortium_postgres as postgres;
+#[cfg(feature = "lab")]
+#[doc(hidden)]
+pub use consortium_sim as sim;
 #[doc(inline)]
 pub use consortium_tables as tables;
 // These modules are internal. They stay public, so that existing programs keep compiling.
@@ -96,7 +100,7 @@ pub use consortium_tables as tables;
 pub use {
     consortium_bootstrap as bootstrap, consortium_checkpoint as checkpoint, consortium_fsm as fsm,
     consortium_machine::mutants, consortium_net as net, consortium_replica as consortium,
-    consortium_sim as sim, consortium_storage as storage,
+    consortium_storage as storage,
 };
 
 /// Digests, keys and signatures.

@@ -4,11 +4,15 @@
 //! never suggests restoring a consensus key or an older copy of `data/`, because a member that has
 //! forgotten its votes could contradict them.
 
+mod archive;
+mod directories;
+
 use std::io;
 
 use super::failure::Failure;
 use super::next_step::{NextStep, Piece, next, on_ledger, on_member};
 use super::system_errors;
+use crate::node::config::ConfigError;
 use crate::node::keys::{CONSENSUS_FILE, IDENTITY_FILE, KeyError, NEXT_FILE};
 use crate::node::{NodeError, ReplayError, RootError, Unusable};
 use crate::storage::{LogError, StoreError, TableError};
@@ -29,6 +33,18 @@ impl From<NodeError> for Failure {
         let of_system = system_errors::of(&error).filter(|_| !is_port_denied);
         let next = of_system.unwrap_or_else(|| for_node(&error));
         Self::refused(error, next)
+    }
+}
+
+impl From<KeyError> for Failure {
+    fn from(error: KeyError) -> Self {
+        NodeError::from(error).into()
+    }
+}
+
+impl From<ConfigError> for Failure {
+    fn from(error: ConfigError) -> Self {
+        NodeError::from(error).into()
     }
 }
 
@@ -242,8 +258,8 @@ mod tests {
     use super::*;
     use crate::net::NetError;
 
-    /// Every way in which a failure of the system reaches an operator.
-    fn met(errno: i32) -> Vec<NodeError> {
+    /// Returns each kind of error that can wrap the operating system error `errno`.
+    fn errors_caused_by(errno: i32) -> Vec<NodeError> {
         let source = || io::Error::from_raw_os_error(errno);
         vec![
             NodeError::Log(LogError::Io {
@@ -276,10 +292,10 @@ mod tests {
             (rustix::io::Errno::NOSPC, "df -h DIR"),
             (rustix::io::Errno::MFILE, "LimitNOFILE"),
         ] {
-            for error in met(errno.raw_os_error()) {
-                let told = Failure::from(error);
-                assert!(told.next.to_string().contains(remedy), "{told}");
-                assert!(!told.to_string().contains("rejoin"), "{told}");
+            for error in errors_caused_by(errno.raw_os_error()) {
+                let failure = Failure::from(error);
+                assert!(failure.next.to_string().contains(remedy), "{failure}");
+                assert!(!failure.to_string().contains("rejoin"), "{failure}");
             }
         }
     }
@@ -296,6 +312,17 @@ mod tests {
         assert!(next(rustix::io::Errno::MFILE).contains("LimitNOFILE"));
         assert!(next(rustix::io::Errno::NOSPC).contains("df -h DIR"));
         assert!(next(rustix::io::Errno::ACCESS).contains("listen_p2p"));
+    }
+
+    #[test]
+    fn data_that_is_in_use_is_reported_with_its_process() {
+        let dir = tempfile::tempdir().expect("a directory");
+        std::fs::create_dir(dir.path().join("data")).expect("created");
+        let lock = || crate::node::member_dir::LockedData::lock(dir.path());
+        let _locked = lock().expect("it is not in use yet");
+        let failure = Failure::from(lock().err().expect("it is in use"));
+        let process = format!("process {} is using", std::process::id());
+        assert!(failure.what.starts_with(&process), "{failure}");
     }
 
     #[test]

@@ -4,30 +4,28 @@
 //! copying. This module adds the output and the polling and retries of `--follow`.
 
 use std::path::Path;
-use std::process::ExitCode;
+use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
 use serde::Serialize;
-use tokio::runtime::Runtime;
-use tokio::time;
 
 use super::args::Common;
 use super::failure::Failure;
-use super::node_access;
-use super::output::{Meter, Output, pairs, say};
+use super::output::{Output, or_dash, pairs, progress, say};
 use crate::crypto::Digest;
-use crate::node::{ArchiveError, Archiver, Round, Tail};
-use crate::storage::without_secrets;
+use crate::node::member_dir;
+use crate::node::{ArchiveError, Archiver, Round};
+use crate::storage::{Access, Objects, without_secrets};
 
 /// How often `--follow` checks the log for new blocks.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long `--follow` waits before it retries after an error of the object store.
-const TRY_AGAIN_AFTER: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// How often `--follow` repeats its warning about a store that keeps failing.
-const SAY_AGAIN_AFTER: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 pub(crate) struct ArchiveArgs {
@@ -39,20 +37,15 @@ pub(crate) struct ArchiveArgs {
     follow: bool,
 }
 
-/// Paces the polling and the retries of `--follow`.
-struct Clock {
-    runtime: Runtime,
+/// Paces the retries of `--follow`.
+struct Retries {
     /// When the last warning was printed, or `None` if the store has worked since.
-    said: Option<Instant>,
+    warned_at: Option<Instant>,
     /// Whether any round of archiving has succeeded so far.
     has_worked: bool,
 }
 
-impl Clock {
-    fn pass(&self, so_long: Duration) {
-        self.runtime.block_on(async { time::sleep(so_long).await });
-    }
-
+impl Retries {
     /// Returns whether a retry may succeed. If the object store has denied access from the start, a
     /// setting is wrong and retrying is useless. If the store denies access after allowing it
     /// earlier, someone is probably rotating a credential, so waiting may help.
@@ -61,15 +54,15 @@ impl Clock {
     }
 
     /// Waits until the next retry, and prints a rate-limited warning.
-    fn wait_out(&mut self, error: &ArchiveError) {
+    fn wait(&mut self, error: &ArchiveError) {
         if self
-            .said
-            .is_none_or(|said| said.elapsed() >= SAY_AGAIN_AFTER)
+            .warned_at
+            .is_none_or(|warned_at| warned_at.elapsed() >= WARNING_INTERVAL)
         {
             say(format!("{error}; trying again"));
-            self.said = Some(Instant::now());
+            self.warned_at = Some(Instant::now());
         }
-        self.pass(TRY_AGAIN_AFTER);
+        sleep(RETRY_DELAY);
     }
 }
 
@@ -82,66 +75,60 @@ struct Done {
     round: Round,
 }
 
-pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<ExitCode, Failure> {
-    let Some(dir) = &common.dir else {
-        return Err(Failure::usage(
-            "'archive' needs the directory of the member to copy from",
-            "add --dir MEMBER_DIR",
-        ));
-    };
+pub(crate) fn run(common: &Common, args: &ArchiveArgs) -> Result<(), Failure> {
+    let what = "'archive' needs the directory of the member to copy from";
+    let dir = common.need_dir(what, "add --dir MEMBER_DIR")?;
     let (output, mut before) = (Output::new(common), None);
-    let mut clock = Clock {
-        runtime: super::runtime()?,
-        said: None,
+    let mut retries = Retries {
+        warned_at: None,
         has_worked: false,
     };
-    let mut archiver = open(dir, args, &mut clock)?;
+    let mut archiver = open(dir, args, &mut retries)?;
     loop {
-        let mut meter: Option<Meter> = None;
-        let mut progress = |done: u64, total: u64| {
-            let meter = meter.get_or_insert_with(|| Meter::new(common, "bytes of the log", total));
-            meter.set(done);
-        };
         // Only the first round is long enough to need a progress bar.
         let round = if before.is_none() {
-            archiver.round(&mut progress)
+            archiver.round(&mut progress(common, "bytes of the log"))
         } else {
             archiver.round(&mut |_, _| {})
         };
-        if let Some(meter) = meter {
-            meter.finish();
-        }
         let round = match round {
-            Err(error) if args.follow && clock.is_worth_waiting(&error) => {
-                clock.wait_out(&error);
-                archiver = open(dir, args, &mut clock)?;
+            Err(error) if args.follow && retries.is_worth_waiting(&error) => {
+                retries.wait(&error);
+                archiver = open(dir, args, &mut retries)?;
                 continue;
             }
             other => other?,
         };
-        (clock.said, clock.has_worked) = (None, true);
+        (retries.warned_at, retries.has_worked) = (None, true);
         let done = Done {
             archive: without_secrets(&args.url),
             chain: archiver.chain(),
             round,
         };
         if !args.follow {
-            output.document(&done, Done::table)?;
-            return Ok(ExitCode::SUCCESS);
+            return output.document(&done, Done::table);
         }
         if before != Some(done.round.height) {
             output.line(&done, Done::line)?;
         }
         before = Some(done.round.height);
-        clock.pass(LOOK_EVERY);
+        sleep(POLL_INTERVAL);
     }
 }
 
 /// Opens the archive. With `--follow`, temporary errors are retried.
-fn open(dir: &Path, args: &ArchiveArgs, clock: &mut Clock) -> Result<Archiver, Failure> {
+fn open(dir: &Path, args: &ArchiveArgs, retries: &mut Retries) -> Result<Archiver, Failure> {
     loop {
-        match node_access::archive::open(dir, &args.url)? {
-            Err(error) if args.follow && clock.is_worth_waiting(&error) => clock.wait_out(&error),
+        member_dir::check_dir(dir)?;
+        if !member_dir::has_settings(dir) {
+            return Err(Failure::refused(
+                format!("{} does not contain a member.toml", dir.display()),
+                "give --dir the directory of one member",
+            ));
+        }
+        let objects = Objects::open(&args.url, Access::Write).map_err(ArchiveError::from);
+        match objects.and_then(|objects| Archiver::open(dir, objects)) {
+            Err(error) if args.follow && retries.is_worth_waiting(&error) => retries.wait(&error),
             opened => return Ok(opened?),
         }
     }
@@ -149,50 +136,29 @@ fn open(dir: &Path, args: &ArchiveArgs, clock: &mut Clock) -> Result<Archiver, F
 
 impl Done {
     fn table(&self) -> String {
-        let Round {
-            written,
-            present,
-            bytes,
-            extents_height,
-            height,
-            member_height,
-            tail,
-        } = &self.round;
-        let tail = match tail {
-            None => "-".into(),
-            Some(Tail {
-                first,
-                last,
-                written,
-            }) => format!(
-                "{first} to {last}{}",
-                if *written { ", written" } else { "" }
-            ),
-        };
+        let round = &self.round;
+        let tail = round.tail.as_ref().map(|tail| {
+            let written = if tail.written { ", written" } else { "" };
+            format!("{} to {}{written}", tail.first, tail.last)
+        });
         pairs(&[
             ("archive", self.archive.clone()),
             ("chain", self.chain.to_string()),
-            ("height", height.to_string()),
-            ("member_height", member_height.to_string()),
-            ("extents_height", extents_height.to_string()),
-            ("extents written", written.to_string()),
-            ("extents present", present.to_string()),
-            ("tail", tail),
-            ("bytes", bytes.to_string()),
+            ("height", round.height.to_string()),
+            ("member_height", round.member_height.to_string()),
+            ("extents_height", round.extents_height.to_string()),
+            ("extents written", round.written.to_string()),
+            ("extents present", round.present.to_string()),
+            ("tail", or_dash(tail)),
+            ("bytes", round.bytes.to_string()),
         ])
     }
 
     fn line(&self) -> String {
-        let Round {
-            written,
-            bytes,
-            height,
-            member_height,
-            ..
-        } = &self.round;
+        let round = &self.round;
         format!(
-            "height {height} of {member_height}: {written} extents (ranges of blocks), {bytes} \
-             bytes written"
+            "height {} of {}: {} extents (ranges of blocks), {} bytes written",
+            round.height, round.member_height, round.written, round.bytes
         )
     }
 }

@@ -5,26 +5,28 @@
 //! arguments and has an environment variable named `CONSORTIUM_*`.
 
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use super::archive::ArchiveArgs;
-use super::checkpoint::{CheckpointVerb, CheckpointsOfGenesis};
+use super::checkpoint::{CheckpointCommand, CheckpointsOfGenesis};
 use super::engines::{EngineArgs, EnginesArgs};
+use super::failure::Failure;
 use super::founding::FoundingArgs;
-use super::lab::LabVerb;
-use super::member::MembersVerb;
-use super::member::clients::ClientsVerb;
+use super::member::MemberCommand;
+use super::member::clients::ClientCommand;
 use super::member::rejoin::RejoinArgs;
-use super::overlay::OverlayVerb;
+use super::overlay::OverlayCommand;
 use super::reads::TailArgs;
-use super::records::RecordsVerb;
+use super::records::RecordsCommand;
 use super::restore::RestoreArgs;
 use super::signing::Signing;
-use super::simulate::SimulateArgs;
 use super::start::StartArgs;
-use super::tables::TablesVerb;
+use super::tables::TablesCommand;
+#[cfg(feature = "lab")]
+use super::{bench::BenchArgs, lab::LabCommand, simulate::SimulateArgs};
 use crate::application::records::Moment;
 
 const TOP_HELP: &str = "\
@@ -52,7 +54,7 @@ pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) common: Common,
     #[command(subcommand)]
-    pub(crate) verb: Verb,
+    pub(crate) command: Command,
     /// Notes about options that have no effect.
     #[arg(skip)]
     pub(crate) notes: Vec<String>,
@@ -84,6 +86,15 @@ pub(crate) struct Common {
     pub(crate) timeout: f64,
 }
 
+impl Common {
+    /// Returns `--dir`, or a usage error with the message `what` and the advice `next`.
+    pub(crate) fn need_dir(&self, what: &str, next: &str) -> Result<&Path, Failure> {
+        self.dir
+            .as_deref()
+            .ok_or_else(|| Failure::usage(what, next))
+    }
+}
+
 /// The format of standard output. Its variants, like those of [`Progress`], have no doc comments,
 /// because clap would then spread the global options of every `--help` over 45 lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -107,30 +118,7 @@ pub(crate) enum Progress {
 
 /// All commands. `help` decides how they are grouped in `--help`.
 #[derive(Debug, Subcommand)]
-pub(crate) enum Verb {
-    #[command(flatten)]
-    Ledger(LedgerVerb),
-    #[command(flatten)]
-    Records(RecordsVerb),
-    #[command(flatten)]
-    Tables(TablesVerb),
-    #[command(flatten)]
-    Member(MemberVerb),
-    #[command(flatten)]
-    Overlay(OverlayVerb),
-    #[command(flatten)]
-    Tool(ToolVerb),
-    /// Reproduce experiments from the papers that the ledger builds on.
-    #[command(
-        subcommand,
-        after_help = "Example:  consortium lab committee --members 1000"
-    )]
-    Lab(LabVerb),
-}
-
-/// The commands that contact a running ledger of any application.
-#[derive(Debug, Subcommand)]
-pub(crate) enum LedgerVerb {
+pub(crate) enum Command {
     /// Show the role, height, lag and health of every member.
     #[command(after_help = "Example:  consortium status -o json")]
     Status,
@@ -154,32 +142,10 @@ pub(crate) enum LedgerVerb {
     /// Print executed transactions in ledger order.
     #[command(after_help = "Example:  consortium tail --from 0 --follow -o json")]
     Tail(TailArgs),
-}
-
-const SUBMIT_HELP: &str = "\
-Operations:
-  put KEY VALUE          Set a key
-  del KEY                Delete a key
-  cas KEY OLD NEW        Set a key only if its current value is OLD (compare-and-set)
-  cas --absent KEY NEW   Set a key only if it does not exist
-  raw HEX                Submit uninterpreted bytes
-  JSON                   Submit any operation in the JSON form of the ledger's application
-  -                      Read one operation per line from standard input
-
-Examples:
-  consortium submit put greeting hello
-  consortium submit --id order-17 --wait durable --proof paid.proof put order/17 paid
-  printf 'put a 1\\nput b 2\\n' | consortium submit -";
-
-const REJOIN_HELP: &str = "\
-Examples:
-  consortium rejoin --dir ledger/member-3 --api http://host:7200 --start
-  consortium rejoin --dir ledger/member-3 --api http://host:7200 --replace-data --start
---api names other members that are running. Use the second form if data/ exists but is damaged.";
-
-/// The commands that create, run and administer members.
-#[derive(Debug, Subcommand)]
-pub(crate) enum MemberVerb {
+    #[command(flatten)]
+    Records(RecordsCommand),
+    #[command(flatten)]
+    Tables(TablesCommand),
     /// Run a test ledger on this machine, with one process per member.
     ///
     /// Its members also accept unsigned JSON operations over HTTP. They sign them with one shared
@@ -212,23 +178,83 @@ pub(crate) enum MemberVerb {
     Start(StartArgs),
     /// List, add and remove members, and vote on changes.
     #[command(subcommand, after_help = MEMBER_HELP)]
-    Member(MembersVerb),
+    Member(MemberCommand),
     /// Give names to a member's client keys.
     #[command(
         subcommand,
         after_help = "Example:  consortium client add billing --dir ledger/alice"
     )]
-    Client(ClientsVerb),
+    Client(ClientCommand),
     /// List, create or verify snapshots of the ledger's state.
     #[command(
         subcommand,
         after_help = "Example:  consortium checkpoint list --dir ledger"
     )]
-    Checkpoint(CheckpointVerb),
+    Checkpoint(CheckpointCommand),
     /// Print or check a member's settings.
     #[command(after_help = "Example:  consortium config check --dir ledger/member-0")]
     Config(ConfigArgs),
+    #[command(flatten)]
+    Overlay(OverlayCommand),
+    /// Verify a proof, a member's directory or an archive against the genesis file.
+    #[command(
+        after_help = "Examples:\n  consortium verify --genesis genesis.json --proof paid.proof\n  \
+        consortium verify --genesis genesis.json --archive s3://bucket/ledger"
+    )]
+    Verify(VerifyArgs),
+    /// Measure throughput and latency under load.
+    #[cfg(feature = "lab")]
+    #[command(after_help = BENCH_HELP)]
+    Bench(BenchArgs),
+    /// Test the protocols in a deterministic simulation with injected faults.
+    #[cfg(feature = "lab")]
+    #[command(after_help = "Example:  consortium simulate --seeds 100 --members 4 --shrink")]
+    Simulate(SimulateArgs),
+    /// List the consensus engines with their assumptions, guarantees and costs.
+    #[command(after_help = "Example:  consortium engines -o json")]
+    Engines(EnginesArgs),
+    /// List the overlays (membership and gossip protocols) and their parameters.
+    #[command(after_help = "Example:  consortium overlays -o json")]
+    Overlays,
+    /// List the applications that a ledger can run.
+    #[command(after_help = "Example:  consortium applications -o json")]
+    Applications,
+    /// Print a shell completion script.
+    #[command(after_help = "Example:  consortium completions bash > \
+                            /etc/bash_completion.d/consortium")]
+    Completions(CompletionsArgs),
+    /// Print the manual page of the program or of one command.
+    #[command(after_help = "Example:  consortium man | man -l -")]
+    Man(ManArgs),
+    /// Reproduce experiments from the papers that the ledger builds on.
+    #[cfg(feature = "lab")]
+    #[command(
+        subcommand,
+        after_help = "Example:  consortium lab committee --members 1000"
+    )]
+    Lab(LabCommand),
 }
+
+const SUBMIT_HELP: &str = "\
+Operations:
+  put KEY VALUE          Set a key
+  del KEY                Delete a key
+  cas KEY OLD NEW        Set a key only if its current value is OLD (compare-and-set)
+  cas --absent KEY NEW   Set a key only if it does not exist
+  raw HEX                Submit uninterpreted bytes
+  JSON                   Submit any operation in the JSON form of the ledger's application
+  -                      Read one operation per line from standard input
+
+Examples:
+  consortium submit put greeting hello
+  consortium submit --id order-17 --wait durable --proof paid.proof put order/17 paid
+  printf 'put a 1\\nput b 2\\n' | consortium submit -";
+
+const REJOIN_HELP: &str = "\
+Examples:
+  consortium rejoin --dir ledger/member-3 --api http://host:7200 --start
+  consortium rejoin --dir ledger/member-3 --api http://host:7200 --replace-data --start
+--api names other members that are running. Use the second form if data/ exists but is damaged.";
 
 const RESTORE_HELP: &str = "\
 Use this only if `status` reports that the view is dead (its committee cannot continue), or if more
@@ -264,39 +290,7 @@ Examples that add and remove a member:
   consortium member approve ID --dir ledger
   consortium member remove ID --dir ledger";
 
-/// The commands that do not need a running ledger.
-#[derive(Debug, Subcommand)]
-pub(crate) enum ToolVerb {
-    /// Verify a proof, a member's directory or an archive against the genesis file.
-    #[command(
-        after_help = "Examples:\n  consortium verify --genesis genesis.json --proof paid.proof\n  \
-        consortium verify --genesis genesis.json --archive s3://bucket/ledger"
-    )]
-    Verify(VerifyArgs),
-    /// Measure throughput and latency under load.
-    #[command(after_help = BENCH_HELP)]
-    Bench(BenchArgs),
-    /// Test the protocols in a deterministic simulation with injected faults.
-    #[command(after_help = "Example:  consortium simulate --seeds 100 --members 4 --shrink")]
-    Simulate(SimulateArgs),
-    /// List the consensus engines with their assumptions, guarantees and costs.
-    #[command(after_help = "Example:  consortium engines -o json")]
-    Engines(EnginesArgs),
-    /// List the overlays (membership and gossip protocols) and their parameters.
-    #[command(after_help = "Example:  consortium overlays -o json")]
-    Overlays,
-    /// List the applications that a ledger can run.
-    #[command(after_help = "Example:  consortium applications -o json")]
-    Applications,
-    /// Print a shell completion script.
-    #[command(after_help = "Example:  consortium completions bash > \
-                            /etc/bash_completion.d/consortium")]
-    Completions(CompletionsArgs),
-    /// Print the manual page of the program or of one command.
-    #[command(after_help = "Example:  consortium man | man -l -")]
-    Man(ManArgs),
-}
-
+#[cfg(feature = "lab")]
 const BENCH_HELP: &str = "\
 Examples:
   consortium bench --members 4 --clients 8 --seconds 10
@@ -521,79 +515,6 @@ pub(crate) struct VerifyArgs {
     pub(crate) predecessor_archive: Option<String>,
 }
 
-#[derive(Clone, Debug, Args)]
-pub(crate) struct BenchArgs {
-    /// Size of the ledger to start. Several sizes, separated by commas, are measured in turn.
-    #[arg(
-        long,
-        value_name = "N",
-        value_delimiter = ',',
-        default_value = "4",
-        value_parser = clap::value_parser!(u16).range(1..=64)
-    )]
-    pub(crate) members: Vec<u16>,
-    /// Application of the ledger to start.
-    #[arg(long, default_value = "kv")]
-    pub(crate) application: String,
-    /// Size of each operation in bytes.
-    #[arg(long, default_value_t = 512)]
-    pub(crate) size: usize,
-    /// Durability and signing mode. Only R, the mode of a real ledger, is supported.
-    #[arg(long, value_enum, default_value_t)]
-    pub(crate) mode: BenchMode,
-    /// Maximum number of transactions that share one signature.
-    #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=256))]
-    pub(crate) batch_signature: u16,
-    /// Open loop: send this many transactions per second, without waiting for results.
-    #[arg(long, conflicts_with = "clients")]
-    pub(crate) rate: Option<f64>,
-    /// Closed loop: keep this many transactions in flight [default: 64].
-    #[arg(long)]
-    pub(crate) clients: Option<u32>,
-    /// Duration of the measurement.
-    #[arg(long, default_value_t = 20.0)]
-    pub(crate) seconds: f64,
-    /// Guarantee that each transaction waits for.
-    #[arg(long, value_enum, default_value_t)]
-    pub(crate) wait: WaitFor,
-    /// Storage engine for each member's local database.
-    #[arg(long, value_enum, default_value_t)]
-    pub(crate) tables: Tables,
-    #[command(flatten)]
-    pub(crate) engines: EngineArgs,
-    /// Afterwards, start this system on the same machine and measure the same load.
-    #[arg(long, value_enum, value_name = "STORE")]
-    pub(crate) beside: Option<Store>,
-    /// Path of the etcd program.
-    #[arg(long, value_name = "FILE", default_value = "etcd")]
-    pub(crate) etcd: PathBuf,
-    /// Write a flame graph of the members to FILE as SVG (needs perf and inferno).
-    #[arg(long, value_name = "FILE")]
-    pub(crate) profile: Option<PathBuf>,
-}
-
-/// A system to compare the ledger with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Store {
-    /// An etcd cluster of three members.
-    Etcd,
-}
-
-/// The guarantees of a benchmark run, from the weakest to the strongest.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-#[value(rename_all = "UPPER")]
-pub(crate) enum BenchMode {
-    /// Unsigned and in memory.
-    U,
-    /// On disk without signatures.
-    D,
-    /// Signed, in memory.
-    S,
-    /// Signed, on disk and certified, as the ledger always runs.
-    #[default]
-    R,
-}
-
 #[derive(Debug, Args)]
 pub(crate) struct CompletionsArgs {
     /// The shell to generate the script for.
@@ -604,20 +525,39 @@ pub(crate) struct CompletionsArgs {
 #[derive(Debug, Args)]
 pub(crate) struct ManArgs {
     /// The command to describe [default: the whole program].
-    pub(crate) verb: Option<String>,
+    #[arg(id = "verb", value_name = "VERB")]
+    pub(crate) command: Option<String>,
 }
 
-/// Parses `words`, which start with the program's name.
+/// Parses `arguments`, which start with the program's name.
 ///
 /// # Errors
 ///
 /// Returns clap's error for invalid arguments, and also for `--help` and `--version`.
-pub(crate) fn parse(words: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
+pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli, clap::Error> {
     let mut command = command();
-    let matches = command.try_get_matches_from_mut(spread_urls(words))?;
+    let matches = command.try_get_matches_from_mut(spread_urls(arguments));
+    let matches = matches.map_err(explain_missing_feature)?;
     let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command))?;
     let notes = super::ignored_options::notes(&matches);
     Ok(Cli { notes, ..cli })
+}
+
+/// If `error` is about an unknown command that an optional feature provides, says which feature.
+fn explain_missing_feature(error: clap::Error) -> clap::Error {
+    let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else {
+        return error;
+    };
+    let feature = match name.as_str() {
+        "bench" | "simulate" | "lab" if !cfg!(feature = "lab") => "lab",
+        "share" | "apply" if !cfg!(feature = "postgres") => "postgres",
+        _ => return error,
+    };
+    let message = format!(
+        "'{name}' is not available, because this program was built without the feature \
+         '{feature}'\n  next: build it again with `--features {feature}`\n"
+    );
+    clap::Error::raw(ErrorKind::InvalidSubcommand, message)
 }
 
 /// Returns the complete grammar, including environment variables and the layout of `--help`.
@@ -640,20 +580,20 @@ fn with_variables(command: clap::Command) -> clap::Command {
     command.mut_subcommands(with_variables)
 }
 
-/// Rewrites `--api A B C` to `--api A --api B --api C`. Only words that start with `http://` or
+/// Rewrites `--api A B C` to `--api A --api B --api C`. Only values that start with `http://` or
 /// `https://` count, so that the command's own arguments are not taken for addresses.
-fn spread_urls(words: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+fn spread_urls(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     let mut spread: Vec<OsString> = Vec::new();
     let mut after_url = false;
-    for word in words {
-        let text = word.to_string_lossy();
+    for argument in arguments {
+        let text = argument.to_string_lossy();
         let is_url = text.starts_with("http://") || text.starts_with("https://");
         let is_after_flag = spread.last().is_some_and(|last| last == "--api");
         if is_url && after_url && !is_after_flag {
             spread.push("--api".into());
         }
         after_url = text.starts_with("--api=") || is_url && (is_after_flag || after_url);
-        spread.push(word);
+        spread.push(argument);
     }
     spread
 }

@@ -5,13 +5,12 @@
 //! checks the snapshots in one member's directory. See `docs/operate/checkpoints.md`.
 
 mod compare;
-mod judge;
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use consortium_admin::Cluster;
 use futures_util::future::join_all;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -21,21 +20,23 @@ use super::args::Common;
 use super::failure::{Exit, Failure};
 use super::member::submit_operation;
 use super::next_step::{next, on_ledger};
-use super::output::{Output, pairs, say, short, table};
-use super::target::{Cluster, QUICK, Target, Targets, read_genesis};
-use super::{node_access, on_runtime};
+use super::on_runtime;
+use super::output::{Output, or_dash, pairs, say, short, table};
+use super::target::{QUICK, Target, Targets};
+use super::verify::{stored, trusted_genesis};
 use crate::api::{CheckpointEntry, Checkpoints, NextSnapshot, Retained};
 use crate::blocks::CheckpointRules;
 use crate::client::{Api, AskError};
 use crate::committee::{Height, MemberId};
 use crate::membership::register::Operation;
-use crate::node::{SnapshotFault, SnapshotsVerdict};
+use crate::node::member_dir::read_genesis;
+use crate::node::{SnapshotFault, SnapshotsVerdict, verify_snapshots};
 
 /// How often `checkpoint now` polls for the requested snapshot.
-const LOOK_PAUSE: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum CheckpointVerb {
+pub(crate) enum CheckpointCommand {
     /// List the snapshots and the range of blocks that each member stores.
     #[command(after_help = "Example:  consortium checkpoint list --dir ledger -o json")]
     List,
@@ -82,11 +83,11 @@ impl CheckpointsOfGenesis {
     }
 }
 
-pub(crate) fn run(common: &Common, verb: &CheckpointVerb) -> Result<ExitCode, Failure> {
-    match verb {
-        CheckpointVerb::List => on_runtime(list(common)),
-        CheckpointVerb::Now => on_runtime(now(common)),
-        CheckpointVerb::Verify => match folder(common)? {
+pub(crate) fn run(common: &Common, command: &CheckpointCommand) -> Result<(), Failure> {
+    match command {
+        CheckpointCommand::List => on_runtime(list(common)),
+        CheckpointCommand::Now => on_runtime(now(common)),
+        CheckpointCommand::Verify => match folder(common)? {
             Some(dir) => verify_folder(common, dir),
             None => on_runtime(compare::run(common)),
         },
@@ -144,17 +145,16 @@ async fn ask(targets: &Targets) -> Vec<Result<Checkpoints, AskError>> {
     join_all(members.map(|member| member.api.checkpoints(limit))).await
 }
 
-async fn list(common: &Common) -> Result<ExitCode, Failure> {
+async fn list(common: &Common) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     let held = async |api: Api, limit: Duration| api.checkpoints(limit.min(QUICK)).await;
     let answers = targets.every(held).await;
     let list = List::of(&targets, &answers);
     if list.members.iter().all(|member| !member.reachable) {
         let mut errors = answers.into_iter().filter_map(Result::err);
-        return Err(targets.in_vain(&errors.next().unwrap_or(AskError::Silent)));
+        return Err(targets.request_failed(&errors.next().unwrap_or(AskError::Silent)));
     }
-    Output::new(common).document(&list, List::table)?;
-    Ok(ExitCode::SUCCESS)
+    Output::new(common).document(&list, List::table)
 }
 
 impl List {
@@ -236,22 +236,12 @@ fn block(entry: &CheckpointEntry) -> String {
 
 impl Holder {
     fn cells(&self) -> Vec<String> {
-        let cell = |value: Option<String>| value.unwrap_or_else(|| "-".into());
-        let first = self
-            .retained
-            .map(|retained| retained.first_block.to_string());
-        let bytes = self
-            .retained
-            .map(|retained| retained.retained_bytes.to_string());
-        let next = match &self.error {
-            Some(error) => Some(error.clone()),
-            None => self.next.map(|next| due(&next)),
-        };
+        let next = self.error.clone().or_else(|| self.next.as_ref().map(due));
         vec![
             self.name.clone(),
-            cell(first),
-            cell(bytes),
-            cell(next),
+            or_dash(self.retained.map(|it| it.first_block)),
+            or_dash(self.retained.map(|it| it.retained_bytes)),
+            or_dash(next),
             self.api.clone(),
         ]
     }
@@ -259,14 +249,14 @@ impl Holder {
 
 /// Formats when the next snapshot is due.
 fn due(next: &NextSnapshot) -> String {
-    let mut words = Vec::new();
-    words.extend(next.open.map(|open| format!("collecting votes for {open}")));
-    words.extend(next.height.map(|height| format!("at {height}")));
-    words.extend(next.bytes.map(|bytes| format!("in {bytes} bytes")));
-    if words.is_empty() {
+    let mut parts = Vec::new();
+    parts.extend(next.open.map(|open| format!("collecting votes for {open}")));
+    parts.extend(next.height.map(|height| format!("at {height}")));
+    parts.extend(next.bytes.map(|bytes| format!("in {bytes} bytes")));
+    if parts.is_empty() {
         "on request".into()
     } else {
-        words.join(", ")
+        parts.join(", ")
     }
 }
 
@@ -295,11 +285,11 @@ struct Made {
     asked: Height,
 }
 
-async fn now(common: &Common) -> Result<ExitCode, Failure> {
+async fn now(common: &Common) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     let folder = signer(common)?;
-    let told = submit_operation::submit(&targets, &[folder], &Operation::Snapshot).await?;
-    let asked = told.height;
+    let result = submit_operation::submit(&targets, &[folder], &Operation::Snapshot).await?;
+    let asked = result.height;
     let entry = await_certified(&targets, asked).await?;
     Output::new(common).document(&Made { entry, asked }, |made| {
         let entry = &made.entry;
@@ -313,25 +303,24 @@ async fn now(common: &Common) -> Result<ExitCode, Failure> {
             ("block", block(entry)),
             ("asked", made.asked.to_string()),
         ])
-    })?;
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// Waits until some member has a certified snapshot at height `asked` or later.
 async fn await_certified(targets: &Targets, asked: Height) -> Result<CheckpointEntry, Failure> {
     let start = Instant::now();
-    let mut is_told = false;
+    let mut has_warned = false;
     loop {
         let held = async |api: Api, limit| api.checkpoints(limit).await;
-        let held = targets.heard(targets.every(held).await)?;
+        let held = targets.responses(targets.every(held).await)?;
         let mut entries = held.iter().flat_map(|held| &held.checkpoints);
         let is_it = |entry: &&CheckpointEntry| entry.certified && entry.height >= asked;
         if let Some(entry) = entries.find(is_it) {
             return Ok(*entry);
         }
         let due = held.iter().map(|held| held.next).find(|next| next.asked);
-        if let Some(next) = due.filter(|_| !is_told) {
-            is_told = true;
+        if let Some(next) = due.filter(|_| !has_warned) {
+            has_warned = true;
             let when = next.height.unwrap_or_default();
             say(format!(
                 "note: the previous snapshot is too recent, so this one will be taken after block \
@@ -349,33 +338,33 @@ async fn await_certified(targets: &Targets, asked: Height) -> Result<CheckpointE
                 ],
             ));
         }
-        sleep(LOOK_PAUSE).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Verifies only the snapshots in a member's directory.
-fn verify_folder(common: &Common, dir: &Path) -> Result<ExitCode, Failure> {
-    let Some(path) = &common.genesis else {
-        return Err(Failure::usage(
-            "--genesis is required, because it is the root of trust",
-            "add --genesis FILE with a copy of the ledger's genesis.json that you trust",
-        ));
-    };
-    let genesis = read_genesis(path)?;
-    let verdict = node_access::verify_snapshots(common, dir, &genesis)?;
+fn verify_folder(common: &Common, dir: &Path) -> Result<(), Failure> {
+    let genesis = read_genesis(trusted_genesis(common)?)?;
+    let verdict = stored::check_dir(
+        common,
+        "bytes of snapshots",
+        dir,
+        &genesis,
+        verify_snapshots,
+    )?;
     verdict.notes.iter().for_each(say);
     Output::new(common).document(&verdict, folder_table)?;
     let Some(first) = verdict.faults.first() else {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     };
     let next = next![
         "stop the member and download the data again from the other members with ",
         REPLACE_DATA
     ];
-    Err(Failure::violation(worded(first), next))
+    Err(Failure::violation(describe_fault(first), next))
 }
 
-fn worded(fault: &SnapshotFault) -> String {
+fn describe_fault(fault: &SnapshotFault) -> String {
     let height = fault.height.map(|height| format!(", snapshot {height}"));
     let segment = fault.segment.map(|segment| format!(", segment {segment}"));
     let (height, segment) = (height.unwrap_or_default(), segment.unwrap_or_default());
@@ -411,7 +400,7 @@ fn folder_table(verdict: &SnapshotsVerdict) -> String {
         verdict.signatures, verdict.seconds
     );
     for fault in &verdict.faults {
-        text += &format!("\nfault  {}", worded(fault));
+        text += &format!("\nfault  {}", describe_fault(fault));
     }
     text
 }

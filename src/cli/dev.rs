@@ -1,52 +1,51 @@
 //! The `dev` command, which runs a test ledger on this machine until it receives a signal.
 //!
 //! It prints `CONSORTIUM_READY=1` once a transaction can be committed. A member that exits is not
-//! restarted, so that users can try out failures. The directory is kept afterwards. The `processes`
-//! module manages the member processes.
+//! restarted, so that users can try out failures. The directory is kept afterwards.
+//! `consortium-admin` manages the member processes.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
-use rand::TryRng;
-use rand::rngs::SysRng;
+use consortium_admin::{Cluster, LedgerOptions, MEMBERS_DEFAULT, Processes, temporary_path};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::sleep;
 
 use super::args::{Common, DevArgs};
 use super::failure::Failure;
-use super::output::{Output, say, short, table};
-use super::processes::{LedgerOptions, Processes};
-use super::target::{Cluster, read_genesis, seconds};
+use super::output::{Output, or_dash, say, short, table};
+use super::target::seconds;
+use super::tools;
 use crate::application::Registry;
+use crate::node::member_dir::read_genesis;
 use crate::node::shell_quoting::word;
 
-pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<ExitCode, Failure> {
-    let ledger_options = LedgerOptions::of(args)?;
+pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<(), Failure> {
+    let options = ledger_options(args)?;
     let limit = args.seconds.map(|s| seconds(s, "--seconds")).transpose()?;
     let mut signals = Signals::listen()?;
     let dir = match &common.dir {
         Some(dir) => dir.clone(),
-        None => temporary("dev")?,
+        None => temporary_path("dev")?,
     };
     if let Ok(founded) = read_genesis(&dir.join("genesis.json")) {
         args.engines.check_against(&founded.parameters)?;
         args.founding.check_against(&founded)?;
     }
-    let mut processes = Processes::start(&dir, &ledger_options)?;
+    let mut processes = Processes::start(&dir, &options, say)?;
     let ready = tokio::select! {
         ready = processes.ready() => ready,
         () = signals.any() => {
-            processes.end().await;
-            tell_where(common, &dir);
-            return Ok(ExitCode::SUCCESS);
+            processes.stop().await;
+            note_temporary_dir(common, &dir);
+            return Ok(());
         }
     };
     let ready = ready.and_then(|()| processes.write());
-    if let Err(failure) = ready {
-        processes.end().await;
-        return Err(failure);
+    if let Err(error) = ready {
+        processes.stop().await;
+        return Err(error.into());
     }
-    greet(common, &processes);
+    print_ready(common, &processes);
     let over = async {
         match limit {
             Some(limit) => sleep(limit).await,
@@ -58,16 +57,35 @@ pub(crate) async fn run(common: &Common, args: &DevArgs) -> Result<ExitCode, Fai
         tokio::select! {
             () = signals.any() => break,
             () = &mut over => break,
-            () = processes.one_ends() => processes.look_for_ended(),
+            () = processes.wait_for_exit() => processes.report_exits(),
         }
     }
-    processes.end().await;
-    tell_where(common, &dir);
-    Ok(ExitCode::SUCCESS)
+    processes.stop().await;
+    note_temporary_dir(common, &dir);
+    Ok(())
+}
+
+/// Validates the options of `dev` and returns them as settings.
+fn ledger_options(args: &DevArgs) -> Result<LedgerOptions, Failure> {
+    let founding = args.founding.founding()?;
+    let given = Some(args.members).filter(|given| usize::from(*given) != MEMBERS_DEFAULT);
+    let members = args.founding.members(given)?.unwrap_or(args.members);
+    let mut options = LedgerOptions {
+        observers: args.observers,
+        founding,
+        ..LedgerOptions::new(members, args.tables.name())
+    };
+    let parameters = &mut options.parameters;
+    parameters.application = args.founding.application()?;
+    parameters.views = tools::view_rules(&args.views)?;
+    parameters.checkpoints = args.checkpoints.rules()?;
+    args.engines.apply_to(parameters, members.into())?;
+    options.config.neighbours.overlay = tools::known_overlay(&args.overlay)?;
+    Ok(options)
 }
 
 /// Reminds the user of the temporary directory that was created because `--dir` was not given.
-fn tell_where(common: &Common, dir: &Path) {
+fn note_temporary_dir(common: &Common, dir: &Path) {
     if common.dir.is_none() {
         let dir = word(dir);
         say(format!(
@@ -80,23 +98,23 @@ fn tell_where(common: &Common, dir: &Path) {
 
 /// Prints the members, the first commands to try and the ready line. The ledger keeps running even
 /// if standard output is closed.
-fn greet(common: &Common, processes: &Processes) {
+fn print_ready(common: &Common, processes: &Processes) {
     let output = Output::new(common);
     let cluster = &processes.cluster;
-    let told = output.document(cluster, |cluster| {
+    let printed = output.document(cluster, |cluster| {
         let next = first_steps(cluster, &processes.dir);
         let (table, dir) = (members_table(cluster), word(&processes.dir));
         format!("{table}\n\nledger in {dir}; try next:\n{next}")
     });
-    let told = told.and_then(|()| output.bytes(b"CONSORTIUM_READY=1\n"));
-    if told.is_err() {
+    let printed = printed.and_then(|()| output.bytes(b"CONSORTIUM_READY=1\n"));
+    if printed.is_err() {
         say("note: standard output is closed, but the ledger keeps running");
     }
 }
 
 /// Returns the commands to try first: the application's sample operation, or else `status`.
 fn first_steps(cluster: &Cluster, dir: &Path) -> String {
-    let asked = format!("  {} --dir {}", program(), word(dir));
+    let command = format!("  {} --dir {}", program(), word(dir));
     let genesis = read_genesis(&cluster.genesis).ok();
     let operation = genesis.and_then(|genesis| {
         let plugin = Registry::standard()
@@ -108,9 +126,9 @@ fn first_steps(cluster: &Cluster, dir: &Path) -> String {
         Some(operation) => {
             let operation = operation.to_string();
             let operation = word(Path::new(&operation));
-            format!("{asked} submit {operation}\n{asked} tail\n")
+            format!("{command} submit {operation}\n{command} tail\n")
         }
-        None => format!("{asked} status\n"),
+        None => format!("{command} status\n"),
     }
 }
 
@@ -129,7 +147,7 @@ fn members_table(cluster: &Cluster) -> String {
         .map(|member| {
             vec![
                 member.name.clone(),
-                member.pid.map_or_else(|| "-".into(), |pid| pid.to_string()),
+                or_dash(member.pid),
                 member.api.clone(),
                 member.metrics.clone(),
                 member.p2p.clone(),
@@ -138,15 +156,6 @@ fn members_table(cluster: &Cluster) -> String {
         })
         .collect();
     table(&["name", "pid", "api", "metrics", "p2p", "id"], &rows)
-}
-
-/// Returns an unused path in the system's temporary directory, without creating it.
-pub(crate) fn temporary(what: &str) -> Result<PathBuf, Failure> {
-    let mut bytes = [0; 6];
-    let drawn = SysRng.try_fill_bytes(&mut bytes);
-    drawn.map_err(Failure::no_randomness)?;
-    let name = format!("consortium-{what}-{}", hex::encode(bytes));
-    Ok(std::env::temp_dir().join(name))
 }
 
 /// Listeners for SIGINT and SIGTERM, which request a clean shutdown.

@@ -3,15 +3,13 @@
 //! Choices are validated before a genesis file is written, because they cannot be changed later.
 //! See `docs/use/choose-an-engine.md`.
 
-use std::process::ExitCode;
-
 use clap::Args;
 use serde::Serialize;
 
 use super::args::Common;
 use super::failure::Failure;
 use super::output::{Output, pairs, table};
-use super::tools::twice;
+use super::tools::duplicate_plugin;
 use crate::blocks::{NAME_BYTES_MAX, Parameters};
 use crate::consensus::{
     self, ChoiceError, EngineChoice, EnginePlugin, EngineRegistryError, Finality, MakeError,
@@ -38,7 +36,7 @@ impl EngineArgs {
     }
 
     /// Validates the choices for a ledger of `members` and stores them in `parameters`.
-    pub(crate) fn settle(
+    pub(crate) fn apply_to(
         &self,
         parameters: &mut Parameters,
         members: usize,
@@ -130,7 +128,7 @@ impl Role {
 
     /// Returns the names of the engines that can fill this role.
     pub(crate) fn engines(self) -> Result<Vec<&'static str>, Failure> {
-        let registry = consensus::engines().map_err(twice)?;
+        let registry = consensus::engines().map_err(duplicate_plugin)?;
         let able = registry.iter().filter(|plugin| self.is_of(plugin));
         Ok(able.map(|plugin| plugin.name).collect())
     }
@@ -159,8 +157,8 @@ pub(crate) struct EnginesArgs {
     members: u16,
 }
 
-pub(crate) fn run(common: &Common, args: &EnginesArgs) -> Result<ExitCode, Failure> {
-    let registry = consensus::engines().map_err(twice)?;
+pub(crate) fn run(common: &Common, args: &EnginesArgs) -> Result<(), Failure> {
+    let registry = consensus::engines().map_err(duplicate_plugin)?;
     let texts = match &args.choice {
         Some(text) => vec![text.as_str()],
         None => registry.iter().map(|plugin| plugin.name).collect(),
@@ -170,8 +168,7 @@ pub(crate) fn run(common: &Common, args: &EnginesArgs) -> Result<ExitCode, Failu
         .map(|text| Entry::of(text, args.members.into()));
     let engines = entries.collect::<Result<_, _>>();
     let engines = engines.map_err(|error| Failure::usage(error, NEXT))?;
-    Output::new(common).document(&Report { engines }, Report::text)?;
-    Ok(ExitCode::SUCCESS)
+    Output::new(common).document(&Report { engines }, Report::text)
 }
 
 #[derive(Serialize)]
@@ -245,10 +242,10 @@ impl Entry {
             ("  costs", self.costs),
             ("  consistency", self.consistency.as_deref()),
         ];
-        let said = lines
+        let rows = lines
             .into_iter()
             .filter_map(|(head, text)| Some((head, text?.to_owned())));
-        let said: Vec<_> = said.collect();
-        (!said.is_empty()).then(|| format!("{}\n{}", self.name, pairs(&said)))
+        let rows: Vec<_> = rows.collect();
+        (!rows.is_empty()).then(|| format!("{}\n{}", self.name, pairs(&rows)))
     }
 }

@@ -1,6 +1,6 @@
 //! The error type of every command: what failed, what to do next, and the exit code.
 //!
-//! Errors of other modules are converted to a [`Failure`] here, in `advice` and in `system_errors`.
+//! Errors of other crates are converted to a [`Failure`] here and in `advice`.
 //! Syntax errors in the arguments are reported by clap instead. A failure never contains a secret.
 
 use std::fmt;
@@ -34,19 +34,12 @@ pub(crate) enum Exit {
     Violation = 4,
 }
 
-/// The causes of a failure that a caller treats specially.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
-    /// Standard output was closed by its reader, for example by `head`. The program exits quietly.
-    OutputClosed,
-    Other,
-}
-
 /// A failed command.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
-    pub(crate) cause: Cause,
+    /// Whether the reader of standard output, such as `head`, closed it. The program exits quietly.
+    pub(crate) is_output_closed: bool,
     /// What failed, and why.
     pub(crate) what: String,
     pub(crate) next: NextStep,
@@ -56,7 +49,7 @@ impl Failure {
     pub(crate) fn new(exit: Exit, what: impl fmt::Display, next: impl Into<NextStep>) -> Self {
         Self {
             exit,
-            cause: Cause::Other,
+            is_output_closed: false,
             what: what.to_string(),
             next: next.into(),
         }
@@ -106,17 +99,13 @@ impl Failure {
         Self { next, ..self }
     }
 
-    pub(crate) fn caused_by(self, cause: Cause) -> Self {
-        Self { cause, ..self }
-    }
-
     /// Prints the failure on standard error.
     pub(crate) fn print(&self) {
         output::print_stderr(&self.to_string());
     }
 
-    /// Prints the failure and returns its exit code. The user's global options are first added to
-    /// any commands that the advice suggests.
+    /// Prints the failure and returns its exit code. If the advice suggests a command, that command
+    /// gets the user's `--dir` or `--api`, so that it can be pasted and reaches the same ledger.
     pub(crate) fn report(mut self, common: &Common) -> ExitCode {
         self.next = self.next.with_options(common);
         self.print();
@@ -124,18 +113,20 @@ impl Failure {
     }
 }
 
-/// Converts an error from writing to standard output.
+/// Converts an error from writing to standard output. The message names standard output, so use
+/// [`Failure::file`] instead of `?` for any other I/O error.
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
         let what = format!("cannot write to standard output: {error}");
-        if error.kind() == io::ErrorKind::BrokenPipe {
-            return Self::refused(what, "").caused_by(Cause::OutputClosed);
+        let next = if error.kind() == io::ErrorKind::WouldBlock {
+            "standard output is non-blocking and full; pipe it through `cat`"
+        } else {
+            "check the file or pipe that it is redirected to"
+        };
+        Self {
+            is_output_closed: error.kind() == io::ErrorKind::BrokenPipe,
+            ..Self::refused(what, next)
         }
-        if error.kind() == io::ErrorKind::WouldBlock {
-            let next = "standard output is non-blocking and full; pipe it through `cat`";
-            return Self::refused(what, next);
-        }
-        Self::refused(what, "check the file or pipe that it is redirected to")
     }
 }
 

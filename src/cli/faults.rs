@@ -6,10 +6,10 @@
 //! of committees), which the export includes. `blocks::evidence` defines what counts as proof.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::fs::File;
 use std::io::Read;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -52,7 +52,7 @@ struct Row {
     #[serde(skip)]
     cause: Option<AskError>,
     #[serde(flatten)]
-    kept: Option<Faults>,
+    evidence: Option<Faults>,
     /// The reason why the member is not participating in consensus, or `None` if it participates.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
@@ -65,48 +65,41 @@ struct Row {
     views: Vec<Step>,
 }
 
-pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
+pub(crate) async fn run(common: &Common) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     // Evidence is fetched in pages. Only the members that return their first page promptly are
     // asked for further pages.
-    let begun = targets.every(async |api, _| api.faults(0, LIMIT).await);
-    let begun = targets.members.iter().zip(begun.await);
-    let rows = begun.map(async |(target, first)| {
+    let first_pages = targets.every(async |api, _| api.faults(0, LIMIT).await);
+    let first_pages = targets.members.iter().zip(first_pages.await);
+    let rows = first_pages.map(async |(target, first)| {
         let mut row = row(target, first).await;
-        let said = |text: &String| fill_member_note(target.dir(common), text);
-        row.note = row.note.as_ref().map(said);
-        row.warnings = row.warnings.iter().map(said).collect();
+        let fill = |text: &String| fill_member_note(target.dir(common), text);
+        row.note = row.note.as_ref().map(fill);
+        row.warnings = row.warnings.iter().map(fill).collect();
         row
     });
     let members = join_all(rows).await;
     let report = Report { members };
     Output::new(common).document(&report, Report::table)?;
     if report.members.iter().any(|row| row.reachable) {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     Err(targets.all_unreachable(report.members.iter().flat_map(|row| &row.cause)))
 }
 
 async fn row(target: &Target, first: Result<Faults, AskError>) -> Row {
     let known = target.known.as_ref();
-    let told = match &first {
-        Ok(_) => {
-            let api = &target.api;
-            let (status, surroundings) = tokio::join!(api.status(LIMIT), api.surroundings(LIMIT));
-            status.ok().zip(surroundings.ok())
-        }
-        Err(_) => None,
+    let (status, surroundings) = if first.is_ok() {
+        let api = &target.api;
+        let (status, surroundings) = tokio::join!(api.status(LIMIT), api.surroundings(LIMIT));
+        status.ok().zip(surroundings.ok()).unzip()
+    } else {
+        (None, None)
     };
-    let (status, surroundings) = told.unzip();
     let who = status.as_ref().map(|status| &status.member);
-    let answer = match first {
-        Ok(first) => whole(target, first).await,
-        Err(error) => Err(error),
-    };
-    let (answer, views) = answer.map_or_else(
-        |error| (Err(error), Vec::new()),
-        |(kept, views)| (Ok(kept), views),
-    );
+    let answer = async { fetch_all(target, first?).await }.await;
+    let cause = answer.as_ref().err().cloned();
+    let (evidence, views) = answer.ok().unzip();
     Row {
         id: known.map(|member| member.id).or(who.map(|who| who.id)),
         name: { known.map(|member| &member.name) }
@@ -114,18 +107,18 @@ async fn row(target: &Target, first: Result<Faults, AskError>) -> Row {
             .cloned()
             .unwrap_or_default(),
         api: target.api.base().to_owned(),
-        reachable: answer.is_ok(),
-        error: answer.as_ref().err().map(ToString::to_string),
-        cause: answer.as_ref().err().cloned(),
-        kept: answer.ok(),
+        reachable: cause.is_none(),
+        error: cause.as_ref().map(ToString::to_string),
+        cause,
+        evidence,
         note: status.and_then(|status| status.note),
         warnings: surroundings.unwrap_or_default().warnings,
-        views,
+        views: views.unwrap_or_default(),
     }
 }
 
 /// Fetches all of a member's evidence, and the committee changes that are needed to verify it.
-async fn whole(target: &Target, first: Faults) -> Result<(Faults, Vec<Step>), AskError> {
+async fn fetch_all(target: &Target, first: Faults) -> Result<(Faults, Vec<Step>), AskError> {
     let all = every_page(target, first).await?;
     let views = all.faults.iter().filter_map(|fault| {
         let bytes = hex::decode(&fault.evidence).ok()?;
@@ -167,7 +160,7 @@ impl Report {
     fn table(&self) -> String {
         let heads = ["seen by", "who", "kind", "height", "regency"];
         let rows = self.members.iter().flat_map(|row| {
-            let faults = row.kept.iter().flat_map(|kept| &kept.faults);
+            let faults = row.evidence.iter().flat_map(|it| &it.faults);
             faults.map(|fault| {
                 vec![
                     row.name.clone(),
@@ -185,9 +178,9 @@ impl Report {
             table(&heads, &rows)
         };
         for row in &self.members {
-            for said in row.note.iter().chain(&row.warnings) {
+            for remark in row.note.iter().chain(&row.warnings) {
                 text += "\n";
-                text += &terminal::line(&format!("{}: {said}", row.name));
+                text += &terminal::line(&format!("{}: {remark}", row.name));
             }
         }
         text
@@ -222,7 +215,7 @@ struct Proved {
 }
 
 /// Verifies an evidence file, which is hexadecimal or the output of `faults -o json`.
-pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<ExitCode, Failure> {
+pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<(), Failure> {
     let (pieces, lists) = read(path)?;
     let (chain, broken) = proved(genesis, lists);
     let mut verdict = Verdict::default();
@@ -243,7 +236,7 @@ pub(crate) fn verify(common: &Common, path: &Path, genesis: &Genesis) -> Result<
     verdict.ok = verdict.faults.is_empty() && !verdict.evidence.is_empty();
     Output::new(common).document(&verdict, Verdict::table)?;
     if verdict.ok {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     let first = verdict.faults.into_iter().next();
     let what = first.map_or_else(
@@ -279,14 +272,12 @@ fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
         exit: Exit::Violation,
         ..Failure::file(path, &error.into())
     })?;
+    let invalid = |why: &dyn Display| {
+        Failure::violation(format!("{}: {why}", path.display()), export_again())
+    };
     if text.trim().is_empty() {
-        let next = export_again();
-        return Err(Failure::violation(
-            format!(
-                "{}: the file is empty, but it should contain exported evidence",
-                path.display()
-            ),
-            next,
+        return Err(invalid(
+            &"the file is empty, but it should contain exported evidence",
         ));
     }
     let (mut pieces, mut lists) = (Vec::new(), Vec::new());
@@ -302,12 +293,7 @@ fn read(path: &Path) -> Result<(Vec<String>, Vec<Value>), Failure> {
             collect(&document, "views", &mut |found| lists.push(found.clone()));
         }
         Ok(_) => {}
-        Err(error) => {
-            return Err(Failure::violation(
-                format!("{}: {error}", path.display()),
-                export_again(),
-            ));
-        }
+        Err(error) => return Err(invalid(&error)),
     }
     Ok((pieces, lists))
 }

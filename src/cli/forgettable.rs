@@ -5,7 +5,6 @@
 //! is written into a block can never be erased. Before signing a write, the command therefore
 //! checks whether the key is in such a space. See `docs/use/forgetting.md`.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,11 +12,11 @@ use bytes::Bytes;
 use clap::Args;
 
 use super::args::Common;
-use super::chance;
+use super::error_probability;
 use super::failure::Failure;
 use super::next_step::{next, on_ledger};
 use super::outcome::Kind;
-use super::output::{Output, say};
+use super::output::say;
 use super::records::{key_of, show};
 use super::rejection::judge;
 use super::signing::Signing;
@@ -27,7 +26,6 @@ use crate::api::{Encoding, Value};
 use crate::application::kv;
 use crate::application::records::wanted::plain_keys;
 use crate::application::records::{Condition, Operation, Space, digest_in};
-use crate::blocks::WithChance;
 use crate::client::{AskError, Client, Options, needs_salt};
 use crate::committee::Height;
 
@@ -55,7 +53,7 @@ pub(crate) struct ForgetArgs {
     signing: Signing,
 }
 
-pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<ExitCode, Failure> {
+pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Failure> {
     let (key, targets) = (key_of(&args.key, args.hex)?, Targets::find(common)?);
     let options = Options {
         limit: targets.limit,
@@ -64,9 +62,9 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<ExitCod
     let secret = args.signing.secret(common)?;
     let client = targets.client_of(secret, options).await?;
     let submitted = client.forget(&key).await?;
-    let chance = chance::present(&targets).await;
-    Output::new(common).document(&WithChance::new(&submitted, chance), |_| {
-        chance::below(table(Kind::Other, &submitted), chance)
+    let chance = error_probability::current(&targets).await;
+    error_probability::print(common, &submitted, chance, || {
+        table(Kind::Other, &submitted)
     })?;
     let operation = Operation::Forget(key).to_bytes().unwrap_or_default();
     judge(&client, &operation, &submitted).await?;
@@ -74,7 +72,7 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<ExitCod
         "note: running members erase the values now, and offline members erase them when they \
          return. Archived copies are erased by the next `consortium archive`",
     );
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Fetches the forgettable spaces (key prefixes with erasable values) that may apply to the values
@@ -91,7 +89,9 @@ pub(super) async fn spaces_of(client: &Client, operation: &[u8]) -> Result<Vec<S
 
 /// The cache in which `submit -` keeps the key prefixes with erasable values (forgettable spaces).
 #[derive(Default)]
-pub(super) struct KnownSpaces(Option<Cached>);
+pub(super) struct KnownSpaces {
+    cached: Option<Cached>,
+}
 
 struct Cached {
     spaces: Arc<[Space]>,
@@ -113,7 +113,7 @@ impl KnownSpaces {
             Operation::from_bytes(operation),
             Ok(Operation::CreateSpace(..))
         ) {
-            self.0 = None;
+            self.cached = None;
             return Ok((Arc::default(), true));
         }
         if plain_keys(operation).is_empty() {
@@ -121,11 +121,11 @@ impl KnownSpaces {
         }
         let is_fresh =
             |it: &Cached| it.fetched.elapsed() < SPACES_AGE && it.used.elapsed() < INPUT_PAUSE;
-        let cached = match self.0.take() {
+        let cached = match self.cached.take() {
             Some(cached) if is_fresh(&cached) => cached,
             outdated => Cached::fetch(client, outdated.is_some()).await?,
         };
-        let Cached { spaces, used, .. } = self.0.insert(cached);
+        let Cached { spaces, used, .. } = self.cached.insert(cached);
         *used = Instant::now();
         let is_alone = needs_salt(spaces, operation) && expects_value(operation);
         Ok((Arc::clone(spaces), is_alone))
@@ -172,7 +172,7 @@ pub(super) async fn reveal(targets: &Targets, key: &[u8], value: Value) -> Resul
     let Some(held) = held.filter(|text| digest_in(text.as_bytes()).is_some()) else {
         return Ok(value);
     };
-    let bytes = bytes_of(targets, (key, value.height), held.clone().into()).await?;
+    let bytes = bytes_of(targets, key, value.height, held.clone().into()).await?;
     let (text, encoding) = Encoding::write(&bytes);
     Ok(Value {
         value: Some(text),
@@ -185,7 +185,8 @@ pub(super) async fn reveal(targets: &Targets, key: &[u8], value: Value) -> Resul
 /// The two differ only in a forgettable space, where the ledger stores a salted digest.
 pub(super) async fn bytes_of(
     targets: &Targets,
-    (key, height): (&[u8], Height),
+    key: &[u8],
+    height: Height,
     held: Bytes,
 ) -> Result<Bytes, Failure> {
     if digest_in(&held).is_none() {
@@ -193,7 +194,9 @@ pub(super) async fn bytes_of(
     }
     let (members, rules) = (targets.asks(), targets.rules().await?);
     let spaces = members.forgettable_spaces((Bytes::copy_from_slice(key), height), &rules);
-    let spaces = spaces.await.map_err(|heard| targets.in_vain(&heard))?;
+    let spaces = spaces
+        .await
+        .map_err(|error| targets.request_failed(&error))?;
     if !spaces.iter().any(|space| key.starts_with(&space.prefix)) {
         return Ok(held);
     }
@@ -212,6 +215,6 @@ pub(super) async fn bytes_of(
             "try again, or list more members with --api. If the write was interrupted, its author \
              must repeat it",
         )),
-        Err(heard) => Err(targets.in_vain(&heard)),
+        Err(heard) => Err(targets.request_failed(&heard)),
     }
 }

@@ -9,8 +9,8 @@ use super::failure::Failure;
 use super::tools;
 use crate::application::{kv, records};
 use crate::blocks::{GENESIS_VERSION, Genesis};
-use crate::membership::register::is_signer_name;
 use crate::node::init::Founding;
+use crate::node::member_dir::is_dir_name;
 
 /// The maximum number of names in `--names`.
 const NAMES_MAX: usize = 64;
@@ -72,7 +72,7 @@ impl FoundingArgs {
         }
         let mut taken = BTreeSet::new();
         for name in &self.names {
-            if !is_folder_name(name) {
+            if !is_dir_name(name) {
                 return wrong(format!(
                     "{name:?} is not a valid member name. A name has 1 to 64 bytes without '/' or \
                      '#', and it must not be 'everybody', be a public key, start with '.' or \
@@ -106,12 +106,4 @@ impl FoundingArgs {
             ))
         }
     }
-}
-
-/// Returns whether `name` is a valid member name that cannot clash with other files in a ledger's
-/// directory.
-pub(crate) fn is_folder_name(name: &str) -> bool {
-    let is_other =
-        name.starts_with('.') || name.starts_with("observer-") || name.ends_with(".json");
-    is_signer_name(name) && !is_other
 }

@@ -56,12 +56,14 @@ fn template(command: &Command) -> Result<String, std::fmt::Error> {
     let width = widths.max().unwrap_or(0);
     let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
     for (heading, names) in GROUPS {
-        writeln!(text, "\n{header}{heading}:{header:#}")?;
-        // A build without the feature `postgres` lacks some commands.
-        for listed in names
+        // A build without the feature `postgres` or `lab` lacks some commands.
+        let present = names
             .iter()
-            .filter_map(|name| command.find_subcommand(name))
-        {
+            .filter_map(|name| command.find_subcommand(name));
+        for (position, listed) in present.enumerate() {
+            if position == 0 {
+                writeln!(text, "\n{header}{heading}:{header:#}")?;
+            }
             let (name, about) = (listed.get_name(), listed.get_about().unwrap_or_default());
             writeln!(text, "  {literal}{name:width$}{literal:#}  {about}")?;
         }

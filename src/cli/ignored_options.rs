@@ -7,148 +7,102 @@ use std::path::PathBuf;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
+use consortium_admin::MEMBERS_DEFAULT;
 
-use super::args::WaitFor;
-use super::processes::MEMBERS_USUAL;
-use super::target::read_genesis;
-use crate::blocks::Genesis;
+use super::args::{KeyAction, WaitFor};
+use crate::node::member_dir::read_genesis;
 
-/// A rule that says when options have no effect: the `commands` ignore the `options` if `applies`
-/// returns true.
+/// Says when a command ignores some of its options.
 struct Rule {
-    /// The names of the commands, separated by spaces.
-    commands: &'static str,
     /// The long names of the options, separated by spaces.
     options: &'static str,
-    applies: fn(&ArgMatches) -> bool,
+    applies: bool,
     /// Completes the sentence "--option has no effect …".
     why: &'static str,
 }
 
-const RULES: &[Rule] = &[
-    Rule {
-        commands: "get list history diff tail block row",
-        options: "dir",
-        applies: |given| is_set(given, "api") && !is_set(given, "genesis"),
-        why: "with --api, so the result is not verified; add --genesis FILE",
-    },
-    Rule {
-        commands: "dev",
-        options: "application format overlay tables rotation-blocks everyone-below \
-                  checkpoint-blocks checkpoint-bytes segment-bytes",
-        applies: |given| existing_ledger(given).is_some(),
-        why: "because the ledger in --dir already exists",
-    },
-    // If the ledger already exists with a different number of members, `dev` normally rejects
-    // `--members`. The exception is `--members` with its default value, which is ignored and
-    // therefore needs a note.
-    Rule {
-        commands: "dev",
-        options: "members",
-        applies: |given| {
-            let count = given.get_one::<u16>("members").copied().map(usize::from);
-            let differs = |genesis: Genesis| genesis.founders.len() != MEMBERS_USUAL;
-            count == Some(MEMBERS_USUAL) && existing_ledger(given).is_some_and(differs)
-        },
-        why: "because the ledger in --dir already exists with a different number of members",
-    },
-    Rule {
-        commands: "dev",
-        options: "api genesis",
-        applies: |_| true,
-        why: "because 'dev' chooses its own addresses and creates its own genesis file",
-    },
-    Rule {
-        commands: "start",
-        options: "api",
-        applies: |_| true,
-        why: "on 'start'; set listen_api in member.toml instead",
-    },
-    Rule {
-        commands: "init",
-        options: "out",
-        applies: |given| !is_set(given, "founder"),
-        why: "without --founder; the genesis file is written to --dir",
-    },
-    Rule {
-        commands: "init",
-        options: "dir",
-        applies: |given| is_set(given, "founder"),
-        why: "with --founder; the genesis file is written to --out",
-    },
-    Rule {
-        commands: "init",
-        options: "genesis",
-        applies: |_| true,
-        why: "on 'init'; name the new genesis file with --out",
-    },
-    Rule {
-        commands: "key",
-        options: "name address",
-        applies: |given| {
-            let action = given.get_one::<super::args::KeyAction>("action");
-            action == Some(&super::args::KeyAction::Rotate)
-        },
-        why: "on 'key rotate'",
-    },
-    Rule {
-        commands: "submit",
-        options: "wait",
-        applies: |given| {
-            is_set(given, "proof") && given.get_one::<WaitFor>("wait") != Some(&WaitFor::Durable)
-        },
-        why: "with --proof, which always waits until the transaction is durable",
-    },
-    Rule {
-        commands: "space",
-        options: "key",
-        applies: |given| is_set(given, "vote"),
-        why: "with --vote, because members vote with their identity keys",
-    },
-    Rule {
-        commands: "verify",
-        options: "archive views dir predecessor predecessor-dir predecessor-archive",
-        applies: |given| is_set(given, "evidence"),
-        why: "with --evidence; only the evidence is verified",
-    },
-    Rule {
-        commands: "verify",
-        options: "proof archive",
-        applies: |given| is_set(given, "views") && !is_set(given, "evidence"),
-        why: "with --views; only the view chain is verified",
-    },
-    Rule {
-        commands: "bench",
-        options: "members application tables",
-        applies: |given| is_set(given, "api") || is_set(given, "dir"),
-        why: "because --api or --dir selects a running ledger",
-    },
-    Rule {
-        commands: "bench",
-        options: "etcd",
-        applies: |given| !is_set(given, "beside"),
-        why: "without --beside etcd",
-    },
-    Rule {
-        commands: "simulate",
-        options: "first members steps strength rotation-blocks membership sample checkpoint-blocks \
-                  joiners committee-engine application shrink",
-        applies: |given| is_set(given, "twins"),
-        why: "with --twins",
-    },
-    Rule {
-        commands: "simulate",
-        options: "rounds",
-        applies: |given| !is_set(given, "twins"),
-        why: "without --twins",
-    },
-    Rule {
-        commands: "simulate",
-        options: "first",
-        applies: |given| is_set(given, "seed"),
-        why: "with --seed",
-    },
-];
+/// Returns the rules of `command`, evaluated for the options that were `given`.
+fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
+    let has = |option| source(given, option).is_some_and(|it| it != ValueSource::DefaultValue);
+    let mut rules = Vec::new();
+    let mut ignore = |options, applies, why| {
+        rules.push(Rule {
+            options,
+            applies,
+            why,
+        })
+    };
+    match command {
+        "get" | "list" | "history" | "diff" | "tail" | "block" | "row" => {
+            let why = "with --api, so the result is not verified; add --genesis FILE";
+            ignore("dir", has("api") && !has("genesis"), why);
+        }
+        "dev" => {
+            let dir = value::<PathBuf>(given, "dir");
+            let ledger = dir.and_then(|dir| read_genesis(&dir.join("genesis.json")).ok());
+            let options = "application format overlay tables rotation-blocks everyone-below \
+                           checkpoint-blocks checkpoint-bytes segment-bytes";
+            let why = "because the ledger in --dir already exists";
+            ignore(options, ledger.is_some(), why);
+            // `dev` rejects a `--members` that differs from the existing ledger, unless it has the
+            // default value. That value is ignored, and therefore needs a note.
+            let is_default =
+                value::<u16>(given, "members").map(usize::from) == Some(MEMBERS_DEFAULT);
+            let differs = ledger.is_some_and(|it| it.founders.len() != MEMBERS_DEFAULT);
+            let why =
+                "because the ledger in --dir already exists with a different number of members";
+            ignore("members", is_default && differs, why);
+            let why = "because 'dev' chooses its own addresses and creates its own genesis file";
+            ignore("api genesis", true, why);
+        }
+        "start" => {
+            let why = "on 'start'; set listen_api in member.toml instead";
+            ignore("api", true, why);
+        }
+        "init" => {
+            let why = "without --founder; the genesis file is written to --dir";
+            ignore("out", !has("founder"), why);
+            let why = "with --founder; the genesis file is written to --out";
+            ignore("dir", has("founder"), why);
+            let why = "on 'init'; name the new genesis file with --out";
+            ignore("genesis", true, why);
+        }
+        "key" => {
+            let rotates = value(given, "action") == Some(KeyAction::Rotate);
+            ignore("name address", rotates, "on 'key rotate'");
+        }
+        "submit" => {
+            let is_weaker = value(given, "wait") != Some(WaitFor::Durable);
+            let why = "with --proof, which always waits until the transaction is durable";
+            ignore("wait", has("proof") && is_weaker, why);
+        }
+        "space" => {
+            let why = "with --vote, because members vote with their identity keys";
+            ignore("key", has("vote"), why);
+        }
+        "verify" => {
+            let options = "archive views dir predecessor predecessor-dir predecessor-archive";
+            let why = "with --evidence; only the evidence is verified";
+            ignore(options, has("evidence"), why);
+            let why = "with --views; only the view chain is verified";
+            ignore("proof archive", has("views") && !has("evidence"), why);
+        }
+        "bench" => {
+            let why = "because --api or --dir selects a running ledger";
+            ignore("members application tables", has("api") || has("dir"), why);
+            ignore("etcd", !has("beside"), "without --beside etcd");
+        }
+        "simulate" => {
+            let options = "first members steps strength rotation-blocks membership sample \
+                           checkpoint-blocks joiners committee-engine application shrink";
+            ignore(options, has("twins"), "with --twins");
+            ignore("rounds", !has("twins"), "without --twins");
+            ignore("first", has("seed"), "with --seed");
+        }
+        _ => {}
+    }
+    rules
+}
 
 /// Returns a note for each option in `matches` that the command ignores.
 pub(super) fn notes(matches: &ArgMatches) -> Vec<String> {
@@ -156,11 +110,10 @@ pub(super) fn notes(matches: &ArgMatches) -> Vec<String> {
         return Vec::new();
     };
     let given = given.subcommand().map_or(given, |(_, inner)| inner);
-    let is_relevant = |rule: &&Rule| rule.commands.split(' ').any(|name| name == command);
     let mut notes = Vec::new();
-    for rule in RULES.iter().filter(is_relevant) {
+    for rule in rules(command, given).iter().filter(|rule| rule.applies) {
         for option in rule.options.split(' ') {
-            if source(given, option) == Some(ValueSource::CommandLine) && (rule.applies)(given) {
+            if source(given, option) == Some(ValueSource::CommandLine) {
                 notes.push(format!("note: --{option} has no effect {}", rule.why));
             }
         }
@@ -176,12 +129,8 @@ fn source(given: &ArgMatches, option: &str) -> Option<ValueSource> {
     given.value_source(&id)
 }
 
-fn is_set(given: &ArgMatches, option: &str) -> bool {
-    source(given, option).is_some_and(|source| source != ValueSource::DefaultValue)
-}
-
-fn existing_ledger(given: &ArgMatches) -> Option<Genesis> {
-    read_genesis(&given.get_one::<PathBuf>("dir")?.join("genesis.json")).ok()
+fn value<T: Clone + Send + Sync + 'static>(given: &ArgMatches, option: &str) -> Option<T> {
+    given.try_get_one(option).ok()?.cloned()
 }
 
 #[cfg(test)]
@@ -193,15 +142,14 @@ mod tests {
     fn every_rule_names_options_that_exist() {
         let mut whole = command();
         whole.build();
-        for rule in RULES {
-            let named = rule.commands.split(' ');
-            let named = named.filter_map(|name| whole.find_subcommand(name));
-            let commands = named.flat_map(|command| command.get_subcommands().chain([command]));
+        for command in whole.get_subcommands() {
+            let commands = command.get_subcommands().chain([command]);
             let options: Vec<_> = commands.flat_map(clap::Command::get_arguments).collect();
-            for option in rule.options.split(' ') {
+            let rules = rules(command.get_name(), &ArgMatches::default());
+            for option in rules.iter().flat_map(|rule| rule.options.split(' ')) {
                 let id = option.replace('-', "_");
                 let exists = options.iter().any(|known| known.get_id() == id.as_str());
-                assert!(exists, "{} --{option}", rule.commands);
+                assert!(exists, "{} --{option}", command.get_name());
             }
         }
     }
@@ -223,7 +171,9 @@ mod tests {
                 "verify --views --proof p --archive a",
                 &["--proof", "--archive"],
             ),
+            #[cfg(feature = "lab")]
             ("simulate --twins --members 7", &["--members"]),
+            #[cfg(feature = "lab")]
             ("simulate --twins", &[]),
         ] {
             let words = std::iter::once("consortium").chain(line.split(' '));

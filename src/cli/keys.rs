@@ -6,43 +6,44 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use consortium_admin::{LedgerOptions, ports};
+use consortium_util::fs::create_file;
 use serde::Serialize;
 
 use super::address::reachable;
-use super::args::{Common, ConfigAction, ConfigArgs, InitArgs, KeyAction, KeyArgs};
+use super::args::{Common, ConfigAction, ConfigArgs, InitArgs, KeyAction, KeyArgs, Tables};
 use super::documents::{self, Document};
 use super::failure::Failure;
 use super::output::{Output, pairs, say};
-use super::target::read_text;
-use super::{node_access, ports, tools};
+use super::tools;
 use crate::blocks::{Clients, Founder, GENESIS_VERSION, Genesis, Parameters};
 use crate::committee::{Height, MemberId};
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Register;
+use crate::node::config::Settings;
+use crate::node::folder_access::{self, Purpose};
+use crate::node::member_dir::{self, CheckedTiming, MemberInfo, read_text};
+use crate::node::selftest::{Samples, Verdict};
 use crate::node::shell_quoting::word;
-use crate::storage::create_file;
+use crate::node::{self, Config, keys};
 
-pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> {
-    let Some(dir) = &common.dir else {
-        let what = "'key' needs the member's directory";
-        let next = match args.action {
-            KeyAction::Generate => "add --dir, as in `consortium key generate --dir alpha`",
-            KeyAction::Show => "add --dir, as in `consortium key show --dir alpha`",
-            KeyAction::Rotate => "add --dir, as in `consortium key rotate --dir ledger/member-0`",
-        };
-        return Err(Failure::usage(what, next));
+pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<(), Failure> {
+    let next = match args.action {
+        KeyAction::Generate => "add --dir, as in `consortium key generate --dir alpha`",
+        KeyAction::Show => "add --dir, as in `consortium key show --dir alpha`",
+        KeyAction::Rotate => "add --dir, as in `consortium key rotate --dir ledger/member-0`",
     };
+    let dir = common.need_dir("'key' needs the member's directory", next)?;
     let name = match &args.name {
         Some(name) => name.clone(),
-        None => node_access::member_name(dir)?,
+        None => member_dir::member_name(dir)?,
     };
     let founder = match args.action {
         // Existing keys are not an error. With `key generate > FILE`, the shell has already
         // truncated FILE, so the public keys must be printed again to restore it.
-        KeyAction::Generate if node_access::has_keys(dir) => {
+        KeyAction::Generate if member_dir::has_keys(dir) => {
             say(
                 "note: this member already has keys, so no new keys were generated. Its existing \
                  public keys are printed again",
@@ -52,45 +53,44 @@ pub(crate) fn key(common: &Common, args: &KeyArgs) -> Result<ExitCode, Failure> 
         KeyAction::Generate => generate(dir, &name, &args.address)?,
         KeyAction::Rotate => return super::on_runtime(super::member::renew(common)),
         KeyAction::Show => {
-            node_access::check_folder(dir)?;
+            member_dir::check_dir(dir)?;
             public(dir, &name, &args.address)?
         }
     };
     // The public file is JSON regardless of `--output`, because `init` reads it.
     let text = serde_json::to_string_pretty(&founder);
     let text = text.expect("a founder's public file should serialize to JSON");
-    Output::new(common).lines(&text)?;
-    Ok(ExitCode::SUCCESS)
+    Output::new(common).lines(&text)
 }
 
 /// Returns the public file (name, address and public keys) of the member in `dir`. If `address` is
 /// empty, the member's `listen_p2p` setting is used.
-fn public(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
+pub(super) fn public(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
     let address = match address {
-        "" => node_access::p2p_address(dir)?,
+        "" => member_dir::p2p_address(dir)?,
         given => reachable(given)?,
     };
-    node_access::show_keys(dir, name, &address)
+    Ok(keys::show(dir, name, &address)?)
 }
 
 /// Creates a member's keys. If the member has no `member.toml`, also creates one for `address`.
 pub(crate) fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
-    let listen = listen_at(address, dir)?;
+    let config = new_settings(dir, name, address)?;
     let address = match address {
-        "" => listen.0.to_string(),
+        "" => config.listen_p2p.to_string(),
         given => given.to_owned(),
     };
-    let founder = node_access::generate_keys(dir, name, &address)?;
-    if !node_access::has_settings(dir) {
-        node_access::write_settings(dir, name, listen)?;
+    let founder = keys::generate(dir, name, &address)?;
+    if !member_dir::has_settings(dir) {
+        member_dir::write_settings(dir, &config)?;
     }
-    let api = listen.1;
+    let api = config.listen_api;
     say(format!(
         "created member {name} with the address {address} and the HTTP API at http://{api}. Its \
          settings are in {}/member.toml",
         dir.display()
     ));
-    if listen.0.ip().is_loopback() {
+    if config.listen_p2p.ip().is_loopback() {
         say(
             "note: only members on this machine can reach that address. For a real deployment, use \
              --address HOST:PORT",
@@ -100,62 +100,66 @@ pub(crate) fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder,
 }
 
 /// Prepares `dir` for a new member of the ledger that `genesis` defines. Existing files are kept.
-pub(crate) fn furnish(
+pub(crate) fn prepare_member(
     dir: &Path,
     name: &str,
     address: &str,
     genesis: Option<&Path>,
 ) -> Result<(), Failure> {
-    if !node_access::has_keys(dir) {
+    if !member_dir::has_keys(dir) {
         generate(dir, name, address)?;
     }
-    node_access::make_newcomer(dir, genesis)
+    Ok(member_dir::prepare_to_join(dir, genesis)?)
 }
 
-/// Chooses the peer and HTTP addresses to listen on, for a member that others reach at `address`.
-pub(crate) fn listen_at(address: &str, dir: &Path) -> Result<(SocketAddr, SocketAddr), Failure> {
-    let free = || {
-        let pairs = ports::free_pairs(1, &node_access::ports_beside(dir))?;
-        Ok(*pairs
-            .first()
-            .expect("`free_pairs` must return the one requested pair of addresses"))
+/// Returns the settings of a new member in `dir` that others reach at `address`. If `address` is
+/// empty, the member listens on free loopback ports.
+pub(crate) fn new_settings(dir: &Path, name: &str, address: &str) -> Result<Config, Failure> {
+    let free = || ports::free_pairs(1, &ports::of_siblings(dir)).map(|pairs| pairs[0]);
+    let mut config = Config {
+        name: name.into(),
+        ..Config::default()
     };
     if address.is_empty() {
-        return free();
+        (config.listen_p2p, config.listen_api) = free()?;
+        return Ok(config);
     }
     let given = reachable(address)?;
     let port = given.rsplit_once(':').map(|(_, port)| port.parse());
     let port = port.and_then(Result::ok).unwrap_or_default();
-    let everywhere = match given.parse::<SocketAddr>() {
-        // Several members may share this machine, so the HTTP port must be a free one.
-        Ok(here) if here.ip().is_loopback() => return Ok((here, free()?.1)),
+    config.listen_p2p = match given.parse::<SocketAddr>() {
+        Ok(here) if here.ip().is_loopback() => {
+            // Several members may share this machine, so the HTTP port must be a free one.
+            (_, config.listen_api) = free()?;
+            here
+        }
         // The address may belong to a NAT gateway, so listen on all interfaces.
         Ok(SocketAddr::V6(_)) => SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)),
         Ok(SocketAddr::V4(_)) | Err(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, port)),
     };
-    Ok((everywhere, node_access::default_api()))
+    Ok(config)
 }
 
 /// The output of `init`.
 #[derive(Serialize)]
-struct Made {
+struct Created {
     genesis: PathBuf,
     chain: Digest,
     name: String,
-    members: Vec<MadeMember>,
+    members: Vec<CreatedMember>,
 }
 
 #[derive(Serialize)]
-pub(crate) struct MadeMember {
+pub(crate) struct CreatedMember {
     id: MemberId,
     pub(crate) name: String,
     address: String,
 }
 
 /// Returns the founders for display.
-pub(crate) fn made_members(genesis: &Genesis) -> Vec<MadeMember> {
+pub(crate) fn created_members(genesis: &Genesis) -> Vec<CreatedMember> {
     let founders = genesis.founders.iter();
-    let made = founders.map(|founder| MadeMember {
+    let made = founders.map(|founder| CreatedMember {
         id: MemberId::of(&founder.identity),
         name: founder.name.clone(),
         address: founder.address.clone(),
@@ -163,7 +167,7 @@ pub(crate) fn made_members(genesis: &Genesis) -> Vec<MadeMember> {
     made.collect()
 }
 
-pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure> {
+pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<(), Failure> {
     let founding = args.founding.founding()?;
     let count = args.founding.members(args.members)?;
     let mut parameters = Parameters {
@@ -174,33 +178,23 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
         ..Parameters::of_new_ledgers()
     };
     let members = count.map_or(args.founder.len(), usize::from);
-    args.engines.settle(&mut parameters, members.max(1))?;
+    args.engines.apply_to(&mut parameters, members.max(1))?;
     let (path, genesis) = match (count, args.founder.as_slice()) {
         (Some(members), []) => {
-            let Some(dir) = &common.dir else {
-                let what = "--members needs a directory to create the members in";
-                return Err(Failure::usage(
-                    what,
-                    "add --dir, as in `consortium init --members 4 --dir ledger`",
-                ));
-            };
-            let plan = node_access::Plan {
+            let what = "--members needs a directory to create the members in";
+            let next = "add --dir, as in `consortium init --members 4 --dir ledger`";
+            let dir = common.need_dir(what, next)?;
+            let mut options = LedgerOptions {
                 name: args.name.clone(),
-                addresses: ports::free_pairs(members.into(), &node_access::ports_beside(dir))?,
-                observers: Vec::new(),
                 parameters,
-                tables: super::args::Tables::default().name(),
-                overlay: match &args.overlay {
-                    Some(overlay) => tools::known_overlay(overlay)?,
-                    None => node_access::default_overlay(),
-                },
-                signs_operations: false,
                 founding,
+                ..LedgerOptions::new(members, Tables::default().name())
             };
-            (
-                dir.join("genesis.json"),
-                node_access::make_cluster(dir, &plan)?,
-            )
+            options.config.signs_operations = false;
+            if let Some(overlay) = &args.overlay {
+                options.config.neighbours.overlay = tools::known_overlay(overlay)?;
+            }
+            (dir.join("genesis.json"), options.create(dir)?)
         }
         (None, []) => {
             return Err(Failure::usage(
@@ -212,17 +206,17 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
         (_, files) => {
             let genesis = Genesis {
                 version: founding.version,
-                ..join(founders(files)?, &args.name, parameters)?
+                ..new_genesis(founders(files)?, &args.name, parameters)?
             };
             write_new(&args.out, genesis.to_json().as_bytes())?;
             (args.out.clone(), genesis)
         }
     };
     note_numbered(&genesis);
-    let made = Made {
+    let made = Created {
         chain: genesis.chain(),
         name: genesis.name.clone(),
-        members: made_members(&genesis),
+        members: created_members(&genesis),
         genesis: path,
     };
     Output::new(common).document(&made, |made| {
@@ -236,7 +230,7 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
     })?;
     say(match (&common.dir, count) {
         (Some(dir), Some(_)) => {
-            let (whole, first) = (word(dir), word(&node_access::first_member_dir(dir)));
+            let (whole, first) = (word(dir), word(&member_dir::first_member_dir(dir)));
             format!(
                 "next: start all members with `consortium dev --dir {whole}`, or each one \
                  separately, as in `consortium start --dir {first}`"
@@ -246,7 +240,7 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<ExitCode, Failure
               as genesis.json, and runs `consortium start --dir MEMBER_DIR`"
             .to_owned(),
     });
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Warns if the ledger will rename a founder because its name is taken or ambiguous. The name is
@@ -287,7 +281,7 @@ pub(crate) fn founders(files: &[PathBuf]) -> Result<Vec<Founder>, Failure> {
 }
 
 /// Builds and validates the genesis file for `founders`.
-pub(crate) fn join(
+pub(crate) fn new_genesis(
     founders: Vec<Founder>,
     name: &str,
     parameters: Parameters,
@@ -339,34 +333,84 @@ pub(crate) fn write_new(path: &Path, bytes: &[u8]) -> Result<(), Failure> {
     })
 }
 
-pub(crate) fn config(common: &Common, args: &ConfigArgs) -> Result<ExitCode, Failure> {
+pub(crate) fn config(common: &Common, args: &ConfigArgs) -> Result<(), Failure> {
     let output = Output::new(common);
     match args.action {
         ConfigAction::Print => {
-            let settings = node_access::settings(common.dir.as_deref())?;
-            output.document(&settings.as_json, |_| settings.as_toml.clone())?;
+            let settings = common.dir.as_deref().map(Settings::load).transpose()?;
+            let settings = settings.unwrap_or_default();
+            let json = serde_json::to_value(&settings).expect("settings should serialize to JSON");
+            output.document(&json, |_| settings.explained())
         }
         ConfigAction::Check => {
-            let Some(dir) = &common.dir else {
-                let what = "'config check' needs the member's directory";
-                return Err(Failure::usage(what, "add --dir MEMBER_DIR"));
-            };
-            let checked = node_access::check_member(dir)?;
-            output.document(&checked, |node_access::Checked { known, timing }| {
-                pairs(&[
-                    ("member", known.member.to_string()),
-                    ("name", known.name.clone()),
-                    ("chain", known.chain.to_string()),
-                    ("p2p", known.p2p.clone()),
-                    ("api", known.api.clone()),
-                    ("progress_timeout_least_ms", timing.line()),
-                    ("sync", timing.sync()),
-                    ("round trip", timing.round_trip()),
-                ])
-            })?;
+            let what = "'config check' needs the member's directory";
+            let dir = common.need_dir(what, "add --dir MEMBER_DIR")?;
+            output.document(&Checked::of(dir)?, Checked::table)
         }
     }
-    Ok(ExitCode::SUCCESS)
+}
+
+/// The output of `config check`.
+#[derive(Serialize)]
+struct Checked {
+    #[serde(flatten)]
+    info: MemberInfo,
+    timing: CheckedTiming,
+}
+
+impl Checked {
+    /// Checks the files of the member in `dir`, and whether this machine can meet its timeouts.
+    fn of(dir: &Path) -> Result<Self, Failure> {
+        member_dir::check_dir(dir)?;
+        let info = member_dir::identify(dir)?;
+        keys::check_held(dir)?;
+        let overlay = tools::specimen(&info.config.neighbours.overlay)?;
+        node::overlay::prepare(dir, &info.config, &*overlay)?;
+        folder_access::check_keys(dir)?;
+        folder_access::check_data(dir, &info.config, Purpose::Run)?;
+        let timing = CheckedTiming::measure(dir, &info)?;
+        Ok(Self { info, timing })
+    }
+
+    fn table(&self) -> String {
+        let Self { info, timing } = self;
+        let verdict = match timing.verdict {
+            Verdict::Calm => "calm",
+            Verdict::Tight => "tight",
+            Verdict::Deadly => "deadly",
+        };
+        let timeout = format!(
+            "{} ({verdict}); the minimum is {}, and {} is recommended",
+            timing.progress_timeout_least_ms, timing.works_ms, timing.calm_ms
+        );
+        let samples = |it: &Samples| {
+            format!(
+                "fastest {} µs, p99 {} µs, {} samples",
+                it.fastest_us, it.p99_us, it.count
+            )
+        };
+        let measured = &timing.measured;
+        let sync = format!(
+            "{}, in {}",
+            samples(&measured.sync),
+            measured.place.display()
+        );
+        let round_trip = format!(
+            "{}, with {}",
+            samples(&measured.round_trip),
+            measured.with()
+        );
+        pairs(&[
+            ("member", info.member.to_string()),
+            ("name", info.name.clone()),
+            ("chain", info.chain.to_string()),
+            ("p2p", info.p2p.clone()),
+            ("api", info.api.clone()),
+            ("progress_timeout_least_ms", timeout),
+            ("sync", sync),
+            ("round trip", round_trip),
+        ])
+    }
 }
 
 #[cfg(test)]
@@ -378,12 +422,12 @@ mod tests {
         for earlier in [None, Some("name = \"erin\"")] {
             let dir = tempfile::tempdir().expect("a directory");
             let (dir, address) = (dir.path(), "127.0.0.1:7100");
-            node_access::generate_keys(dir, "erin", address).expect("keys");
+            keys::generate(dir, "erin", address).expect("keys");
             let path = dir.join("member.toml");
             if let Some(text) = earlier {
                 std::fs::write(&path, text).expect("written");
             }
-            furnish(dir, "erin", address, None).expect("prepared");
+            prepare_member(dir, "erin", address, None).expect("prepared");
             let text = std::fs::read_to_string(path).expect("settings");
             assert_eq!(
                 text.contains("\napi_hosts = []"),

@@ -9,7 +9,6 @@ mod scale;
 mod snowball;
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -21,7 +20,7 @@ use crate::committee::{Odds, Risk};
 use crate::lab;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum LabVerb {
+pub(crate) enum LabCommand {
     /// Calculate the size that a randomly sampled committee needs, and its failure probability.
     #[command(after_help = COMMITTEE_HELP)]
     Committee(CommitteeArgs),
@@ -60,7 +59,7 @@ const HELP: &str = "see `consortium lab committee --help`";
 
 #[derive(Debug, Args)]
 pub(crate) struct CommitteeArgs {
-    /// Numbers of equally weighted members to sample from.
+    /// Ledger sizes, separated by commas. Every member is equally likely to be drawn.
     #[arg(
         long,
         value_delimiter = ',',
@@ -92,17 +91,17 @@ pub(crate) struct CommitteeArgs {
     csv: Option<PathBuf>,
 }
 
-pub(crate) fn run(common: &Common, verb: &LabVerb) -> Result<ExitCode, Failure> {
-    match verb {
-        LabVerb::Committee(args) => committee(common, args),
-        LabVerb::Scale(args) => scale::run(common, args),
-        LabVerb::Engines(args) => engines::run(common, args),
-        LabVerb::Snowball(args) => snowball::run(common, args),
-        LabVerb::Swim(args) => overlays::run(common, args, lab::swim::EXPERIMENTS),
-        LabVerb::Hyparview(args) => overlays::run(common, args, lab::hyparview::EXPERIMENTS),
-        LabVerb::Plumtree(args) => overlays::run(common, args, lab::plumtree::EXPERIMENTS),
-        LabVerb::Brahms(args) => overlays::run(common, args, lab::brahms::EXPERIMENTS),
-        LabVerb::Basalt(args) => overlays::run(common, args, lab::basalt::EXPERIMENTS),
+pub(crate) fn run(common: &Common, command: &LabCommand) -> Result<(), Failure> {
+    match command {
+        LabCommand::Committee(args) => committee(common, args),
+        LabCommand::Scale(args) => scale::run(common, args),
+        LabCommand::Engines(args) => engines::run(common, args),
+        LabCommand::Snowball(args) => snowball::run(common, args),
+        LabCommand::Swim(args) => overlays::run(common, args, lab::swim::EXPERIMENTS),
+        LabCommand::Hyparview(args) => overlays::run(common, args, lab::hyparview::EXPERIMENTS),
+        LabCommand::Plumtree(args) => overlays::run(common, args, lab::plumtree::EXPERIMENTS),
+        LabCommand::Brahms(args) => overlays::run(common, args, lab::brahms::EXPERIMENTS),
+        LabCommand::Basalt(args) => overlays::run(common, args, lab::basalt::EXPERIMENTS),
     }
 }
 
@@ -169,7 +168,7 @@ impl Committee {
     }
 }
 
-fn committee(common: &Common, args: &CommitteeArgs) -> Result<ExitCode, Failure> {
+fn committee(common: &Common, args: &CommitteeArgs) -> Result<(), Failure> {
     let committees = committees(args)?;
     let rows: Vec<_> = committees.iter().map(Committee::cells).collect();
     if let Some(path) = &args.csv {
@@ -177,8 +176,7 @@ fn committee(common: &Common, args: &CommitteeArgs) -> Result<ExitCode, Failure>
     }
     Output::new(common).document(&Committees { committees }, |_| {
         table(&Committee::HEADS, &rows)
-    })?;
-    Ok(ExitCode::SUCCESS)
+    })
 }
 
 /// Returns a row for every combination of the options.

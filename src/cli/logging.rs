@@ -27,7 +27,7 @@ const CLEAR_LINE: &[u8] = b"\r\x1b[2K";
 /// a module that logs and is moved or renamed.
 #[rustfmt::skip]
 const TARGETS: &[(&str, &str)] = &[
-    ("consortium::cli::orphans", "consortium::cli::process"),
+    ("consortium_admin::orphans", "consortium::cli::process"),
     ("consortium_api", "consortium::api"),
     ("consortium_application", "consortium::application"),
     ("consortium_host", "consortium::node"),
@@ -37,6 +37,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("consortium_node::http::host", "consortium::node::host"),
     ("consortium_node::http::metrics", "consortium::node::metrics"),
     ("consortium_node::http::peer_warnings", "consortium::node::surroundings"),
+    ("consortium_node::http_server", "consortium::cli::start"),
     ("consortium_node::intake::verifier", "consortium::node::ears"),
     ("consortium_node::recovery::remove_damaged_tables", "consortium::node::remake"),
     ("consortium_node::recovery::restore_snapshot", "consortium::node::rebase"),

@@ -13,21 +13,22 @@ pub(super) mod submit_operation;
 
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
 pub(crate) use self::application_ballot::move_application;
+use consortium_admin::Cluster;
+
 use self::show::{Listed, Log};
-use self::submit_operation::{Told, submit};
+use self::submit_operation::{OperationResult, submit};
 use super::address::reachable;
 use super::args::Common;
 use super::failure::Failure;
 use super::next_step::{next, on_ledger};
 use super::output::{Output, say};
 use super::overlay::members;
-use super::target::{Cluster, Targets};
-use super::{faults, keys, node_access};
+use super::target::Targets;
+use super::{faults, keys, signing};
 use crate::api::{BallotEntry, HistoryEntry, Membership};
 use crate::blocks::ViewRules;
 use crate::bootstrap::Pin;
@@ -36,9 +37,10 @@ use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::{Marks, Motion, Operation, Request};
 use crate::node::shell_quoting::word;
+use crate::node::{Config, member_dir};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum MembersVerb {
+pub(crate) enum MemberCommand {
     /// List the members and the open ballots.
     #[command(after_help = "Example:  consortium member list -o json")]
     List {
@@ -69,7 +71,7 @@ pub(crate) enum MembersVerb {
         #[arg(long, value_delimiter = ',')]
         tags: Vec<String>,
         #[command(flatten)]
-        root: Root,
+        root: PinOption,
     },
     /// Report that this member has caught up and can join the committee.
     #[command(after_help = "Example:  consortium member caught-up --dir delta")]
@@ -141,7 +143,7 @@ pub(crate) enum MembersVerb {
     },
     /// Propose to allow or forbid a client key, on a ledger that restricts who may submit.
     #[command(subcommand)]
-    Client(ClientVerb),
+    Client(AccessCommand),
     /// Propose new rules for views. Rules that are not given keep their values.
     #[command(
         after_help = "Example:  consortium member parameters --rotation-blocks 600 --dir ledger"
@@ -168,14 +170,14 @@ pub(crate) enum MembersVerb {
 
 /// The option that pins a root of trust that is later than the genesis file.
 #[derive(Debug, Args)]
-pub(crate) struct Root {
+pub(crate) struct PinOption {
     /// Trust only a chain in which view (epoch) VIEW starts at block DIGEST. Saved in member.toml.
     #[arg(long, value_name = "VIEW:DIGEST")]
     pub(crate) pin: Option<Pin>,
 }
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ClientVerb {
+pub(crate) enum AccessCommand {
     /// Propose to allow a key to submit.
     #[command(after_help = "Example:  consortium member client admit KEY --dir ledger")]
     Admit {
@@ -230,70 +232,30 @@ impl ParametersArgs {
     }
 }
 
-impl Root {
+impl PinOption {
     /// Saves the `--pin` option, if it was given, in the settings of the member in `folder`.
-    fn settle(&self, folder: &Path) -> Result<(), Failure> {
-        self.pin
-            .map_or(Ok(()), |pin| node_access::settle_pin(folder, &pin))
+    fn save(&self, folder: &Path) -> Result<(), Failure> {
+        Ok(self
+            .pin
+            .map_or(Ok(()), |pin| Config::settle_pin(folder, &pin))?)
     }
 }
 
-pub(crate) async fn run(common: &Common, verb: &MembersVerb) -> Result<ExitCode, Failure> {
-    let targets = Targets::find(common)?;
-    match verb {
-        MembersVerb::List { history } => return list(common, &targets, *history).await,
-        MembersVerb::Log { member } => return log(common, &targets, *member).await,
-        MembersVerb::Identity { heir, address } => {
-            return identity(common, &targets, heir, address).await;
+pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), Failure> {
+    let targets = &Targets::find(common)?;
+    let operation = match command {
+        MemberCommand::List { history } => return list(common, targets, *history).await,
+        MemberCommand::Log { member } => return log(common, targets, *member).await,
+        MemberCommand::Identity { heir, address } => {
+            return identity(common, targets, heir, address).await;
         }
-        MembersVerb::Convict { evidence } => return convict(common, &targets, evidence).await,
-        MembersVerb::Approve { id } => return approve(common, &targets, id).await,
-        MembersVerb::Remove { id, gone: true } => return gone::remove(common, &targets, *id).await,
-        MembersVerb::Invite { .. }
-        | MembersVerb::Join { .. }
-        | MembersVerb::CaughtUp
-        | MembersVerb::Reject { .. }
-        | MembersVerb::Remove { .. }
-        | MembersVerb::Replace { .. }
-        | MembersVerb::Weight { .. }
-        | MembersVerb::Leave
-        | MembersVerb::Address { .. }
-        | MembersVerb::Client(_)
-        | MembersVerb::Parameters(_) => {}
-    }
-    let operation = operation(common, &targets, verb).await?;
-    let folders = match operation {
-        Operation::Move(_) | Operation::Approve(_) | Operation::Reject(_) => folders(common)?,
-        Operation::Join(_)
-        | Operation::Leave
-        | Operation::Convict(_)
-        | Operation::Address(_)
-        | Operation::Identity(..)
-        | Operation::CaughtUp(..)
-        | Operation::Rejoin(_)
-        | Operation::Renew
-        | Operation::Snapshot
-        | Operation::Threshold(..) => vec![own_folder(common)?],
-    };
-    submit_operation(common, &targets, &folders, &operation).await
-}
-
-/// Returns the operation for a command that needs no special handling.
-async fn operation(
-    common: &Common,
-    targets: &Targets,
-    verb: &MembersVerb,
-) -> Result<Operation, Failure> {
-    Ok(match verb {
-        MembersVerb::List { .. }
-        | MembersVerb::Log { .. }
-        | MembersVerb::Identity { .. }
-        | MembersVerb::Approve { .. }
-        | MembersVerb::Convict { .. } => {
-            unreachable!("`run` must handle these commands without calling `operation`")
+        MemberCommand::Convict { evidence } => return convict(common, targets, evidence).await,
+        MemberCommand::Approve { id } => return approve(common, targets, id).await,
+        MemberCommand::Remove { id, gone: true } => {
+            return gone::remove(common, targets, *id).await;
         }
-        MembersVerb::Invite { identity } => Operation::Move(Motion::Invite(*identity)),
-        MembersVerb::Join {
+        MemberCommand::Invite { identity } => Operation::Move(Motion::Invite(*identity)),
+        MemberCommand::Join {
             name,
             address,
             tags,
@@ -302,32 +264,39 @@ async fn operation(
             let folder = own_folder(common)?;
             let name = match name {
                 Some(name) => name.clone(),
-                None => node_access::member_name(&folder)?,
+                None => member_dir::member_name(&folder)?,
             };
             let place = address.as_deref().unwrap_or_default();
-            keys::furnish(&folder, &name, place, common.genesis.as_deref())?;
-            root.settle(&folder)?;
+            keys::prepare_member(&folder, &name, place, common.genesis.as_deref())?;
+            root.save(&folder)?;
             let request = request(targets, &folder, name, address.clone(), tags).await?;
             Operation::Join(request)
         }
-        MembersVerb::CaughtUp => caught_up(targets).await?,
-        MembersVerb::Reject { id } => Operation::Reject(ballot(targets, id).await?.id),
-        MembersVerb::Remove { id, .. } => Operation::Move(Motion::Exclude(*id)),
-        MembersVerb::Replace { old, new } => Operation::Move(Motion::Replace(*old, *new)),
-        MembersVerb::Weight { id, weight } => Operation::Move(Motion::Weight(*id, *weight)),
-        MembersVerb::Leave => Operation::Leave,
-        MembersVerb::Address { address } => Operation::Address(reachable(address)?),
-        MembersVerb::Client(ClientVerb::Admit { key }) => {
+        MemberCommand::CaughtUp => caught_up(targets).await?,
+        MemberCommand::Reject { id } => Operation::Reject(ballot(targets, id).await?.id),
+        MemberCommand::Remove { id, .. } => Operation::Move(Motion::Exclude(*id)),
+        MemberCommand::Replace { old, new } => Operation::Move(Motion::Replace(*old, *new)),
+        MemberCommand::Weight { id, weight } => Operation::Move(Motion::Weight(*id, *weight)),
+        MemberCommand::Leave => Operation::Leave,
+        MemberCommand::Address { address } => Operation::Address(reachable(address)?),
+        MemberCommand::Client(AccessCommand::Admit { key }) => {
             Operation::Move(Motion::Client(*key, true))
         }
-        MembersVerb::Client(ClientVerb::Revoke { key }) => {
+        MemberCommand::Client(AccessCommand::Revoke { key }) => {
             Operation::Move(Motion::Client(*key, false))
         }
-        MembersVerb::Parameters(args) => {
+        MemberCommand::Parameters(args) => {
             let found = membership(targets, false).await?;
             Operation::Move(Motion::Rules(args.rules(&found.parameters)?))
         }
-    })
+    };
+    // Every member of a `dev` ledger can vote in turn, but other operations concern one member.
+    let folders = if matches!(operation, Operation::Move(_) | Operation::Reject(_)) {
+        folders(common)?
+    } else {
+        vec![own_folder(common)?]
+    };
+    submit_operation(common, targets, &folders, &operation).await
 }
 
 /// Submits the operation and prints its result.
@@ -336,16 +305,15 @@ async fn submit_operation(
     targets: &Targets,
     folders: &[PathBuf],
     operation: &Operation,
-) -> Result<ExitCode, Failure> {
-    let told = submit(targets, folders, operation).await?;
-    Output::new(common).document(&told, Told::table)?;
-    Ok(ExitCode::SUCCESS)
+) -> Result<(), Failure> {
+    let result = submit(targets, folders, operation).await?;
+    Output::new(common).document(&result, OperationResult::table)
 }
 
 /// Votes for a ballot (a proposal that members vote on). Ballots on application operations are
 /// handled separately, because the deciding vote also executes the operation. That vote returns the
 /// application's result instead of the ballot's state.
-async fn approve(common: &Common, targets: &Targets, id: &Digest) -> Result<ExitCode, Failure> {
+async fn approve(common: &Common, targets: &Targets, id: &Digest) -> Result<(), Failure> {
     let ballot = ballot(targets, id).await?;
     if ballot.kind == "application" {
         return application_ballot::approve(common, targets, ballot.id).await;
@@ -356,7 +324,7 @@ async fn approve(common: &Common, targets: &Targets, id: &Digest) -> Result<Exit
 
 /// Implements `key rotate`. It requests a new view (epoch), in which every committee member gets a
 /// new consensus key.
-pub(crate) async fn renew(common: &Common) -> Result<ExitCode, Failure> {
+pub(crate) async fn renew(common: &Common) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     submit_operation(common, &targets, &[own_folder(common)?], &Operation::Renew).await
 }
@@ -368,19 +336,20 @@ async fn identity(
     targets: &Targets,
     heir: &Path,
     address: &str,
-) -> Result<ExitCode, Failure> {
+) -> Result<(), Failure> {
     let own = own_folder(common)?;
-    let document = node_access::genesis_file(&own)?;
-    let of_heir = |failure: Failure| failure.about(heir);
-    let name = node_access::member_name(heir).map_err(of_heir)?;
-    keys::furnish(heir, &name, address, Some(&document)).map_err(of_heir)?;
+    let document = member_dir::genesis_file(&own)?;
+    let of_heir = |error| Failure::from(error).about(heir);
+    let name = member_dir::member_name(heir).map_err(of_heir)?;
+    keys::prepare_member(heir, &name, address, Some(&document))
+        .map_err(|failure| failure.about(heir))?;
     let rules = targets.rules().await?;
-    let proof = node_access::admission(heir, rules.chain()).map_err(of_heir)?;
-    let identity = node_access::identity(heir).map_err(of_heir)?.public();
+    let proof = member_dir::admission(heir, rules.chain()).map_err(of_heir)?;
+    let identity = signing::identity(heir)?.public();
     let operation = Operation::Identity(identity, proof);
-    let told = submit(targets, &[own], &operation).await?;
+    let result = submit(targets, &[own], &operation).await?;
     let place = match address {
-        "" => node_access::p2p_address(heir)?,
+        "" => member_dir::p2p_address(heir)?,
         given => given.to_owned(),
     };
     let moved = submit(
@@ -397,30 +366,30 @@ async fn identity(
         ));
         return Err(failure);
     }
-    Output::new(common).document(&told, Told::table)?;
+    Output::new(common).document(&result, OperationResult::table)?;
     let heir = word(heir);
     say(format!(
         "next: run `consortium start --dir {heir}`. It replaces the old member when the next \
          view (epoch) starts, and you can then stop the old member"
     ));
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Submits one piece of evidence against each accused committee member. Succeeds if the ledger
 /// accepts at least one piece.
-async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<ExitCode, Failure> {
+async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<(), Failure> {
     let folder = own_folder(common)?;
     let output = Output::new(common);
     let (mut refused, mut is_any) = (None, false);
     for evidence in faults::accusations(path)? {
         let operation = Operation::Convict(evidence);
         match submit(targets, std::slice::from_ref(&folder), &operation).await {
-            Ok(told) => {
+            Ok(result) => {
                 is_any = true;
                 if output.is_json() {
-                    output.line(&told, |_| String::new())?;
+                    output.line(&result, |_| String::new())?;
                 } else {
-                    output.lines(&told.table())?;
+                    output.lines(&result.table())?;
                 }
             }
             // The file may also contain evidence from earlier views, which is no longer valid.
@@ -434,26 +403,21 @@ async fn convict(common: &Common, targets: &Targets, path: &Path) -> Result<Exit
         Some(failure) if !is_any => Err(failure),
         refused => {
             refused.iter().for_each(Failure::print);
-            Ok(ExitCode::SUCCESS)
+            Ok(())
         }
     }
 }
 
-async fn list(common: &Common, targets: &Targets, history: bool) -> Result<ExitCode, Failure> {
+async fn list(common: &Common, targets: &Targets, history: bool) -> Result<(), Failure> {
     let (found, overlay) = tokio::join!(membership(targets, history), members::known(targets));
     let listed = Listed {
         membership: found?,
         overlay,
     };
-    Output::new(common).document(&listed, Listed::table)?;
-    Ok(ExitCode::SUCCESS)
+    Output::new(common).document(&listed, Listed::table)
 }
 
-async fn log(
-    common: &Common,
-    targets: &Targets,
-    member: Option<MemberId>,
-) -> Result<ExitCode, Failure> {
+async fn log(common: &Common, targets: &Targets, member: Option<MemberId>) -> Result<(), Failure> {
     let found = membership(targets, true).await?;
     let mut history = found.history;
     let is_about =
@@ -468,8 +432,7 @@ async fn log(
         height: found.height,
         history,
     };
-    Output::new(common).document(&log, Log::table)?;
-    Ok(ExitCode::SUCCESS)
+    Output::new(common).document(&log, Log::table)
 }
 
 /// Returns the newest member list on which f + 1 members agree. Several members are compared
@@ -523,10 +486,10 @@ async fn request(
         name,
         address: match address {
             Some(address) => address,
-            None => node_access::p2p_address(folder)?,
+            None => member_dir::p2p_address(folder)?,
         },
         tags,
-        key: node_access::admission(folder, rules.chain())?,
+        key: member_dir::admission(folder, rules.chain())?,
     })
 }
 

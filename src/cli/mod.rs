@@ -13,12 +13,13 @@ mod address;
 mod advice;
 mod archive;
 mod args;
+#[cfg(feature = "lab")]
 mod bench;
-mod chance;
 mod checkpoint;
 mod dev;
 mod documents;
 mod engines;
+mod error_probability;
 mod failure;
 mod faults;
 mod forgettable;
@@ -26,22 +27,20 @@ mod founding;
 mod help;
 mod ignored_options;
 mod keys;
+#[cfg(feature = "lab")]
 mod lab;
 mod logging;
 mod member;
 mod next_step;
-mod node_access;
-mod orphans;
 mod outcome;
 mod output;
 mod overlay;
-mod ports;
-mod processes;
 mod reads;
 mod records;
 mod rejection;
 mod restore;
 mod signing;
+#[cfg(feature = "lab")]
 mod simulate;
 mod start;
 mod status;
@@ -53,7 +52,6 @@ mod tables;
 mod target;
 mod terminal;
 mod tools;
-
 mod verify;
 mod views;
 
@@ -63,22 +61,21 @@ mod tests;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use args::{Cli, LedgerVerb, MemberVerb, ToolVerb, Verb};
-use failure::{Cause, Failure};
+use args::{Cli, Command};
+use failure::Failure;
 use tokio::runtime::{Builder, Runtime};
 
-/// Runs the command in `words`, which start with the program's name, and returns its exit code.
-pub fn main(words: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let cli = match args::parse(words) {
+/// Runs the command in `arguments`, which start with the program's name, and returns its exit code.
+pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let cli = match args::parse(arguments) {
         Ok(cli) => cli,
         Err(error) => return explain(&error),
     };
     cli.notes.iter().for_each(output::say);
-    let common = cli.common.clone();
-    match run(cli) {
+    match run(&cli) {
         Ok(code) => code,
-        Err(failure) if failure.cause == Cause::OutputClosed => ExitCode::SUCCESS,
-        Err(failure) => failure.report(&common),
+        Err(failure) if failure.is_output_closed => ExitCode::SUCCESS,
+        Err(failure) => failure.report(&cli.common),
     }
 }
 
@@ -88,47 +85,44 @@ fn explain(error: &clap::Error) -> ExitCode {
     ExitCode::from(if error.use_stderr() { 2 } else { 0 })
 }
 
-fn run(cli: Cli) -> Result<ExitCode, Failure> {
-    let common = cli.common;
-    match cli.verb {
-        Verb::Ledger(verb) => on_runtime(async {
-            match verb {
-                LedgerVerb::Status => status::run(&common).await,
-                LedgerVerb::Faults => faults::run(&common).await,
-                LedgerVerb::Submit(args) => submit::run(&common, &args).await,
-                LedgerVerb::Get(args) => reads::get(&common, &args).await,
-                LedgerVerb::Block(args) => reads::block(&common, &args).await,
-                LedgerVerb::Tail(args) => reads::tail(&common, &args).await,
-            }
-        }),
-        Verb::Member(verb) => match verb {
-            MemberVerb::Dev(args) => on_runtime(dev::run(&common, &args)),
-            MemberVerb::Key(args) => keys::key(&common, &args),
-            MemberVerb::Init(args) => keys::init(&common, &args),
-            MemberVerb::Start(args) => start::run(&common, &args),
-            MemberVerb::Config(args) => keys::config(&common, &args),
-            MemberVerb::Archive(args) => archive::run(&common, &args),
-            MemberVerb::Restore(args) => restore::run(&common, &args),
-            MemberVerb::Rejoin(args) => member::rejoin::run(&common, &args),
-            MemberVerb::Member(verb) => on_runtime(member::run(&common, &verb)),
-            MemberVerb::Client(verb) => on_runtime(member::clients::run(&common, &verb)),
-            MemberVerb::Checkpoint(verb) => checkpoint::run(&common, &verb),
-        },
-        Verb::Records(verb) => on_runtime(records::run(&common, &verb)),
-        Verb::Overlay(verb) => on_runtime(overlay::run(&common, &verb)),
-        Verb::Tables(verb) => tables::run(&common, &verb),
-        Verb::Lab(verb) => lab::run(&common, &verb),
-        Verb::Tool(verb) => match verb {
-            ToolVerb::Verify(args) => verify::run(&common, &args),
-            ToolVerb::Bench(args) => on_runtime(bench::run(&common, &args)),
-            ToolVerb::Simulate(args) => simulate::run(&common, &args),
-            ToolVerb::Engines(args) => engines::run(&common, &args),
-            ToolVerb::Overlays => tools::overlays(&common),
-            ToolVerb::Applications => tools::applications(&common),
-            ToolVerb::Completions(args) => tools::completions(&common, &args),
-            ToolVerb::Man(args) => tools::man(&common, &args),
-        },
-    }
+/// Runs the command. Most commands succeed or fail, but a few choose their own exit code.
+fn run(cli: &Cli) -> Result<ExitCode, Failure> {
+    let common = &cli.common;
+    match &cli.command {
+        Command::Status => on_runtime(status::run(common)),
+        Command::Faults => on_runtime(faults::run(common)),
+        Command::Submit(args) => return on_runtime(submit::run(common, args)),
+        Command::Get(args) => on_runtime(reads::get(common, args)),
+        Command::Block(args) => on_runtime(reads::block(common, args)),
+        Command::Tail(args) => on_runtime(reads::tail(common, args)),
+        Command::Dev(args) => on_runtime(dev::run(common, args)),
+        Command::Key(args) => keys::key(common, args),
+        Command::Init(args) => keys::init(common, args),
+        Command::Start(args) => start::run(common, args),
+        Command::Config(args) => keys::config(common, args),
+        Command::Archive(args) => archive::run(common, args),
+        Command::Restore(args) => restore::run(common, args),
+        Command::Rejoin(args) => member::rejoin::run(common, args),
+        Command::Member(command) => on_runtime(member::run(common, command)),
+        Command::Client(command) => on_runtime(member::clients::run(common, command)),
+        Command::Checkpoint(command) => checkpoint::run(common, command),
+        Command::Records(command) => on_runtime(records::run(common, command)),
+        Command::Overlay(command) => on_runtime(overlay::run(common, command)),
+        Command::Tables(command) => return tables::run(common, command),
+        Command::Verify(args) => verify::run(common, args),
+        #[cfg(feature = "lab")]
+        Command::Lab(command) => lab::run(common, command),
+        #[cfg(feature = "lab")]
+        Command::Bench(args) => on_runtime(bench::run(common, args)),
+        #[cfg(feature = "lab")]
+        Command::Simulate(args) => return simulate::run(common, args),
+        Command::Engines(args) => engines::run(common, args),
+        Command::Overlays => tools::overlays(common),
+        Command::Applications => tools::applications(common),
+        Command::Completions(args) => tools::completions(common, args),
+        Command::Man(args) => tools::man(common, args),
+    }?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Runs `act` to completion on a new Tokio runtime.

@@ -13,9 +13,10 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use consortium_admin::CLUSTER_FILE;
+
 use super::args::Common;
-use super::node_access;
-use super::target::CLUSTER_FILE;
+use crate::node::member_dir;
 use crate::node::shell_quoting::word;
 
 /// Builds a [`NextStep`] from strings and [`Piece`]s.
@@ -54,14 +55,14 @@ pub(crate) enum Piece {
     Rejoin(&'static str),
 }
 
-/// Returns the command `consortium WORDS` for the ledger that the user selected.
-pub(crate) fn on_ledger(words: impl Into<String>) -> Piece {
-    Piece::OnLedger(words.into())
+/// Returns the command `consortium ARGUMENTS` for the ledger that the user selected.
+pub(crate) fn on_ledger(arguments: impl Into<String>) -> Piece {
+    Piece::OnLedger(arguments.into())
 }
 
-/// Returns the command `consortium WORDS` for the member that the error is about.
-pub(crate) fn on_member(words: impl Into<String>) -> Piece {
-    Piece::OnMember(words.into())
+/// Returns the command `consortium ARGUMENTS` for the member that the error is about.
+pub(crate) fn on_member(arguments: impl Into<String>) -> Piece {
+    Piece::OnMember(arguments.into())
 }
 
 impl NextStep {
@@ -100,15 +101,18 @@ impl NextStep {
         match piece {
             Piece::Text(text) => f.write_str(text),
             Piece::Path => f.write_str(&self.path.as_deref().map_or_else(|| "DIR".into(), word)),
-            Piece::OnLedger(words) => match &self.ledger_options {
-                Some(options) => write!(f, "`consortium {options} {words}`"),
-                None => write!(f, "`consortium {words}`"),
+            Piece::OnLedger(arguments) => match &self.ledger_options {
+                Some(options) => write!(f, "`consortium {options} {arguments}`"),
+                None => write!(f, "`consortium {arguments}`"),
             },
-            Piece::OnMember(words) => write!(f, "`consortium {words} --dir {dir}`"),
-            Piece::Verifying(words) => {
-                let genesis = member.and_then(|dir| node_access::genesis_file(dir).ok());
+            Piece::OnMember(arguments) => write!(f, "`consortium {arguments} --dir {dir}`"),
+            Piece::Verifying(arguments) => {
+                let genesis = member.and_then(|dir| member_dir::genesis_file(dir).ok());
                 let genesis = genesis.as_deref().map_or_else(|| "FILE".into(), word);
-                write!(f, "`consortium {words} --genesis {genesis} --dir {dir}`")
+                write!(
+                    f,
+                    "`consortium {arguments} --genesis {genesis} --dir {dir}`"
+                )
             }
             Piece::Rejoin(options) => {
                 let peers = peers_option(member);
@@ -196,8 +200,8 @@ mod tests {
     use crate::cli::args::parse;
 
     fn shown(step: NextStep, options: &[&str]) -> String {
-        let words = [&["consortium", "status"], options].concat();
-        let cli = parse(words.into_iter().map(Into::into)).expect("valid options");
+        let arguments = [&["consortium", "status"], options].concat();
+        let cli = parse(arguments.into_iter().map(Into::into)).expect("valid options");
         step.with_options(&cli.common).to_string()
     }
 

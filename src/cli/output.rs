@@ -150,6 +150,11 @@ pub(crate) fn pairs(pairs: &[(&str, String)]) -> String {
     lines.join("\n")
 }
 
+/// Formats a table cell, with a dash if there is no value.
+pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".into(), |value| value.to_string())
+}
+
 /// Abbreviates an id to its first 12 characters for a table.
 pub(crate) fn short(id: impl std::fmt::Display) -> String {
     id.to_string().chars().take(12).collect()
@@ -222,11 +227,21 @@ impl Meter {
         }
     }
 
-    /// Removes the bar from the terminal.
+    /// Removes the bar from the terminal. Dropping the meter has the same effect.
     pub(crate) fn finish(self) {
         if let Some(bar) = self.bar {
             bar.finish_and_clear();
         }
+    }
+}
+
+/// Returns a progress callback for a task whose total is not known in advance. It takes the
+/// completed and the total number of units, and creates its [`Meter`] on the first call.
+pub(crate) fn progress(common: &Common, what: &'static str) -> impl FnMut(u64, u64) {
+    let mut meter = None;
+    move |done, total| {
+        let meter = meter.get_or_insert_with(|| Meter::new(common, what, total));
+        meter.set(done);
     }
 }
 

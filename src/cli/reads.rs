@@ -8,20 +8,19 @@ mod agreed;
 pub(super) mod proved;
 mod tail;
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use serde::Serialize;
 
 pub(super) use self::agreed::agreed;
 use self::proved::Progress;
-pub(crate) use self::tail::{TailArgs, follow, tail};
+pub(crate) use self::tail::{TailArgs, tail};
 use super::args::{BlockArgs, Common, GetArgs};
-use super::chance;
+use super::error_probability;
 use super::failure::Failure;
 use super::next_step::{next, on_ledger};
 use super::outcome::{Kind, describe};
-use super::output::{Output, pairs, say, short, table};
+use super::output::{Output, or_dash, pairs, say, short, table};
 use super::records;
 use super::target::Targets;
 use crate::api::{DetailedBlock, DetailedTransaction, Encoding, Value};
@@ -48,9 +47,9 @@ struct Printed {
     stale_seconds: Option<u64>,
 }
 
-pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<ExitCode, Failure> {
+pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<(), Failure> {
     match look_up(common, args).await? {
-        Lookup::Found => Ok(ExitCode::SUCCESS),
+        Lookup::Found => Ok(()),
         Lookup::Absent(failure) => Err(failure),
     }
 }
@@ -62,8 +61,8 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
     }
     let targets = Targets::find(common)?;
     let key = &records::key_of(&args.key, args.hex)?;
-    let insists = args.certified || args.proof.is_some();
-    let mut printed = if insists {
+    let needs_proof = args.certified || args.proof.is_some();
+    let mut printed = if needs_proof {
         let genesis = targets.need_genesis()?;
         let progress = Progress::ask(&targets).await?;
         certified(&targets, &progress, genesis, key, args).await?
@@ -73,7 +72,7 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
     printed.value = super::forgettable::reveal(&targets, key, printed.value).await?;
     let (output, value) = (Output::new(common), &printed.value);
     if output.is_json() {
-        let chance = chance::present(&targets).await;
+        let chance = error_probability::current(&targets).await;
         output.document(&WithChance::new(&printed, chance), |_| String::new())?;
     } else if let Some(text) = &value.value {
         output.value(&value.encoding.read(text).unwrap_or_default())?;
@@ -81,7 +80,11 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
     if value.value.is_some() {
         return Ok(Lookup::Found);
     }
-    let how = if insists { "proved absent" } else { "absent" };
+    let how = if needs_proof {
+        "proved absent"
+    } else {
+        "absent"
+    };
     Ok(Lookup::Absent(Failure::refused(
         format!("'{}' is {how} at height {}", args.key, value.height),
         next![
@@ -150,7 +153,7 @@ async fn certified(
     let found = progress.read(targets, read).await?;
     proved::note_stale(targets, found.height, found.stale_for);
     if let Some(path) = &args.proof {
-        chance::write_proof(path, &found.proof, targets)?;
+        error_probability::write_proof(path, &found.proof, targets)?;
     }
     let written = found.value.map(|bytes| Encoding::write(&bytes));
     let (value, encoding) = written.unzip();
@@ -169,7 +172,7 @@ async fn certified(
     })
 }
 
-pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<ExitCode, Failure> {
+pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     let block = if let Some(genesis) = &targets.genesis {
         let rules = Rules::of(genesis)?;
@@ -196,11 +199,8 @@ pub(crate) async fn block(common: &Common, args: &BlockArgs) -> Result<ExitCode,
         let ask = async |api: Api, limit| api.whole_block(args.height, limit).await;
         targets.first(ask).await?
     };
-    let chance = chance::present(&targets).await;
-    Output::new(common).document(&WithChance::new(&block, chance), |_| {
-        chance::below(block_table(&block), chance)
-    })?;
-    Ok(ExitCode::SUCCESS)
+    let chance = error_probability::current(&targets).await;
+    error_probability::print(common, &block, chance, || block_table(&block))
 }
 
 fn block_table(block: &DetailedBlock) -> String {
@@ -219,37 +219,23 @@ fn block_table(block: &DetailedBlock) -> String {
             "receipts",
             format!("{} {}", header.receipts.size, header.receipts.root),
         ),
-        (
-            "state",
-            header
-                .state
-                .map_or_else(|| "-".into(), |root| root.to_string()),
-        ),
+        ("state", or_dash(header.state)),
         ("timestamp_us", header.timestamp_us.to_string()),
         ("signers", signers.join(" ")),
         ("transactions", block.transactions_count.to_string()),
     ]);
-    let rows: Vec<Vec<String>> = block
-        .transactions
-        .iter()
-        .map(
-            |DetailedTransaction {
-                 transaction,
-                 signer,
-                 ..
-             }| {
-                let kind = Kind::of_json(&transaction.operation);
-                let result = transaction.result.as_ref();
-                vec![
-                    short(transaction.client),
-                    signer.as_deref().unwrap_or("-").to_owned(),
-                    transaction.sequence.to_string(),
-                    transaction.operation.to_string(),
-                    result.map_or_else(|| "-".into(), |result| describe(kind, result)),
-                ]
-            },
-        )
-        .collect();
+    let row = |detailed: &DetailedTransaction| {
+        let transaction = &detailed.transaction;
+        let kind = Kind::of_json(&transaction.operation);
+        vec![
+            short(transaction.client),
+            or_dash(detailed.signer.as_ref()),
+            transaction.sequence.to_string(),
+            transaction.operation.to_string(),
+            or_dash(transaction.result.as_ref().map(|it| describe(kind, it))),
+        ]
+    };
+    let rows: Vec<Vec<String>> = block.transactions.iter().map(row).collect();
     if rows.is_empty() {
         return head;
     }

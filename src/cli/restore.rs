@@ -11,24 +11,24 @@
 //! - The genesis file is written last, so it never exists without its state.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use clap::Args;
 use serde::Serialize;
 
 use super::args::Common;
 use super::failure::Failure;
-use super::keys::{self, MadeMember};
-use super::node_access;
+use super::keys::{self, CreatedMember};
 use super::output::{Output, pairs, say};
-use super::target::read_genesis;
+use super::verify::stored::Source;
 use crate::blocks::{Founder, Genesis, Predecessor};
 use crate::committee::Height;
 use crate::crypto::Digest;
-use crate::node::Legacy;
 use crate::node::forgettable_successor::{self, Carried, Origin};
+use crate::node::member_dir;
+use crate::node::member_dir::read_genesis;
 use crate::node::shell_quoting::word;
-use crate::storage::{Access, Objects, without_secrets};
+use crate::node::{Legacy, NodeError, PredecessorState};
+use crate::storage::{Access, Objects};
 
 #[derive(Debug, Args)]
 pub(crate) struct RestoreArgs {
@@ -47,63 +47,49 @@ pub(crate) struct RestoreArgs {
     archive: Option<String>,
 }
 
-/// The source of the old ledger.
-enum Source<'a> {
-    /// A surviving member's directory.
-    Member(&'a Path),
-    /// The address of an archive, and the path of the old genesis file.
-    Archive(&'a str, &'a Path),
-}
-
-impl Source<'_> {
-    fn shown(&self) -> String {
-        match self {
-            Source::Member(dir) => dir.display().to_string(),
-            Source::Archive(url, _) => without_secrets(url),
+/// Returns advice for a source that fails verification.
+fn advice_for_damage(source: Source<'_>) -> &'static str {
+    match source {
+        Source::Member(_) => {
+            "nothing was created. Restore from another member's directory or from an archive"
         }
-    }
-
-    /// Returns advice for a source that fails verification.
-    fn next_best(&self) -> &'static str {
-        match self {
-            Source::Member(_) => {
-                "nothing was created. Restore from another member's directory or from an archive"
-            }
-            Source::Archive(..) => {
-                "nothing was created. Restore from another archive or from a member's directory. \
-                 If you have neither, move the object that the error names and all later objects \
-                 (including tail files) out of the archive. Then repeat this command to restore \
-                 the earlier blocks"
-            }
+        Source::Archive { .. } => {
+            "nothing was created. Restore from another archive or from a member's directory. If \
+             you have neither, move the object that the error names and all later objects \
+             (including tail files) out of the archive. Then repeat this command to restore the \
+             earlier blocks"
         }
     }
 }
 
 /// The output of `restore`.
 #[derive(Serialize)]
-struct Made {
+struct Restored {
     genesis: PathBuf,
     state: PathBuf,
     chain: Digest,
     name: String,
-    members: Vec<MadeMember>,
+    members: Vec<CreatedMember>,
     successor_of: Predecessor,
     /// The height of the old ledger's last certified block.
     certified: Height,
 }
 
-pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<ExitCode, Failure> {
+pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<(), Failure> {
     let out = match (&args.out, &args.archive, &common.dir) {
         (Some(out), _, _) => out.clone(),
         (None, Some(_), Some(dir)) => dir.join("genesis.json"),
         (None, _, _) => "genesis.json".into(),
     };
-    let state = node_access::state_file(&out);
+    let state = PredecessorState::path(&out);
     let document;
     let source = match (&args.archive, &common.dir, &common.genesis) {
         (Some(url), _, Some(given)) => {
             document = given.clone();
-            Source::Archive(url, &document)
+            Source::Archive {
+                url,
+                genesis_file: given,
+            }
         }
         (Some(_), _, None) => {
             return Err(Failure::usage(
@@ -112,11 +98,11 @@ pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<ExitCode, Failu
             ));
         }
         (None, Some(dir), given) => {
-            founders_named(args)?;
-            free(&out, &state)?;
+            require_founders(args)?;
+            check_unused(&out, &state)?;
             document = match given {
                 Some(given) => given.clone(),
-                None => node_access::genesis_file(dir)?,
+                None => member_dir::genesis_file(dir)?,
             };
             Source::Member(dir)
         }
@@ -128,17 +114,17 @@ pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<ExitCode, Failu
         }
     };
     if common.dir.is_none() {
-        founders_named(args)?;
+        require_founders(args)?;
     }
-    free(&out, &state)?;
+    check_unused(&out, &state)?;
     let old = read_genesis(&document)?;
-    let made = successor((common, args), &source, &old, (out, state))?;
-    Output::new(common).document(&made, Made::table)?;
-    tell(args, common.dir.as_deref(), &source, &made);
-    Ok(ExitCode::SUCCESS)
+    let restored = successor(common, args, source, &old, out, state)?;
+    Output::new(common).document(&restored, Restored::table)?;
+    print_next_steps(args, common.dir.as_deref(), source, &restored);
+    Ok(())
 }
 
-fn founders_named(args: &RestoreArgs) -> Result<(), Failure> {
+fn require_founders(args: &RestoreArgs) -> Result<(), Failure> {
     if args.founder.is_empty() {
         Err(Failure::usage(
             "no founders were given for the successor ledger",
@@ -151,7 +137,7 @@ fn founders_named(args: &RestoreArgs) -> Result<(), Failure> {
 }
 
 /// Fails if either output file exists.
-fn free(out: &Path, state: &Path) -> Result<(), Failure> {
+fn check_unused(out: &Path, state: &Path) -> Result<(), Failure> {
     let exists = |path: &Path| {
         format!(
             "{} already exists and will not be overwritten",
@@ -171,21 +157,27 @@ fn free(out: &Path, state: &Path) -> Result<(), Failure> {
 }
 
 /// Prints what the operators must do next.
-fn tell(args: &RestoreArgs, dir: Option<&Path>, source: &Source<'_>, made: &Made) {
-    let height = made.successor_of.height;
-    match source {
-        Source::Member(_) => say(format!(
-            "note: the old ledger's members do not vote on the restored ledger, so each of its \
-             founders must check this chain id. {} ended at height {height}. If another surviving \
-             member has more blocks, restore from that one instead",
-            source.shown()
-        )),
-        Source::Archive(..) => say(format!(
-            "note: the old ledger's members do not vote on the restored ledger, so each of its \
-             founders must check this chain id. The archive ended at height {height}, and later \
-             transactions are lost unless you restore from a member's directory that has them"
-        )),
-    }
+fn print_next_steps(
+    args: &RestoreArgs,
+    dir: Option<&Path>,
+    source: Source<'_>,
+    restored: &Restored,
+) {
+    let height = restored.successor_of.height;
+    let lost = match source {
+        Source::Member(_) => format!(
+            "{source} ended at height {height}. If another surviving member has more blocks, \
+             restore from that one instead"
+        ),
+        Source::Archive { .. } => format!(
+            "The archive ended at height {height}, and later transactions are lost unless you \
+             restore from a member's directory that has them"
+        ),
+    };
+    say(format!(
+        "note: no vote confirms a restored ledger, so before starting it, each founder must check \
+         that their genesis file has the chain id shown above. {lost}"
+    ));
     match (dir, args.founder.is_empty()) {
         (Some(dir), true) => say(format!(
             "next: run `consortium start --dir {}`. The successor has only one member and \
@@ -195,8 +187,8 @@ fn tell(args: &RestoreArgs, dir: Option<&Path>, source: &Source<'_>, made: &Made
         (_, false) | (None, true) => say(format!(
             "next: copy {} and {} into each founder's new directory as genesis.json and \
              genesis.state, then run `consortium start --dir NEW`",
-            word(&made.genesis),
-            word(&made.state)
+            word(&restored.genesis),
+            word(&restored.state)
         )),
     }
 }
@@ -207,9 +199,9 @@ fn founders(args: &RestoreArgs, dir: Option<&Path>) -> Result<Vec<Founder>, Fail
     let Some(dir) = dir.filter(|_| args.founder.is_empty()) else {
         return keys::founders(&args.founder);
     };
-    let name = node_access::member_name(dir)?;
-    let founder = if node_access::has_keys(dir) {
-        node_access::show_keys(dir, &name, &node_access::p2p_address(dir)?)?
+    let name = member_dir::member_name(dir)?;
+    let founder = if member_dir::has_keys(dir) {
+        keys::public(dir, &name, "")?
     } else {
         keys::generate(dir, &name, "")?
     };
@@ -217,32 +209,29 @@ fn founders(args: &RestoreArgs, dir: Option<&Path>) -> Result<Vec<Founder>, Fail
 }
 
 fn successor(
-    (common, args): (&Common, &RestoreArgs),
-    source: &Source<'_>,
+    common: &Common,
+    args: &RestoreArgs,
+    source: Source<'_>,
     old: &Genesis,
-    (out, state): (PathBuf, PathBuf),
-) -> Result<Made, Failure> {
-    let (report, legacy) = match source {
-        Source::Member(dir) => node_access::verify_legacy(common, dir, old)?,
-        Source::Archive(url, document) => {
-            node_access::archive::legacy(common, url, (old, document))?
-        }
-    };
+    out: PathBuf,
+    state: PathBuf,
+) -> Result<Restored, Failure> {
+    let (report, legacy) = source.final_state(common, old)?;
     if legacy.is_running {
         return Err(Failure::refused(
-            format!("a member is still running in {}", source.shown()),
+            format!("a member is still running in {source}"),
             "stop it first, so that its data does not change during the restore",
         ));
     }
     if let Some(found) = report.faults.first() {
         return Err(Failure::violation(
             format!("{}: {}", found.file, found.what),
-            source.next_best(),
+            advice_for_damage(source),
         ));
     }
     let name = args.name.as_ref().unwrap_or(&old.name);
     let founders = founders(args, common.dir.as_deref())?;
-    let joined = keys::join(founders, name, legacy.parameters.clone())?;
+    let joined = keys::new_genesis(founders, name, legacy.parameters.clone())?;
     for founder in &joined.founders {
         let key = founder.consensus.map(|proof| proof.key);
         if key.is_some_and(|key| legacy.keys.contains(&key)) {
@@ -269,14 +258,14 @@ fn successor(
     }
     carry_forgettable(source, &legacy, &out)?;
     // Write the state first, so that a genesis file never exists without it.
-    node_access::write_state(&legacy.carried, &state)?;
+    legacy.carried.write(&state).map_err(NodeError::from)?;
     keys::write_new(&out, genesis.to_json().as_bytes())?;
-    Ok(Made {
+    Ok(Restored {
         genesis: out,
         state,
         chain: genesis.chain(),
         name: genesis.name.clone(),
-        members: keys::made_members(&genesis),
+        members: keys::created_members(&genesis),
         successor_of: legacy.predecessor,
         certified: legacy.certified,
     })
@@ -284,11 +273,11 @@ fn successor(
 
 /// Copies the old ledger's erasable (forgettable) values to a directory next to `out`, the new
 /// genesis file. They need a separate copy because they are stored outside the state.
-fn carry_forgettable(source: &Source<'_>, legacy: &Legacy, out: &Path) -> Result<(), Failure> {
+fn carry_forgettable(source: Source<'_>, legacy: &Legacy, out: &Path) -> Result<(), Failure> {
     let objects;
     let origin = match source {
         Source::Member(dir) => Origin::Member(dir),
-        Source::Archive(url, _) => {
+        Source::Archive { url, .. } => {
             objects = Objects::open(url, Access::Read)?;
             Origin::Archive(&objects)
         }
@@ -309,32 +298,27 @@ fn carry_forgettable(source: &Source<'_>, legacy: &Legacy, out: &Path) -> Result
         say(format!(
             "warning: {} lacks the contents of {lacking} forgettable values. Another surviving \
              member may have them",
-            source.shown()
+            source
         ));
     }
     Ok(())
 }
 
-impl Made {
+impl Restored {
     fn table(&self) -> String {
         let members: Vec<&str> = self.members.iter().map(|m| m.name.as_str()).collect();
-        let Predecessor {
-            chain,
-            height,
-            digest,
-            state_digest,
-        } = &self.successor_of;
+        let old = &self.successor_of;
         pairs(&[
             ("genesis", self.genesis.display().to_string()),
             ("state", self.state.display().to_string()),
             ("chain", self.chain.to_string()),
             ("name", self.name.clone()),
             ("members", members.join(" ")),
-            ("successor of", chain.to_string()),
-            ("height", height.to_string()),
+            ("successor of", old.chain.to_string()),
+            ("height", old.height.to_string()),
             ("certified", self.certified.to_string()),
-            ("digest", digest.to_string()),
-            ("state_digest", state_digest.to_string()),
+            ("digest", old.digest.to_string()),
+            ("state_digest", old.state_digest.to_string()),
         ])
     }
 }

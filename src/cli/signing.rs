@@ -8,14 +8,15 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use consortium_admin::Cluster;
 
 use super::args::Common;
 use super::failure::Failure;
-use super::node_access;
 use super::output::say;
-use super::target::{Cluster, QUICK, Targets};
+use super::target::{QUICK, Targets};
 use crate::client::Keystore;
 use crate::crypto::SecretKey;
+use crate::node::member_dir;
 
 /// The options that choose the signer.
 #[derive(Clone, Debug, Default, Args)]
@@ -122,8 +123,9 @@ pub(super) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
     }
 }
 
-fn identity(folder: &Path) -> Result<SecretKey, Failure> {
-    node_access::identity(folder).map_err(|failure| failure.about(folder))
+/// Reads the identity key of the member in `folder`.
+pub(super) fn identity(folder: &Path) -> Result<SecretKey, Failure> {
+    crate::node::keys::identity(folder).map_err(|error| Failure::from(error).about(folder))
 }
 
 /// Returns the name and directory of each member whose identity key is under `--dir`.
@@ -135,10 +137,10 @@ fn members(common: &Common) -> Result<Vec<(String, PathBuf)>, Failure> {
         let members = cluster.members.into_iter();
         return Ok(members.map(|it| (it.name, here(&it.dir))).collect());
     }
-    if !node_access::has_keys(folder) {
+    if !member_dir::has_keys(folder) {
         return Ok(Vec::new());
     }
-    let name = node_access::known_member(folder)?.name;
+    let name = member_dir::identify(folder)?.name;
     Ok(vec![(name, folder.to_owned())])
 }
 

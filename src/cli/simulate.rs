@@ -4,7 +4,9 @@
 //! `docs/internals/simulator.md`.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::process::ExitCode;
+use std::str::FromStr;
 use std::sync::Mutex;
 
 use clap::Args;
@@ -22,7 +24,7 @@ use crate::sim::{
 };
 
 /// The typical number of simulation runs that `--shrink` needs, used to scale the progress bar.
-const WORLDS_TRIED: u64 = 50;
+const SHRINK_RUNS: u64 = 50;
 /// The maximum number of members and observers. It leaves room for members that join later, because
 /// the simulator tracks all machines in a 128-bit set.
 const MACHINES_MAX: usize = 108;
@@ -112,31 +114,24 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
     if args.twins {
         return twins(common, args);
     }
-    let faults = args.faults.as_deref().map(str::parse::<Faults>).transpose();
-    let faults =
-        faults.map_err(|error| Failure::usage(error, "see `consortium simulate --help`"))?;
-    let villain = args.villain.as_deref().map(str::parse::<VillainKind>);
-    let villain = villain.transpose();
-    let villain =
-        villain.map_err(|error| Failure::usage(error, "see `consortium simulate --help`"))?;
     let options = Options {
         seed: args.seed.unwrap_or(args.first),
         members: usize::from(args.members),
         steps: args.steps,
-        faults: faults.unwrap_or(Options::default().faults),
+        faults: parse::<Faults>(args.faults.as_deref())?.unwrap_or(Options::default().faults),
         strength: args.strength,
         rotation_blocks: args.rotation_blocks,
         membership: args.membership,
         sample: args.sample,
         checkpoint_blocks: args.checkpoint_blocks,
         joiners: args.joiners,
-        villain,
+        villain: parse::<VillainKind>(args.villain.as_deref())?,
         group_engine: args.group_engine.clone(),
         committee_engine: args.committee_engine.clone(),
         records: args.application == "records",
         overlays: args.overlay.clone(),
         observers: args.observers,
-        plant: plant(args)?,
+        plant: parse::<Mutant>(args.mutant())?,
     };
     for overlay in &options.overlays {
         tools::known_overlay(overlay)?;
@@ -185,26 +180,30 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         None => one(common, &options)?,
     };
     match violations.into_iter().next() {
-        Some(first) if args.shrink => Err(judge(&shrunk(common, &options, first))),
-        Some(first) => Err(judge(&first)),
+        Some(first) if args.shrink => Err(failure_of(&shrunk(common, &options, first))),
+        Some(first) => Err(failure_of(&first)),
         None => Ok(ExitCode::SUCCESS),
     }
 }
 
-#[cfg(feature = "plants")]
-fn plant(args: &SimulateArgs) -> Result<Option<Mutant>, Failure> {
-    let one = args.plant.as_deref().filter(|name| *name != EVERY_PLANT);
-    let plant = one.map(str::parse::<Mutant>).transpose();
-    plant.map_err(|error| Failure::usage(error, "see `consortium simulate --help`"))
+/// Parses the value of an option that names faults, a Byzantine behaviour or a bug.
+fn parse<T: FromStr<Err: Display>>(text: Option<&str>) -> Result<Option<T>, Failure> {
+    let parsed = text.map(str::parse).transpose();
+    parsed.map_err(|error| Failure::usage(error, "see `consortium simulate --help`"))
 }
 
-#[cfg(not(feature = "plants"))]
-#[expect(
-    clippy::unnecessary_wraps,
-    reason = "this function returns errors when the Cargo feature `plants` is enabled"
-)]
-fn plant(_: &SimulateArgs) -> Result<Option<Mutant>, Failure> {
-    Ok(None)
+impl SimulateArgs {
+    /// Returns the name of the single deliberate bug to inject, if any.
+    fn mutant(&self) -> Option<&str> {
+        #[cfg(feature = "plants")]
+        return self.plant.as_deref().filter(|name| *name != EVERY_PLANT);
+        #[cfg(not(feature = "plants"))]
+        None
+    }
+}
+
+fn threads() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// Injects each bug in turn, and searches for a seed that detects it.
@@ -215,9 +214,8 @@ fn hunt(
     plants: &[Mutant],
     count: u64,
 ) -> Result<ExitCode, Failure> {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let hunt = metered(common, "plants", plants.len() as u64, |told| {
-        sim::hunt(options, plants, count, threads, &|_| told())
+    let hunt = metered(common, "plants", plants.len() as u64, |finished| {
+        sim::hunt(options, plants, count, threads(), &|_| finished())
     });
     Output::new(common).document(&hunt, hunt_table)?;
     let is_whole = hunt.plants.iter().all(|prey| prey.found);
@@ -226,14 +224,13 @@ fn hunt(
 
 #[cfg(feature = "plants")]
 fn hunt_table(hunt: &sim::Hunt) -> String {
-    let or_dash = |text: Option<String>| text.unwrap_or("-".into());
     let row = |prey: &sim::Prey| {
         vec![
             prey.plant.to_owned(),
-            or_dash(prey.villain.map(str::to_owned)),
+            output::or_dash(prey.villain),
             prey.seeds_tried.to_string(),
-            or_dash(prey.seed.map(|seed| seed.to_string())),
-            or_dash(prey.oracle.clone()),
+            output::or_dash(prey.seed),
+            output::or_dash(prey.oracle.as_ref()),
             format!("{:.1}", prey.seconds),
         ]
     };
@@ -256,9 +253,8 @@ fn one(common: &Common, options: &Options) -> Result<Vec<Violation>, Failure> {
 }
 
 fn many(common: &Common, options: &Options, count: u64) -> Result<Vec<Violation>, Failure> {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    let summary = metered(common, "seeds", count, |told| {
-        sim::run_many(options, count, threads, &|_| told())
+    let summary = metered(common, "seeds", count, |finished| {
+        sim::run_many(options, count, threads(), &|_| finished())
     });
     Output::new(common).document(&summary, summary_table)?;
     Ok(summary.violations)
@@ -273,17 +269,12 @@ fn metered<T>(
     run: impl FnOnce(&(dyn Fn() + Sync)) -> T,
 ) -> T {
     let meter = Mutex::new((0, Meter::new(common, what, count)));
-    let result = run(&|| {
-        if let Ok(mut meter) = meter.lock() {
-            meter.0 += 1;
-            let done = meter.0;
-            meter.1.set(done);
+    run(&|| {
+        if let Ok((done, meter)) = meter.lock().as_deref_mut() {
+            *done += 1;
+            meter.set(*done);
         }
-    });
-    if let Ok((_, meter)) = meter.into_inner() {
-        meter.finish();
-    }
-    result
+    })
 }
 
 /// Searches for a smaller simulation run that has the same violation, and returns the violation
@@ -293,7 +284,7 @@ fn shrunk(common: &Common, options: &Options, found: Violation) -> Violation {
         seed: found.seed,
         ..options.clone()
     };
-    let mut meter = Meter::new(common, "worlds tried", WORLDS_TRIED);
+    let mut meter = Meter::new(common, "worlds tried", SHRINK_RUNS);
     let mut tried = 0;
     let least = sim::shrink(&options, &found.oracle, &mut |_| {
         tried += 1;
@@ -305,9 +296,8 @@ fn shrunk(common: &Common, options: &Options, found: Violation) -> Violation {
 }
 
 fn twins(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Failure> {
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let rounds = args.rounds;
-    let report = sim::run_twins(rounds, threads, plant(args)?);
+    let report = sim::run_twins(rounds, threads(), parse::<Mutant>(args.mutant())?);
     Output::new(common).document(&report, twins_table)?;
     match report.violations.first() {
         None => Ok(ExitCode::SUCCESS),
@@ -318,7 +308,7 @@ fn twins(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Failure> {
     }
 }
 
-fn judge(first: &Violation) -> Failure {
+fn failure_of(first: &Violation) -> Failure {
     let what = format!("seed {}: {}: {}", first.seed, first.oracle, first.what);
     Failure::violation(what, first.replay.clone())
 }

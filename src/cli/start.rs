@@ -8,29 +8,25 @@ use std::convert::Infallible;
 use std::io::{self, IsTerminal, Read};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use consortium_admin::Cluster;
 use futures_util::future::{FutureExt, Shared};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use super::args::{Common, Progress};
 use super::dev::Signals;
 use super::failure::Failure;
 use super::next_step::{NextStep, next, on_member};
-use super::node_access;
-use super::orphans::bury_orphans;
 use super::output::{Meter, say};
-use super::target::Cluster;
-use crate::api;
 use crate::bootstrap::Pin;
 use crate::node::config::Settings;
-use crate::node::{self, Config, Launch, Node, NodeError, Options};
+use crate::node::{self, Config, HttpServer, Launch, Node, NodeError, Options, member_dir};
 use crate::storage::Store;
 
 #[derive(Debug, Args)]
@@ -45,7 +41,7 @@ pub(crate) struct StartArgs {
 
 /// How long to wait for the member's ports and data directory lock. An earlier process that was
 /// just killed may still hold them.
-const LEFT_BEHIND_MAX: Duration = Duration::from_secs(2);
+const RELEASE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How often the progress of a start is updated.
 const SHOW_EVERY: Duration = Duration::from_millis(200);
 /// The name of the setting for the peer address.
@@ -53,15 +49,10 @@ const P2P: &str = "listen_p2p";
 /// The interval between attempts to bind the ports and to lock the data directory.
 const PAUSE: Duration = Duration::from_millis(20);
 
-pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<ExitCode, Failure> {
-    let Some(dir) = &common.dir else {
-        let what = "'start' needs the member's directory";
-        return Err(Failure::usage(
-            what,
-            "add --dir, as in `consortium start --dir ledger/member-0`",
-        ));
-    };
-    node_access::check_folder(dir)?;
+pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
+    let next = "add --dir, as in `consortium start --dir ledger/member-0`";
+    let dir = common.need_dir("'start' needs the member's directory", next)?;
+    member_dir::check_dir(dir)?;
     super::logging::init(&load(common, dir)?.config.log_level)?;
     let runtime = super::runtime()?;
     let parent = args.until_input_ends.then(input_end);
@@ -69,10 +60,10 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<ExitCode, Failure
     let (is_alone, me) = (parent.is_none(), std::process::id());
     let signals = runtime.block_on(async {
         node::outlive_hangups();
-        bury_orphans();
+        consortium_admin::reap_orphans();
         Signals::listen()
     })?;
-    let mut life = Life {
+    let mut runner = Runner {
         runtime: &runtime,
         common,
         pin: args.pin,
@@ -80,17 +71,17 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<ExitCode, Failure
         parent: parent.map(FutureExt::shared),
     };
     if is_alone {
-        note(dir, |_| Some(me));
+        record_pid(dir, |_| Some(me));
     }
     let mut ended = Ok(Next::Again);
     while matches!(ended, Ok(Next::Again)) {
-        ended = load(common, dir).and_then(|options| life.live(dir, options));
+        ended = load(common, dir).and_then(|options| runner.run_once(dir, options));
     }
     if is_alone {
-        note(dir, |pid| pid.filter(|pid| *pid != me));
+        record_pid(dir, |pid| pid.filter(|pid| *pid != me));
     }
     ended?;
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Loads the settings of the member in `dir`, with `--genesis` applied.
@@ -114,8 +105,8 @@ enum Next {
 
 impl Next {
     /// A request to stop takes precedence over a restart.
-    fn after(is_told: bool, restarts: bool) -> Self {
-        if restarts && !is_told {
+    fn after(is_stop_requested: bool, restarts: bool) -> Self {
+        if restarts && !is_stop_requested {
             Self::Again
         } else {
             Self::Stop
@@ -124,7 +115,7 @@ impl Next {
 }
 
 /// The state that outlives restarts of the member within this process.
-struct Life<'a> {
+struct Runner<'a> {
     runtime: &'a Runtime,
     common: &'a Common,
     pin: Option<Pin>,
@@ -132,33 +123,24 @@ struct Life<'a> {
     parent: Option<Shared<oneshot::Receiver<()>>>,
 }
 
-impl Life<'_> {
+impl Runner<'_> {
     /// Runs the member once, from opening its ports to its shutdown.
-    fn live(&mut self, dir: &Path, mut options: Options) -> Result<Next, Failure> {
+    fn run_once(&mut self, dir: &Path, mut options: Options) -> Result<Next, Failure> {
         options.config.pin = self.pin.or(options.config.pin);
         let listener = self.runtime.block_on(open(&mut options))?;
-        greet(dir, &options.config)?;
-        let idle = Settings::load(dir).map_err(NodeError::from)?.api_idle();
+        print_addresses(dir, &options.config)?;
+        let idle = Settings::load(dir)?.api_idle();
         let launch = Launch::new(&options)?;
         let node = self.runtime.block_on(async {
-            let (stop, mut stopped) = watch::channel(false);
-            let until = async move {
-                let _gone = stopped.wait_for(|stops| *stops).await;
-            };
-            let entrance = launch.entrance();
-            let serving = api::serve_from_start_with(listener, entrance, idle, until);
-            let door = tokio::spawn(serving);
+            let server = HttpServer::spawn(listener, launch.entrance(), idle);
             let node = self.run(&launch, options).await;
-            stop.send_replace(true);
-            if let Err(error) = door.await {
-                tracing::error!(%error, "the HTTP server task failed");
-            }
+            server.stop().await;
             node
         })?;
-        let Some((node, is_told)) = node else {
+        let Some((node, is_stop_requested)) = node else {
             return Ok(Next::Stop);
         };
-        let next = Next::after(is_told, node.restarts());
+        let next = Next::after(is_stop_requested, node.restarts());
         // The node has its own runtimes, which must not be dropped inside ours.
         node.shutdown()?;
         Ok(next)
@@ -171,7 +153,7 @@ impl Life<'_> {
         launch: &Launch,
         options: Options,
     ) -> Result<Option<(Node, bool)>, NodeError> {
-        let is_over = ends(&mut self.signals, self.parent.clone());
+        let is_over = stop_requested(&mut self.signals, self.parent.clone());
         let started = tokio::select! {
             started = launch.start(options, is_over) => started?,
             never = show(self.common, launch.progress()) => match never {},
@@ -180,14 +162,14 @@ impl Life<'_> {
             tracing::info!("stopped while starting up; the next start will resume from here");
             return Ok(None);
         };
-        let is_told = tokio::select! {
+        let is_stop_requested = tokio::select! {
             // The node handles signals too, and stops when it gets one. Check for a signal first,
             // so that this stop is not mistaken for a request to restart.
             biased;
-            () = ends(&mut self.signals, self.parent.clone()) => true,
+            () = stop_requested(&mut self.signals, self.parent.clone()) => true,
             () = node.wait() => false,
         };
-        Ok(Some((node, is_told)))
+        Ok(Some((node, is_stop_requested)))
     }
 }
 
@@ -208,10 +190,8 @@ async fn show(common: &Common, progress: &node::Progress) -> Infallible {
                 meter.set(done);
             }
             (measured, other) => {
-                other
-                    .take()
-                    .into_iter()
-                    .for_each(|(_, _, meter)| meter.finish());
+                // Clear the old bar before the new one is drawn.
+                *other = None;
                 let begun = |(done, of)| (stage, of, Meter::new(common, stage, of).resumed(done));
                 shown = measured.map(begun);
             }
@@ -221,11 +201,11 @@ async fn show(common: &Common, progress: &node::Progress) -> Infallible {
 }
 
 /// Updates this member's process id in `cluster.json`, if it belongs to a `dev` ledger.
-fn note(dir: &Path, change: impl Fn(Option<u32>) -> Option<u32>) {
+fn record_pid(dir: &Path, change: impl Fn(Option<u32>) -> Option<u32>) {
     let Ok(dir) = dir.canonicalize() else { return };
     let Some(folder) = dir.parent() else { return };
-    if let Err(failure) = Cluster::note_pid(folder, &dir, change) {
-        say(format!("note: {}", failure.what));
+    if let Err(error) = Cluster::update_pid(folder, &dir, change) {
+        say(format!("note: {error}"));
     }
 }
 
@@ -235,11 +215,11 @@ fn note(dir: &Path, change: impl Fn(Option<u32>) -> Option<u32>) {
 /// briefly lets an immediate restart succeed.
 async fn open(options: &mut Options) -> Result<TcpListener, Failure> {
     let config = &mut options.config;
-    let deadline = Instant::now() + LEFT_BEHIND_MAX;
-    let door = bind(config.listen_api, "listen_api", deadline).await?;
+    let deadline = Instant::now() + RELEASE_WAIT_MAX;
+    let http = bind(config.listen_api, "listen_api", deadline).await?;
     let p2p = bind(config.listen_p2p, P2P, deadline).await?;
     // Record the actual ports, in case the settings asked for port 0.
-    config.listen_api = door.local_addr().unwrap_or(config.listen_api);
+    config.listen_api = http.local_addr().unwrap_or(config.listen_api);
     config.listen_p2p = p2p.local_addr().unwrap_or(config.listen_p2p);
     let data = options.dir.join(&config.data);
     while Store::is_owned(&data) && Instant::now() < deadline {
@@ -247,7 +227,7 @@ async fn open(options: &mut Options) -> Result<TcpListener, Failure> {
     }
     let p2p = p2p.into_std();
     options.p2p = Some(p2p.map_err(|error| Failure::refused(error, "start the member again"))?);
-    Ok(door)
+    Ok(http)
 }
 
 async fn bind(
@@ -265,7 +245,7 @@ async fn bind(
             sleep(PAUSE).await;
             continue;
         }
-        let next = next_of_address(setting, &error);
+        let next = advice_for_address(setting, &error);
         return Err(Failure::refused(
             format!("cannot listen on {address} ({setting}): {error}"),
             next,
@@ -274,7 +254,7 @@ async fn bind(
 }
 
 /// Returns advice for a failure to listen on the address in `setting`.
-fn next_of_address(setting: &str, error: &io::Error) -> NextStep {
+fn advice_for_address(setting: &str, error: &io::Error) -> NextStep {
     if error.kind() == io::ErrorKind::AddrInUse {
         return format!(
             "check whether this member is already running. If not, change {setting} in member.toml"
@@ -300,7 +280,7 @@ fn next_of_address(setting: &str, error: &io::Error) -> NextStep {
 }
 
 /// Prints the chain id, which operators compare by hand, and the addresses.
-fn greet(dir: &Path, config: &Config) -> Result<(), Failure> {
+fn print_addresses(dir: &Path, config: &Config) -> Result<(), Failure> {
     let genesis = crate::node::read_genesis(dir, config).map_err(NodeError::from)?;
     let (name, chain) = (&genesis.name, genesis.chain());
     say(format!("ledger '{name}', chain {chain}"));
@@ -317,17 +297,17 @@ fn greet(dir: &Path, config: &Config) -> Result<(), Failure> {
 
 /// Returns a future that completes when standard input is closed.
 fn input_end() -> oneshot::Receiver<()> {
-    let (tell, told) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     thread::spawn(move || {
         let mut bytes = [0; 64];
         while matches!(std::io::stdin().read(&mut bytes), Ok(count) if count > 0) {}
-        let _gone = tell.send(());
+        let _gone = sender.send(());
     });
-    told
+    receiver
 }
 
 /// Waits until a signal arrives or the parent exits.
-async fn ends(signals: &mut Signals, parent: Option<Shared<oneshot::Receiver<()>>>) {
+async fn stop_requested(signals: &mut Signals, parent: Option<Shared<oneshot::Receiver<()>>>) {
     let orphaned = async {
         match parent {
             Some(parent) => {
@@ -362,20 +342,20 @@ mod tests {
                 "of this machine",
             ),
         ] {
-            let next = next_of_address(setting, &kind.into()).to_string();
+            let next = advice_for_address(setting, &kind.into()).to_string();
             assert!(next.contains(setting) && next.contains(remedy), "{next}");
         }
     }
 
     #[test]
     fn a_signal_ends_a_member_that_would_begin_again() {
-        for (is_told, restarts, next) in [
+        for (is_stop_requested, restarts, next) in [
             (true, true, Next::Stop),
             (true, false, Next::Stop),
             (false, true, Next::Again),
             (false, false, Next::Stop),
         ] {
-            assert_eq!(Next::after(is_told, restarts), next);
+            assert_eq!(Next::after(is_stop_requested, restarts), next);
         }
     }
 }

@@ -7,25 +7,23 @@
 
 use std::cmp::Reverse;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde::Serialize;
 
 use super::args::Common;
-use super::chance;
+use super::error_probability;
 use super::failure::Failure;
 use super::next_step::fill_member_note;
-use super::output::{Output, short, table};
+use super::output::{or_dash, short, table};
 use super::tables::standing;
-use super::target::{Target, Targets};
+use super::target::{Target, Targets, median};
 use super::terminal;
 use crate::api::{
     Bootstrap, BootstrapStage, Clocks, Condition, Role, SeatEntry, Standing, Starting, Status,
     ViewStatus,
 };
-use crate::blocks::WithChance;
 use crate::client::{AskError, Surroundings};
 use crate::committee::{Height, MemberId, Regency, Sizes, ViewId};
 use crate::crypto::Digest;
@@ -62,13 +60,13 @@ struct Row {
     #[serde(skip_serializing_if = "Option::is_none")]
     bootstrap: Option<Bootstrap>,
     #[serde(flatten)]
-    place: Place,
+    position: ChainPosition,
     #[serde(flatten)]
-    part: Part,
+    part: Participation,
 }
 
 #[derive(Default, Serialize)]
-struct Place {
+struct ChainPosition {
     height: Option<Height>,
     group_height: Option<Height>,
     lag: Option<u64>,
@@ -115,7 +113,7 @@ impl From<&ViewStatus> for Views {
 }
 
 #[derive(Default, Serialize)]
-struct Part {
+struct Participation {
     role: Option<Role>,
     state: Option<String>,
     view: Option<ViewId>,
@@ -140,7 +138,7 @@ struct Part {
     databases: Vec<standing::Standing>,
 }
 
-pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
+pub(crate) async fn run(common: &Common) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     let asks = targets.members.iter().map(async |member| {
         let surroundings = member.api.surroundings(STATUS_LIMIT);
@@ -148,27 +146,27 @@ pub(crate) async fn run(common: &Common) -> Result<ExitCode, Failure> {
     });
     let (answers, surroundings): (Vec<_>, Vec<_>) = join_all(asks).await.into_iter().unzip();
     let mut report = Report::of(&targets.members, &answers);
-    let chances = surroundings.iter().flatten().filter_map(|told| told.chance);
+    let chances = surroundings.iter().flatten().filter_map(|it| it.chance);
     let chance = chances.min_by_key(|chance| chance.error_bits);
     let rows = report.members.iter_mut().zip(&targets.members);
     for ((row, member), surroundings) in rows.zip(surroundings) {
         let surroundings = surroundings.ok().filter(|_| row.reachable);
         row.part
-            .place(member.dir(common), surroundings.unwrap_or_default());
+            .add_surroundings(member.dir(common), surroundings.unwrap_or_default());
         row.part.databases = member.dir(common).map(standing::read).unwrap_or_default();
     }
-    Output::new(common).document(&WithChance::new(&report, chance), |_| {
-        chance::below(report.table(), chance)
-    })?;
+    error_probability::print(common, &report, chance, || report.table())?;
     if answers.iter().any(Result::is_ok) {
-        return Ok(ExitCode::SUCCESS);
+        return Ok(());
     }
     Err(targets.all_unreachable(answers.iter().filter_map(|it| it.as_ref().err())))
 }
 
 /// Picks the member whose status represents the whole ledger. It finds the worst condition (live,
 /// stalled or dead) that more than f members report, and returns one of those members.
-pub(crate) fn voice<'a>(serving: impl Iterator<Item = &'a Status> + Clone) -> Option<&'a Status> {
+pub(crate) fn representative<'a>(
+    serving: impl Iterator<Item = &'a Status> + Clone,
+) -> Option<&'a Status> {
     highest(serving, |status| status.views.condition)
 }
 
@@ -180,28 +178,26 @@ fn highest<'a, K: Ord>(
     of: impl Fn(&Status) -> K,
 ) -> Option<&'a Status> {
     let seated = serving.clone().filter(|status| status.views.seated);
-    let mut voices: Vec<&Status> = seated.collect();
-    if voices.is_empty() {
-        voices = serving.collect();
+    let mut statuses: Vec<&Status> = seated.collect();
+    if statuses.is_empty() {
+        statuses = serving.collect();
     }
-    // The fault threshold f also comes from the members' reports. Use the median, which a lying
-    // minority cannot shift.
-    let mut borne: Vec<u64> = voices.iter().map(|s| s.order.faults_tolerated).collect();
-    borne.sort_unstable();
-    let borne = usize::try_from(*borne.get(borne.len() / 2)?).unwrap_or(usize::MAX);
-    voices.sort_by_key(|status| Reverse(of(status)));
-    voices.get(borne.min(voices.len() - 1)).copied()
+    // The fault threshold f also comes from the members' reports.
+    let tolerated = median(statuses.iter().map(|s| s.order.faults_tolerated))?;
+    let tolerated = usize::try_from(tolerated).unwrap_or(usize::MAX);
+    statuses.sort_by_key(|status| Reverse(of(status)));
+    statuses.get(tolerated.min(statuses.len() - 1)).copied()
 }
 
-/// Returns the reason why the ledger is not live. It is taken from `spoken`, the member status that
+/// Returns the reason why the ledger is not live. It is taken from `chosen`, the member status that
 /// represents the whole ledger. Adds a hint about `restore` if more than f members are down.
-fn reason(spoken: &Status, silent_count: usize) -> Option<String> {
-    let reason = spoken.views.reason.as_ref()?;
-    let borne = spoken.order.faults_tolerated;
-    let is_stalled = spoken.views.condition == Condition::Stalled;
-    if is_stalled && silent_count as u64 > borne {
+fn reason(chosen: &Status, silent_count: usize) -> Option<String> {
+    let reason = chosen.views.reason.as_ref()?;
+    let tolerated = chosen.order.faults_tolerated;
+    let is_stalled = chosen.views.condition == Condition::Stalled;
+    if is_stalled && silent_count as u64 > tolerated {
         return Some(format!(
-            "{reason}. If more than {borne} committee members are permanently lost, see \
+            "{reason}. If more than {tolerated} committee members are permanently lost, see \
              `consortium restore --help`"
         ));
     }
@@ -217,8 +213,8 @@ fn row(target: &Target, answer: &Result<Standing, AskError>, top: Height) -> Row
         reachable: false,
         error: None,
         bootstrap: None,
-        place: Place::default(),
-        part: Part::default(),
+        position: ChainPosition::default(),
+        part: Participation::default(),
     };
     match answer {
         Err(error) => row.error = Some(error.to_string()),
@@ -232,28 +228,24 @@ impl Row {
     /// Fills in the row of a member that is still starting.
     fn starts(&mut self, starting: &Starting, top: Height) {
         let Starting {
-            member,
-            state,
-            bootstrap,
-            version,
+            member, bootstrap, ..
         } = starting;
         (self.id, self.name) = (Some(member.id), member.name.clone());
         self.bootstrap = Some(*bootstrap);
-        self.place.height = bootstrap.height;
-        self.place.lag = bootstrap
+        self.position.height = bootstrap.height;
+        self.position.lag = bootstrap
             .height
             .map(|height| top.0.saturating_sub(height.0));
         self.part.view = bootstrap.view;
-        self.part.state = Some(state.clone());
-        self.part.version = Some(version.clone());
+        self.part.state = Some(starting.state.clone());
+        self.part.version = Some(starting.version.clone());
     }
 
     /// Fills in the row of a running member.
     fn serves(&mut self, status: &Status, top: Height) {
-        let row = self;
-        row.reachable = true;
-        (row.id, row.name) = (Some(status.member.id), status.member.name.clone());
-        row.place = Place {
+        self.reachable = true;
+        (self.id, self.name) = (Some(status.member.id), status.member.name.clone());
+        self.position = ChainPosition {
             height: Some(status.tip.height),
             group_height: Some(status.tip.group_height),
             lag: Some(top.0 - status.tip.height.0),
@@ -264,7 +256,7 @@ impl Row {
             retained_bytes: Some(status.retained.retained_bytes),
             first_block: Some(status.retained.first_block),
         };
-        row.part = Part {
+        self.part = Participation {
             role: Some(status.order.role),
             state: Some(status.order.state.clone()),
             view: Some(status.order.view),
@@ -273,22 +265,20 @@ impl Row {
             faults_seen: Some(status.faults_seen),
             views: Some(Views::from(&status.views)),
             note: status.note.clone(),
-            warnings: Vec::new(),
-            clocks: None,
             version: Some(status.version.clone()),
-            databases: Vec::new(),
+            ..Participation::default()
         };
     }
 }
 
-impl Part {
+impl Participation {
     /// Adds the member's clock offsets and warnings to the row. In any command that a warning or
     /// note suggests, the placeholder for the member's directory is replaced with `dir`.
-    fn place(&mut self, dir: Option<&Path>, surroundings: Surroundings) {
+    fn add_surroundings(&mut self, dir: Option<&Path>, surroundings: Surroundings) {
         self.clocks = surroundings.clocks;
-        let said = |text: &String| fill_member_note(dir, text);
-        self.warnings = surroundings.warnings.iter().map(said).collect();
-        self.note = self.note.as_ref().map(said);
+        let fill = |text: &String| fill_member_note(dir, text);
+        self.warnings = surroundings.warnings.iter().map(fill).collect();
+        self.note = self.note.as_ref().map(fill);
     }
 }
 
@@ -304,22 +294,22 @@ impl Report {
         let sizes = Sizes::of(members.len().max(1));
         let newest = highest(serving.clone(), |s| (s.order.view, s.tip.height));
         let quorum = newest.map(|status| status.order.quorum);
-        let borne = newest.map(|status| status.order.faults_tolerated);
-        let spoken = voice(serving);
+        let tolerated = newest.map(|status| status.order.faults_tolerated);
+        let chosen = representative(serving);
         // If possible, take the committee list and the ledger's condition (live, stalled or dead)
         // from the same member's status. Otherwise the output could contradict itself, because the
         // list shows which members have lost their keys, and the condition depends on that.
-        let seats = spoken.filter(|s| newest.is_some_and(|n| n.order.view == s.order.view));
+        let seats = chosen.filter(|s| newest.is_some_and(|n| n.order.view == s.order.view));
         let seats = seats.or(newest);
         let silent_count = answers.iter().filter(|answer| answer.is_err()).count();
         let rows = members.iter().zip(answers);
         let mut report = Self {
-            condition: spoken.map(|status| status.views.condition),
-            reason: spoken.and_then(|status| reason(status, silent_count)),
+            condition: chosen.map(|status| status.views.condition),
+            reason: chosen.and_then(|status| reason(status, silent_count)),
             view: newest.map(|status| status.order.view),
             committee: seats.map_or_else(Vec::new, |status| status.views.committee.clone()),
             quorum: quorum.unwrap_or(sizes.q as u64),
-            faults_tolerated: borne.unwrap_or(sizes.f as u64),
+            faults_tolerated: tolerated.unwrap_or(sizes.f as u64),
             members: rows
                 .map(|(target, answer)| row(target, answer, top))
                 .collect(),
@@ -381,7 +371,10 @@ impl Report {
             lines.push(format!("clocks: {apart_ms} ms apart"));
         }
         if let Some(reason) = &self.reason {
-            lines.push(format!("{}: {reason}", self.condition.map_or("", word)));
+            lines.push(format!(
+                "{}: {reason}",
+                self.condition.map_or("", condition_name)
+            ));
         }
         for row in &self.members {
             let notes = row.part.note.iter().chain(&row.part.warnings).cloned();
@@ -394,23 +387,11 @@ impl Report {
         let lines: Vec<String> = lines.iter().map(|line| terminal::line(line)).collect();
         format!("{}\n{}", table(&heads, &rows), lines.join("\n"))
     }
-}
 
-fn word(condition: Condition) -> &'static str {
-    match condition {
-        Condition::Live => "live",
-        Condition::Stalled => "stalled",
-        Condition::Dead => "dead",
-    }
-}
-
-impl Report {
     /// Returns the median of the clock differences that the members report.
     fn clocks_apart_ms(&self) -> Option<u64> {
-        let told = self.members.iter().filter_map(|row| row.part.clocks);
-        let mut apart: Vec<u64> = told.map(|clocks| clocks.apart_ms).collect();
-        apart.sort_unstable();
-        apart.get(apart.len() / 2).copied()
+        let clocks = self.members.iter().filter_map(|row| row.part.clocks);
+        median(clocks.map(|clocks| clocks.apart_ms))
     }
 
     /// Formats the view with its committee, and when the next view is due.
@@ -432,6 +413,14 @@ impl Report {
             seats.len(),
             seats.join(" ")
         )
+    }
+}
+
+fn condition_name(condition: Condition) -> &'static str {
+    match condition {
+        Condition::Live => "live",
+        Condition::Stalled => "stalled",
+        Condition::Dead => "dead",
     }
 }
 
@@ -505,9 +494,6 @@ fn mebibytes_of(bootstrap: &Bootstrap) -> String {
 
 impl Row {
     fn cells(&self) -> Vec<String> {
-        fn cell(value: Option<impl ToString>) -> String {
-            value.map_or_else(|| "-".into(), |value| value.to_string())
-        }
         let role = self.part.role.map(|role| match role {
             Role::Leader => "leader",
             Role::Follower => "follower",
@@ -522,21 +508,21 @@ impl Row {
         };
         vec![
             self.name.clone(),
-            cell(role),
-            cell(state),
-            cell(self.place.height),
-            cell(self.place.group_height),
-            cell(self.place.lag),
-            cell(self.part.view),
-            cell(self.part.views.as_ref().map(Views::seat)),
-            cell(self.part.regency),
-            cell(self.place.checkpoint_height),
-            cell(self.place.retained_bytes.map(mebibytes)),
-            cell(self.place.first_block),
-            cell(self.part.faults_seen),
-            cell(self.part.version.clone()),
+            or_dash(role),
+            or_dash(state),
+            or_dash(self.position.height),
+            or_dash(self.position.group_height),
+            or_dash(self.position.lag),
+            or_dash(self.part.view),
+            or_dash(self.part.views.as_ref().map(Views::seat)),
+            or_dash(self.part.regency),
+            or_dash(self.position.checkpoint_height),
+            or_dash(self.position.retained_bytes.map(mebibytes)),
+            or_dash(self.position.first_block),
+            or_dash(self.part.faults_seen),
+            or_dash(self.part.version.clone()),
             self.api.clone(),
-            cell(self.id.map(short)),
+            or_dash(self.id.map(short)),
         ]
     }
 }

@@ -8,11 +8,11 @@ use std::process::ExitCode;
 use bytes::Bytes;
 
 use super::args::{Common, SubmitArgs, WaitFor};
-use super::chance;
+use super::error_probability;
 use super::failure::{Failure, SIZE_LIMIT};
 use super::forgettable;
 use super::outcome::{Kind, describe};
-use super::output::{Output, pairs, say};
+use super::output::{or_dash, pairs, say};
 use super::records::key_of;
 use super::rejection::judge;
 use super::submit_line::operation_of_json;
@@ -20,8 +20,8 @@ use super::submit_lines::{self, Sender};
 use super::target::Targets;
 use crate::api::{Submitted, Wait};
 use crate::application::kv::{KEY_BYTES_MAX, Operation};
-use crate::blocks::{Chance, WithChance};
-use crate::client::{ClientError, Keystore, Options};
+use crate::blocks::Chance;
+use crate::client::{Keystore, Options};
 
 impl From<WaitFor> for Wait {
     fn from(wait: WaitFor) -> Self {
@@ -52,17 +52,16 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
             "to write a key only if it does not exist, use `cas --absent KEY VALUE`",
         ));
     }
-    let mut operation = match is_lines || as_json.is_some() {
-        true if args.hex => {
-            let next = r#"in JSON, add "encoding": "hex" to the operation instead"#;
-            return Err(Failure::usage(
-                "--hex cannot be used with JSON or with '-'",
-                next,
-            ));
-        }
-        true => None,
-        false => Some(operation_in(&args.words, args.absent, args.hex)?),
-    };
+    let is_plain = !is_lines && as_json.is_none();
+    if args.hex && !is_plain {
+        let next = r#"in JSON, add "encoding": "hex" to the operation instead"#;
+        return Err(Failure::usage(
+            "--hex cannot be used with JSON or with '-'",
+            next,
+        ));
+    }
+    let operation = is_plain.then(|| operation_in(&args.words, args.absent, args.hex));
+    let mut operation = operation.transpose()?;
     let targets = Targets::find(common)?;
     if let Some(text) = as_json {
         operation = Some(operation_of_json(text, targets.application())?);
@@ -75,20 +74,16 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
     let client = targets
         .client_of(args.signing.secret(common)?, options)
         .await?;
-    let chance = chance::present(&targets).await;
+    let chance = error_probability::current(&targets).await;
+    let keystore = args.id.as_ref().map(|_| Keystore::from_environment());
+    let keystore = keystore.transpose()?;
     let Some(operation) = operation else {
-        let named = args
-            .id
-            .clone()
-            .map(|id| Ok((Keystore::from_environment()?, id)));
         let sender = Sender {
             client,
             chance,
             wait: args.wait.into(),
             application: targets.application().to_owned(),
-            named: named
-                .transpose()
-                .map_err(|error: ClientError| Failure::from(error))?,
+            named: keystore.zip(args.id.clone()),
         };
         return submit_lines::submit(common, &sender).await;
     };
@@ -96,8 +91,6 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         Some(_) => Wait::Durable,
         None => args.wait.into(),
     };
-    let keystore = args.id.as_ref().map(|_| Keystore::from_environment());
-    let keystore = keystore.transpose()?;
     let spaces = forgettable::spaces_of(&client, &operation).await?;
     let how = (&spaces[..], keystore.as_ref().zip(args.id.as_deref()));
     let submitted = client.submit_salting(how, operation.clone(), wait).await?;
@@ -107,10 +100,10 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         if genesis.is_none() {
             say("note: the proof was not verified, because --genesis was not given");
         }
-        chance::write_proof(path, &proof, &targets)?;
+        error_probability::write_proof(path, &proof, &targets)?;
     }
-    Output::new(common).document(&WithChance::new(&submitted, chance), |_| {
-        chance::below(table(Kind::of(&operation), &submitted), chance)
+    error_probability::print(common, &submitted, chance, || {
+        table(Kind::of(&operation), &submitted)
     })?;
     judge(&client, &operation, &submitted).await?;
     Ok(ExitCode::SUCCESS)
@@ -177,28 +170,14 @@ pub(super) fn row(kind: Kind, submitted: &Submitted, chance: Option<Chance>) -> 
 }
 
 pub(super) fn table(kind: Kind, submitted: &Submitted) -> String {
-    let text = |value: Option<String>| value.unwrap_or_else(|| "-".into());
+    let result = submitted.result.as_ref().map(|it| describe(kind, it));
     pairs(&[
         ("client", submitted.client.to_string()),
         ("sequence", submitted.sequence.to_string()),
         ("height", submitted.height.to_string()),
-        (
-            "index",
-            text(submitted.index.map(|index| index.to_string())),
-        ),
-        (
-            "block",
-            text(submitted.block.map(|block| block.to_string())),
-        ),
-        (
-            "result",
-            text(
-                submitted
-                    .result
-                    .as_ref()
-                    .map(|result| describe(kind, result)),
-            ),
-        ),
+        ("index", or_dash(submitted.index)),
+        ("block", or_dash(submitted.block)),
+        ("result", or_dash(result)),
         ("persistence", persistence(submitted.persistence).to_owned()),
     ])
 }

@@ -12,7 +12,7 @@ use crate::application::Registry;
 use crate::blocks::{json, lookalike};
 
 /// The characters that separate words.
-const BETWEEN: [char; 2] = [' ', '\t'];
+const SEPARATORS: [char; 2] = [' ', '\t'];
 
 /// Encodes the operation in `line`, or returns `None` for an empty line or a comment.
 pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<Bytes>, Failure> {
@@ -32,7 +32,7 @@ pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<
              \\u0000";
         return Err(Failure::usage("the line contains a zero byte", next));
     }
-    let count = match line.split(BETWEEN).next() {
+    let count = match line.split(SEPARATORS).next() {
         Some("cas") => 4,
         Some("put") => 3,
         Some(_) | None => 2,
@@ -77,10 +77,10 @@ fn words(line: &str, count: usize) -> Result<Vec<String>, Failure> {
     while !rest.is_empty() {
         let is_last = words.len() + 1 == count;
         let quoted = quoted(rest);
-        let (word, behind) = match quoted {
+        let (word, remainder) = match quoted {
             // If text follows the closing quote of the last word, the quotes are literal, as in
             // `'a' or 'b'`.
-            Some((word, behind)) if !is_last || behind.is_empty() => (word, behind),
+            Some((word, remainder)) if !is_last || remainder.is_empty() => (word, remainder),
             Some(_) | None if is_last => (rest.to_owned(), ""),
             Some(_) | None if rest.starts_with(['"', '\'']) => {
                 let what =
@@ -88,12 +88,12 @@ fn words(line: &str, count: usize) -> Result<Vec<String>, Failure> {
                 return Err(Failure::usage(what, "quote the whole word, as in a shell"));
             }
             Some(_) | None => {
-                let (word, behind) = rest.split_once(BETWEEN).unwrap_or((rest, ""));
-                (word.to_owned(), behind)
+                let (word, remainder) = rest.split_once(SEPARATORS).unwrap_or((rest, ""));
+                (word.to_owned(), remainder)
             }
         };
         words.push(word);
-        rest = behind.trim_start_matches(BETWEEN);
+        rest = remainder.trim_start_matches(SEPARATORS);
     }
     Ok(words)
 }
@@ -106,9 +106,9 @@ fn quoted(text: &str) -> Option<(String, &str)> {
     let mut word = String::new();
     while let Some((at, letter)) = letters.next() {
         if letter == quote {
-            let behind = &text[at + 1..];
-            let ends = behind.is_empty() || behind.starts_with(BETWEEN);
-            return ends.then_some((word, behind));
+            let remainder = &text[at + 1..];
+            let ends = remainder.is_empty() || remainder.starts_with(SEPARATORS);
+            return ends.then_some((word, remainder));
         }
         // As in a shell, a backslash between double quotes escapes a quote or another backslash.
         let frees = quote == '"' && letter == '\\';

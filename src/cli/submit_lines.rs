@@ -30,7 +30,7 @@ use crate::blocks::{Chance, WithChance, saved_text};
 use crate::client::{Client, ClientError, Keystore};
 
 /// The maximum number of lines in flight.
-const UNDER_WAY_MAX: usize = 4_096;
+const IN_FLIGHT_MAX: usize = 4_096;
 
 /// The client and the options that apply to every line.
 pub(crate) struct Sender {
@@ -50,11 +50,11 @@ impl Sender {
         let (keystore, id) = self.named.as_ref().map(|(keys, id)| (keys, id)).unzip();
         let id = id.map(|id| format!("{id}:{}", line.number));
         let how = (&line.spaces[..], keystore.zip(id.as_deref()));
-        let told = self
+        let result = self
             .client
             .submit_salting(how, line.operation.clone(), wait)
             .await;
-        (line, told)
+        (line, result)
     }
 }
 
@@ -71,7 +71,7 @@ struct Line {
 pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode, Failure> {
     let output = Output::new(common);
     let mut source = Source::open(&sender.application).await?;
-    let mut under_way = FuturesOrdered::new();
+    let mut in_flight = FuturesOrdered::new();
     let (mut code, mut failure) = (ExitCode::SUCCESS, None);
     let mut known = KnownSpaces::default();
     let mut rejections = Rejections::default();
@@ -79,17 +79,17 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
     // values. Such a line waits for all earlier lines, and later lines wait for its result.
     let (mut waiting, mut is_alone) = (None, false);
     loop {
-        if under_way.is_empty() {
+        if in_flight.is_empty() {
             let line = waiting.take().filter(|_| failure.is_none());
             is_alone = line.is_some();
-            under_way.extend(line.map(|line| sender.send(line, Wait::Durable)));
+            in_flight.extend(line.map(|line| sender.send(line, Wait::Durable)));
         }
-        let has_room = !is_alone && waiting.is_none() && under_way.len() < UNDER_WAY_MAX;
+        let has_room = !is_alone && waiting.is_none() && in_flight.len() < IN_FLIGHT_MAX;
         tokio::select! {
             biased;
-            Some(told) = under_way.next(), if !under_way.is_empty() => {
-                let (line, told): (Line, Result<Submitted, ClientError>) = told;
-                match told {
+            Some(result) = in_flight.next(), if !in_flight.is_empty() => {
+                let (line, result): (Line, Result<Submitted, ClientError>) = result;
+                match result {
                     Ok(submitted) => {
                         let answer = WithChance::new(&submitted, sender.chance);
                         let kind = Kind::of(&line.operation);
@@ -117,12 +117,12 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
                         match found {
                             Ok((spaces, true)) => waiting = Some(line(spaces)),
                             Ok((spaces, false)) => {
-                                under_way.push_back(sender.send(line(spaces), sender.wait));
+                                in_flight.push_back(sender.send(line(spaces), sender.wait));
                             }
                             Err(error) => failure = Some(at_line(number, error)),
                         }
                     }
-                    Ok(None) if under_way.is_empty() => return Ok(code),
+                    Ok(None) if in_flight.is_empty() => return Ok(code),
                     Ok(None) => {}
                     Err(error) => failure = Some(error),
                 }
@@ -135,18 +135,20 @@ pub(crate) async fn submit(common: &Common, sender: &Sender) -> Result<ExitCode,
 /// A cache of the explanations for recent rejections. Building an explanation can take a query to
 /// the ledger, and a long input tends to repeat the same mistake on every line.
 #[derive(Default)]
-struct Rejections(VecDeque<(Outcome, Failure)>);
+struct Rejections {
+    recent: VecDeque<(Outcome, Failure)>,
+}
 
 impl Rejections {
     const REMEMBERED_MAX: usize = 64;
 
     async fn explain(&mut self, sender: &Sender, line: &Line, outcome: Outcome) -> Failure {
-        if let Some((_, failure)) = self.0.iter().find(|(known, _)| *known == outcome) {
+        if let Some((_, failure)) = self.recent.iter().find(|(known, _)| *known == outcome) {
             return failure.clone();
         }
         let failure = rejection(&sender.client, &line.operation, &outcome).await;
-        self.0.push_front((outcome, failure.clone()));
-        self.0.truncate(Self::REMEMBERED_MAX);
+        self.recent.push_front((outcome, failure.clone()));
+        self.recent.truncate(Self::REMEMBERED_MAX);
         failure
     }
 }

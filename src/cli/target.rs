@@ -6,113 +6,27 @@
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use consortium_admin::{CLUSTER_FILE, Cluster, ClusterMember};
 
 use super::args::Common;
-use super::documents::{self, Document};
 use super::failure::{Exit, Failure};
 use super::next_step::{NextStep, next, on_member};
 use super::terminal;
 use crate::api::{MemberName, Standing};
 use crate::application::records;
-use crate::blocks::{Genesis, Parameters, saved_text};
+use crate::blocks::{Genesis, Parameters};
 use crate::client::{
     Api, AskError, Client, ClientError, Doors, Members, OTHER_LEDGER_CODE, Options, Roots, Rules,
     other_ledger,
 };
-use crate::committee::MemberId;
 use crate::crypto::SecretKey;
+use crate::node::member_dir::{has_settings, read_genesis};
 use crate::node::shell_quoting::word;
-
-/// The file in which `dev` lists its members for the other commands.
-pub(crate) const CLUSTER_FILE: &str = "cluster.json";
-
-/// The contents of `cluster.json`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Cluster {
-    /// The path of the genesis file.
-    pub(crate) genesis: PathBuf,
-    /// The voting members.
-    pub(crate) members: Vec<ClusterMember>,
-    #[serde(default)]
-    pub(crate) observers: Vec<ClusterMember>,
-}
-
-/// One member in `cluster.json`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ClusterMember {
-    pub(crate) id: MemberId,
-    pub(crate) name: String,
-    pub(crate) dir: PathBuf,
-    /// Its process id when the file was last written.
-    pub(crate) pid: Option<u32>,
-    pub(crate) p2p: String,
-    pub(crate) api: String,
-    pub(crate) metrics: String,
-}
-
-impl Cluster {
-    /// Reads the file in `folder`, or returns `None` if there is none.
-    pub(crate) fn read(folder: &Path) -> Result<Option<Self>, Failure> {
-        let path = folder.join(CLUSTER_FILE);
-        if !path.exists() {
-            return Ok(None);
-        }
-        let text = read_text(&path)?;
-        let read = serde_json::from_str(&text).map_err(|error| {
-            let next = format!(
-                "delete the file, then start the ledger again with `consortium dev --dir {}`",
-                word(folder)
-            );
-            Failure::refused(format!("{}: {error}", path.display()), next)
-        });
-        read.map(Some)
-    }
-
-    /// Returns the members, followed by the observers.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &ClusterMember> {
-        self.members.iter().chain(&self.observers)
-    }
-
-    pub(crate) fn all_mut(&mut self) -> impl Iterator<Item = &mut ClusterMember> {
-        self.members.iter_mut().chain(&mut self.observers)
-    }
-
-    /// Replaces the file in `folder` atomically.
-    pub(crate) fn write(&self, folder: &Path) -> Result<(), Failure> {
-        let text = serde_json::to_string_pretty(self);
-        let text = text.expect("the list of members should serialize to JSON") + "\n";
-        let path = folder.join(CLUSTER_FILE);
-        // The process id keeps concurrent writers from sharing a temporary file.
-        let draft = folder.join(format!("{CLUSTER_FILE}.{}", std::process::id()));
-        let written = fs::write(&draft, text).and_then(|()| fs::rename(&draft, &path));
-        written.map_err(|error| Failure::file(&path, &error))
-    }
-
-    /// Applies `change` to the process id of the member in `dir`, if the file in `folder` lists it.
-    pub(crate) fn note_pid(
-        folder: &Path,
-        dir: &Path,
-        change: impl Fn(Option<u32>) -> Option<u32>,
-    ) -> Result<(), Failure> {
-        let Some(mut cluster) = Self::read(folder)? else {
-            return Ok(());
-        };
-        let Some(member) = cluster.all_mut().find(|member| member.dir == dir) else {
-            return Ok(());
-        };
-        let pid = change(member.pid);
-        if std::mem::replace(&mut member.pid, pid) == pid {
-            return Ok(());
-        }
-        cluster.write(folder)
-    }
-}
+use crate::node::{self, Config};
 
 /// One member to contact.
 #[derive(Clone, Debug)]
@@ -157,9 +71,9 @@ impl Targets {
         // compared.
         let mut seen = BTreeSet::new();
         members.retain(|member| seen.insert(member.api.base().to_owned()));
-        let doors = members.iter().map(|member| member.api.clone());
+        let apis = members.iter().map(|member| member.api.clone());
         Self {
-            asks: Members::new(doors, limit),
+            asks: Members::new(apis, limit),
             members,
             genesis,
             limit,
@@ -171,9 +85,9 @@ impl Targets {
     pub(crate) fn find(common: &Common) -> Result<Self, Failure> {
         let limit = seconds(common.timeout, "--timeout")?;
         let given = common.genesis.as_deref().map(read_genesis).transpose()?;
-        let doors = Addresses::of(common);
+        let addresses = Addresses::of(common);
         if !common.api.is_empty() {
-            let members = common.api.iter().map(|url| doors.target(url, None));
+            let members = common.api.iter().map(|url| addresses.target(url, None));
             let members = members.collect::<Result<_, _>>()?;
             let if_down = if common.api.iter().any(|url| url.starts_with("https://")) {
                 "check the address, and that the proxy there forwards to a running member"
@@ -187,8 +101,10 @@ impl Targets {
         if let Some(cluster) = Cluster::read(folder)? {
             return Self::of_cluster(&cluster, folder, given, common);
         }
-        if let Some((url, genesis)) = super::node_access::door_of(folder)? {
-            let members = vec![doors.target(&url, None)?];
+        if has_settings(folder) {
+            let config = Config::load(folder)?;
+            let genesis = node::read_genesis(folder, &config).ok();
+            let members = vec![addresses.target(&format!("http://{}", config.listen_api), None)?];
             let if_down = next!["start the member with ", on_member("start")].about(folder);
             return Ok(Self::new(members, given.or(genesis), limit, if_down));
         }
@@ -204,7 +120,7 @@ impl Targets {
     }
 
     /// Returns the other members of the `dev` ledger that contains the directory `member`.
-    pub(crate) fn beside(common: &Common, member: &Path) -> Result<Self, Failure> {
+    pub(crate) fn siblings(common: &Common, member: &Path) -> Result<Self, Failure> {
         let folder = member.parent().unwrap_or(Path::new("."));
         let Some(mut cluster) = Cluster::read(folder)? else {
             return Err(Failure::usage(
@@ -226,10 +142,10 @@ impl Targets {
         common: &Common,
     ) -> Result<Self, Failure> {
         let limit = seconds(common.timeout, "--timeout")?;
-        let doors = Addresses::of(common);
+        let addresses = Addresses::of(common);
         let members = cluster
             .all()
-            .map(|member| doors.target(&member.api, Some(member.clone())));
+            .map(|member| addresses.target(&member.api, Some(member.clone())));
         let genesis = match given {
             Some(genesis) => genesis,
             // The path in `cluster.json` is stale if the directory was moved.
@@ -255,7 +171,7 @@ impl Targets {
 
     /// Returns an HTTP client for every member. Observers are included, because they forward
     /// submissions to the members.
-    pub(crate) fn doors(&self) -> Vec<Api> {
+    pub(crate) fn apis(&self) -> Vec<Api> {
         self.members.iter().map(|m| m.api.clone()).collect()
     }
 
@@ -267,7 +183,7 @@ impl Targets {
         }
         let answers = self.every(async |api, _| api.status(QUICK).await).await;
         let mut chain = None;
-        let mut heard = AskError::Silent;
+        let mut last_error = AskError::Silent;
         for (member, asked) in self.members.iter().zip(answers) {
             match (asked, chain) {
                 (Ok(status), None) => chain = Some(status.member.chain),
@@ -279,12 +195,12 @@ impl Targets {
                     ));
                 }
                 (Ok(_), Some(_)) => {}
-                (Err(error), _) => heard = error,
+                (Err(error), _) => last_error = error,
             }
         }
         match chain {
             Some(chain) => Ok(Rules::unchecked(chain, self.members.len())),
-            None => Err(self.in_vain(&heard)),
+            None => Err(self.request_failed(&last_error)),
         }
     }
 
@@ -299,8 +215,8 @@ impl Targets {
             Some(genesis) => genesis.parameters.clone(),
             None => Parameters::default(),
         };
-        let doors = Arc::new(Doors(self.doors()));
-        Ok(Client::new(doors, rules, &parameters, secret, options))
+        let transport = Arc::new(Doors(self.apis()));
+        Ok(Client::new(transport, rules, &parameters, secret, options))
     }
 
     /// Fetches the status of `target`. Fails if another ledger or another member has taken over its
@@ -311,7 +227,7 @@ impl Targets {
         limit: Duration,
     ) -> Result<Standing, AskError> {
         let standing = target.api.standing(limit).await?;
-        self.recognise(&standing)?;
+        self.check_ledger(&standing)?;
         let known = target.known.as_ref().map(|member| member.id);
         if known.is_some_and(|known| known != name_of(&standing).id) {
             Err(AskError::Broken(
@@ -324,20 +240,20 @@ impl Targets {
     }
 
     /// Fails if the member status `standing` names a different ledger than the genesis file does.
-    fn recognise(&self, standing: &Standing) -> Result<(), AskError> {
+    fn check_ledger(&self, standing: &Standing) -> Result<(), AskError> {
         let chain = self.genesis.as_ref().map(Genesis::chain);
         if chain.is_some_and(|chain| chain != name_of(standing).chain) {
-            Err(other_ledger())
-        } else {
-            Ok(())
+            return Err(other_ledger());
         }
+        Ok(())
     }
 
     /// Runs `ask`, and in parallel checks that the member serves the expected ledger.
     async fn of_ledger<T>(
         &self,
         ask: impl AsyncFn(Api, Duration) -> Result<T, AskError>,
-        (api, limit): (Api, Duration),
+        api: Api,
+        limit: Duration,
     ) -> Result<T, AskError> {
         if self.genesis.is_none() {
             return ask(api, limit).await;
@@ -347,16 +263,16 @@ impl Targets {
         // If the status request failed, `ask` most likely failed too and has the more relevant
         // error.
         if let Ok(standing) = standing {
-            self.recognise(&standing)?;
+            self.check_ledger(&standing)?;
         }
         answer
     }
 
     /// Converts the error of a request that no member could serve into a failure with advice.
-    pub(crate) fn in_vain(&self, heard: &AskError) -> Failure {
+    pub(crate) fn request_failed(&self, error: &AskError) -> Failure {
         let places: Vec<&str> = self.members.iter().map(|it| it.api.base()).collect();
         let places = places.join(", ");
-        match heard {
+        match error {
             AskError::Problem(problem) if problem.code == OTHER_LEDGER_CODE => Failure::refused(
                 format!("{places}: {}", terminal::line(&problem.message)),
                 "check that --genesis, --api and --dir all refer to the same ledger",
@@ -388,7 +304,7 @@ impl Targets {
         let cause = errors.min_by_key(|error| !matches!(error, AskError::Problem(_)));
         Failure {
             exit: Exit::Refused,
-            ..self.in_vain(cause.unwrap_or(&AskError::Silent))
+            ..self.request_failed(cause.unwrap_or(&AskError::Silent))
         }
     }
 
@@ -401,9 +317,9 @@ impl Targets {
         let ask = &ask;
         let asked = self
             .asks
-            .ask(move |api, limit| self.of_ledger(ask, (api, limit)));
+            .ask(move |api, limit| self.of_ledger(ask, api, limit));
         let asked = asked.await;
-        asked.map_err(|heard| self.in_vain(&heard))
+        asked.map_err(|error| self.request_failed(&error))
     }
 
     /// Sends `ask` to all members in parallel. A member that is much slower than the first to
@@ -415,7 +331,7 @@ impl Targets {
         let ask = &ask;
         let asked = self
             .asks
-            .ask_all(move |api, limit| self.of_ledger(ask, (api, limit)));
+            .ask_all(move |api, limit| self.of_ledger(ask, api, limit));
         asked.await
     }
 
@@ -433,27 +349,34 @@ impl Targets {
 
     /// Returns the successful responses, or fails if there are none. The failure reports a member's
     /// error response if there is one, and otherwise a connection error.
-    pub(crate) fn heard<T>(&self, answers: Vec<Result<T, AskError>>) -> Result<Vec<T>, Failure> {
-        let (mut heard, mut why) = (Vec::new(), AskError::Silent);
+    pub(crate) fn responses<T>(
+        &self,
+        answers: Vec<Result<T, AskError>>,
+    ) -> Result<Vec<T>, Failure> {
+        let mut responses = Vec::new();
+        let mut why = AskError::Silent;
         for answer in answers {
             match answer {
-                Ok(answer) => heard.push(answer),
+                Ok(answer) => responses.push(answer),
                 Err(error) if !matches!(why, AskError::Problem(_)) => why = error,
                 Err(_) => {}
             }
         }
-        if heard.is_empty() {
-            Err(self.in_vain(&why))
+        if responses.is_empty() {
+            Err(self.request_failed(&why))
         } else {
-            Ok(heard)
+            Ok(responses)
         }
     }
+}
 
-    /// Returns the newest of `answers` that can be trusted. A few members that falsely claim to be
-    /// ahead cannot decide the result. See [`Members::newest`].
-    pub(crate) fn newest<T, K: Ord>(&self, answers: Vec<T>, of: impl Fn(&T) -> K) -> Option<T> {
-        self.asks.newest(answers, of)
-    }
+/// Returns the median of values that members reported, which a lying minority cannot shift. Of two
+/// middle values it returns the higher.
+pub(crate) fn median<T: Ord>(reported: impl Iterator<Item = T>) -> Option<T> {
+    let mut values: Vec<T> = reported.collect();
+    values.sort_unstable();
+    let middle = values.len() / 2;
+    values.into_iter().nth(middle)
 }
 
 /// The timeout for requests that a member serves from memory.
@@ -518,25 +441,6 @@ fn name_of(standing: &Standing) -> &MemberName {
         Standing::Serving(status) => &status.member,
         Standing::Starting(starting) => &starting.member,
     }
-}
-
-/// Reads a text file, accepting a byte order mark, UTF-16 and any line endings.
-pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
-    let text = fs::read(path).and_then(|bytes| Ok(saved_text(&bytes)?));
-    text.map_err(|error| Failure::file(path, &error))
-}
-
-/// Reads and validates a genesis file.
-pub(crate) fn read_genesis(path: &Path) -> Result<Genesis, Failure> {
-    let text = read_text(path)?;
-    Genesis::from_json(&text).map_err(|error| {
-        let what = documents::explain(Document::Genesis, &text, error);
-        let what = format!("{}: {what}", path.display());
-        Failure::refused(
-            what,
-            "get the ledger's genesis.json from a member that you trust",
-        )
-    })
 }
 
 /// Validates the number of seconds that was given to `flag`.

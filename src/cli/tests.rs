@@ -7,12 +7,14 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
 
-use super::args::{self, Format, LedgerVerb, MemberVerb, ToolVerb, Verb, WaitFor, command, parse};
-use super::failure::{Cause, Exit, Failure};
+use consortium_admin::ports;
+
+use super::args::{self, Command, Format, WaitFor, command, parse};
+use super::failure::{Exit, Failure};
+use super::keys;
 use super::output::{pairs, table};
 use super::submit::operation_of;
 use super::submit_line::operation_of_line;
-use super::{keys, node_access, ports};
 use crate::application::kv::Operation;
 use crate::blocks::Parameters;
 use crate::client::ClientError;
@@ -35,16 +37,16 @@ fn the_grammar_is_sound() {
 }
 
 #[test]
-fn every_flag_has_a_variable_and_every_verb_an_example() {
+fn every_option_has_a_variable_and_every_command_an_example() {
     let mut whole = command();
     whole.build();
-    for verb in whole
+    for command in whole
         .get_subcommands()
-        .filter(|verb| verb.get_name() != "help")
+        .filter(|command| command.get_name() != "help")
     {
-        let name = verb.get_name();
-        assert!(verb.get_after_help().is_some(), "{name} has no example");
-        for arg in verb.get_arguments() {
+        let name = command.get_name();
+        assert!(command.get_after_help().is_some(), "{name} has no example");
+        for arg in command.get_arguments() {
             let Some(long) = arg
                 .get_long()
                 .filter(|long| !["help", "version"].contains(long))
@@ -61,7 +63,7 @@ fn every_flag_has_a_variable_and_every_verb_an_example() {
 }
 
 #[test]
-fn flags_stand_before_or_after_words() {
+fn options_may_come_before_or_after_arguments() {
     for line in [
         "-o json --api http://a get key",
         "get key -o json --api http://a",
@@ -71,7 +73,7 @@ fn flags_stand_before_or_after_words() {
         let cli = parsed(line);
         assert_eq!(cli.common.output, Format::Json, "{line}");
         assert_eq!(cli.common.api, ["http://a"], "{line}");
-        let Verb::Ledger(LedgerVerb::Get(args)) = cli.verb else {
+        let Command::Get(args) = cli.command else {
             panic!("{line} is a get");
         };
         assert_eq!(args.key, "key", "{line}");
@@ -80,7 +82,7 @@ fn flags_stand_before_or_after_words() {
         "submit --wait ordered put a b",
         "submit put a b --wait ordered",
     ] {
-        let Verb::Ledger(LedgerVerb::Submit(args)) = parsed(line).verb else {
+        let Command::Submit(args) = parsed(line).command else {
             panic!("{line} is a submit");
         };
         assert_eq!(args.wait, WaitFor::Ordered, "{line}");
@@ -89,7 +91,7 @@ fn flags_stand_before_or_after_words() {
 }
 
 #[test]
-fn several_addresses_follow_one_flag_and_never_take_a_word() {
+fn api_takes_several_addresses_but_no_other_argument() {
     for line in [
         "status --api http://a http://b",
         "status --api http://a,http://b",
@@ -103,7 +105,7 @@ fn several_addresses_follow_one_flag_and_never_take_a_word() {
 }
 
 #[test]
-fn what_makes_no_sense_is_wrong_usage() {
+fn invalid_arguments_are_usage_errors() {
     for line in [
         "nothing",
         "get",
@@ -121,23 +123,32 @@ fn what_makes_no_sense_is_wrong_usage() {
     assert!(!parse(words("--help")).expect_err("help").use_stderr());
 }
 
+#[cfg(not(feature = "lab"))]
 #[test]
-fn verbs_take_the_flags_that_the_documents_name() {
+fn a_command_that_was_not_built_names_its_feature() {
+    let error = parse(words("simulate --seeds 3")).expect_err("it was not built");
+    assert!(error.to_string().contains("without the feature 'lab'"));
+}
+
+#[test]
+fn commands_accept_the_documented_options() {
     assert!(matches!(
-        parsed("dev --members 7 --dir d --application kv --seconds 5 --tables redb").verb,
-        Verb::Member(MemberVerb::Dev(args)) if args.members == 7 && args.seconds == Some(5.0)
+        parsed("dev --members 7 --dir d --application kv --seconds 5 --tables redb").command,
+        Command::Dev(args) if args.members == 7 && args.seconds == Some(5.0)
+    ));
+    #[cfg(feature = "lab")]
+    assert!(matches!(
+        parsed("bench --size 512 --mode R --batch-signature 1 --rate 100 --seconds 2").command,
+        Command::Bench(args) if args.batch_signature == 1 && args.rate == Some(100.0)
+    ));
+    #[cfg(feature = "lab")]
+    assert!(matches!(
+        parsed("simulate --seeds 10 --first 3 --members 4 --steps 9 --faults x=1 --shrink").command,
+        Command::Simulate(args) if args.seeds == Some(10) && args.shrink
     ));
     assert!(matches!(
-        parsed("bench --size 512 --mode R --batch-signature 1 --rate 100 --seconds 2").verb,
-        Verb::Tool(ToolVerb::Bench(args)) if args.batch_signature == 1 && args.rate == Some(100.0)
-    ));
-    assert!(matches!(
-        parsed("simulate --seeds 10 --first 3 --members 4 --steps 9 --faults x=1 --shrink").verb,
-        Verb::Tool(ToolVerb::Simulate(args)) if args.seeds == Some(10) && args.shrink
-    ));
-    assert!(matches!(
-        parsed("submit -").verb,
-        Verb::Ledger(LedgerVerb::Submit(args)) if args.words == ["-"]
+        parsed("submit -").command,
+        Command::Submit(args) if args.words == ["-"]
     ));
 }
 
@@ -146,7 +157,7 @@ fn strings(words: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn operations_are_what_the_words_say() {
+fn operations_are_parsed_from_arguments_and_lines() {
     let put = Operation::Put {
         key: b"k",
         value: b"v w",
@@ -180,7 +191,7 @@ fn operations_are_what_the_words_say() {
 }
 
 #[test]
-fn what_is_no_operation_is_wrong_usage() {
+fn an_invalid_operation_is_a_usage_error() {
     let cases: [&[&str]; 7] = [
         &[],
         &["put", "k"],
@@ -225,7 +236,7 @@ fn exit_codes_tell_refused_late_and_false_apart() {
 #[test]
 fn a_closed_standard_output_is_no_error() {
     let closed = std::io::Error::from(std::io::ErrorKind::BrokenPipe);
-    assert_eq!(Failure::from(closed).cause, Cause::OutputClosed);
+    assert!(Failure::from(closed).is_output_closed);
 }
 
 #[test]
@@ -242,7 +253,7 @@ fn tables_line_up() {
 }
 
 #[test]
-fn a_port_that_a_member_beside_has_is_not_given_again() {
+fn ports_of_sibling_members_are_not_reused() {
     let place = tempfile::tempdir().expect("a folder");
     let mut theirs = BTreeSet::new();
     for name in ["alpha", "beta"] {
@@ -257,22 +268,19 @@ fn a_port_that_a_member_beside_has_is_not_given_again() {
         }));
     }
     assert_eq!(theirs.len(), 4);
-    assert_eq!(
-        node_access::ports_beside(&place.path().join("gamma")),
-        theirs
-    );
+    assert_eq!(ports::of_siblings(&place.path().join("gamma")), theirs);
     let even: BTreeSet<u16> = (0..=u16::MAX).step_by(2).collect();
     let pairs = ports::free_pairs(3, &even).expect("there are others");
     let given: Vec<u16> = pairs
         .iter()
-        .flat_map(|p| [p.0.port(), p.1.port()])
+        .flat_map(|(p2p, api)| [p2p.port(), api.port()])
         .collect();
     assert_eq!(given.len(), 6);
     assert!(given.iter().all(|port| port % 2 == 1), "{given:?}");
 }
 
 #[test]
-fn founders_who_share_an_address_found_no_ledger() {
+fn founders_cannot_share_an_address() {
     let place = tempfile::tempdir().expect("a folder");
     let found = |addresses: [&str; 2]| {
         let founders = ["alpha", "beta"].into_iter().zip(addresses);
@@ -280,7 +288,7 @@ fn founders_who_share_an_address_found_no_ledger() {
             let dir = place.path().join(format!("{name} at {address}"));
             keys::generate(&dir, name, address).expect("made")
         });
-        keys::join(founders.collect(), "ledger", Parameters::default())
+        keys::new_genesis(founders.collect(), "ledger", Parameters::default())
     };
     let refused = found(["a.example.org:7100", "a.example.org:7100"]).err();
     assert_eq!(

@@ -1,7 +1,5 @@
-//! The `overlays`, `applications`, `completions` and `man` commands, and validation of plug-in
+//! The `overlays`, `applications`, `completions` and `man` commands, and validation of listed-in
 //! names.
-
-use std::process::ExitCode;
 
 use serde::Serialize;
 
@@ -12,9 +10,9 @@ use crate::application::Registry;
 use crate::blocks::ViewRules;
 use crate::membership::{self, Overlay, OverlayChoice, OverlayParameter};
 
-/// A plug-in that a genesis file or `member.toml` can name.
+/// A listed-in that a genesis file or `member.toml` can name.
 #[derive(Clone, Debug, Serialize)]
-struct Plug {
+struct Listed {
     name: &'static str,
     /// The purposes for which it can be chosen.
     roles: Vec<&'static str>,
@@ -23,13 +21,13 @@ struct Plug {
 
 #[derive(Serialize)]
 struct Overlays {
-    overlays: Vec<OverlayPlug>,
+    overlays: Vec<ListedOverlay>,
 }
 
 #[derive(Serialize)]
-struct OverlayPlug {
+struct ListedOverlay {
     #[serde(flatten)]
-    plug: Plug,
+    listed: Listed,
     offers: Vec<&'static str>,
     parameters: Vec<Parameter>,
 }
@@ -47,16 +45,16 @@ impl Overlays {
     /// Formats one table of overlays and one of their parameters.
     fn table(&self) -> String {
         let (mut overlays, mut parameters) = (Vec::new(), Vec::new());
-        for OverlayPlug {
-            plug,
-            offers,
-            parameters: own,
-        } in &self.overlays
-        {
-            overlays.push(vec![plug.name.into(), offers.join(" "), plug.about.into()]);
-            parameters.extend(own.iter().map(|parameter| {
+        for overlay in &self.overlays {
+            let listed = &overlay.listed;
+            overlays.push(vec![
+                listed.name.into(),
+                overlay.offers.join(" "),
+                listed.about.into(),
+            ]);
+            parameters.extend(overlay.parameters.iter().map(|parameter| {
                 vec![
-                    format!("{}:{}={}", plug.name, parameter.name, parameter.default),
+                    format!("{}:{}={}", listed.name, parameter.name, parameter.default),
                     format!("{} to {}", parameter.least, parameter.most),
                     parameter.about.into(),
                 ]
@@ -70,12 +68,12 @@ impl Overlays {
 
 #[derive(Serialize)]
 struct Applications {
-    applications: Vec<Plug>,
+    applications: Vec<Listed>,
 }
 
-pub(crate) fn overlays(common: &Common) -> Result<ExitCode, Failure> {
+pub(crate) fn overlays(common: &Common) -> Result<(), Failure> {
     let mut overlays = Vec::new();
-    for plugin in membership::overlays().map_err(twice)?.iter() {
+    for plugin in membership::overlays().map_err(duplicate_plugin)?.iter() {
         let overlay = specimen(plugin.name)?;
         let parameter = |parameter: OverlayParameter| Parameter {
             name: parameter.name,
@@ -84,8 +82,8 @@ pub(crate) fn overlays(common: &Common) -> Result<ExitCode, Failure> {
             most: *parameter.range.end(),
             about: parameter.about,
         };
-        overlays.push(OverlayPlug {
-            plug: Plug {
+        overlays.push(ListedOverlay {
+            listed: Listed {
                 name: plugin.name,
                 roles: vec!["overlay"],
                 about: plugin.about,
@@ -94,13 +92,12 @@ pub(crate) fn overlays(common: &Common) -> Result<ExitCode, Failure> {
             parameters: overlay.parameters().into_iter().map(parameter).collect(),
         });
     }
-    Output::new(common).document(&Overlays { overlays }, Overlays::table)?;
-    Ok(ExitCode::SUCCESS)
+    Output::new(common).document(&Overlays { overlays }, Overlays::table)
 }
 
-pub(crate) fn applications(common: &Common) -> Result<ExitCode, Failure> {
-    let registry = Registry::standard().map_err(twice)?;
-    let applications = registry.iter().map(|plugin| Plug {
+pub(crate) fn applications(common: &Common) -> Result<(), Failure> {
+    let registry = Registry::standard().map_err(duplicate_plugin)?;
+    let applications = registry.iter().map(|plugin| Listed {
         name: plugin.name,
         roles: vec!["application"],
         about: plugin.about,
@@ -108,8 +105,7 @@ pub(crate) fn applications(common: &Common) -> Result<ExitCode, Failure> {
     let report = Applications {
         applications: applications.collect(),
     };
-    Output::new(common).document(&report, |report| rows(&report.applications))?;
-    Ok(ExitCode::SUCCESS)
+    Output::new(common).document(&report, |report| rows(&report.applications))
 }
 
 /// Returns `text` if it names an overlay of this program with valid parameters.
@@ -119,7 +115,7 @@ pub(crate) fn known_overlay(text: &str) -> Result<String, Failure> {
 
 /// Creates an instance of the overlay that `text` names, only to query its properties.
 pub(crate) fn specimen(text: &str) -> Result<Box<dyn Overlay>, Failure> {
-    membership::overlays().map_err(twice)?;
+    membership::overlays().map_err(duplicate_plugin)?;
     let found = OverlayChoice::parse(text).and_then(|choice| choice.specimen());
     found.map_err(|error| {
         Failure::usage(
@@ -131,7 +127,7 @@ pub(crate) fn specimen(text: &str) -> Result<Box<dyn Overlay>, Failure> {
 
 /// Returns `name` if this program has such an application.
 pub(crate) fn known_application(name: &str) -> Result<String, Failure> {
-    let registry = Registry::standard().map_err(twice)?;
+    let registry = Registry::standard().map_err(duplicate_plugin)?;
     let found = registry.get(name);
     let found = found.map_err(|error| {
         Failure::usage(error, "`consortium applications` lists the applications")
@@ -139,55 +135,45 @@ pub(crate) fn known_application(name: &str) -> Result<String, Failure> {
     Ok(found.name.to_owned())
 }
 
-/// Returns the failure for two plug-ins that were registered under the same name.
-pub(crate) fn twice(error: impl ToString) -> Failure {
+/// Returns the failure for two listed-ins that were registered under the same name.
+pub(crate) fn duplicate_plugin(error: impl ToString) -> Failure {
     Failure::refused(
         error.to_string(),
-        "rename one of the two plug-ins, or build the program without it",
+        "rename one of the two listed-ins, or build the program without it",
     )
 }
 
-fn rows(plugs: &[Plug]) -> String {
-    let rows: Vec<Vec<String>> = plugs
-        .iter()
-        .map(|plug| {
-            vec![
-                plug.name.to_owned(),
-                plug.roles.join(" "),
-                plug.about.to_owned(),
-            ]
-        })
-        .collect();
+fn rows(plugins: &[Listed]) -> String {
+    let row = |it: &Listed| vec![it.name.into(), it.roles.join(" "), it.about.into()];
+    let rows: Vec<Vec<String>> = plugins.iter().map(row).collect();
     table(&["name", "roles", "about"], &rows)
 }
 
-pub(crate) fn completions(common: &Common, args: &CompletionsArgs) -> Result<ExitCode, Failure> {
+pub(crate) fn completions(common: &Common, args: &CompletionsArgs) -> Result<(), Failure> {
     let mut text = Vec::new();
     clap_complete::generate(args.shell, &mut command(), "consortium", &mut text);
-    Output::new(common).bytes(&text)?;
-    Ok(ExitCode::SUCCESS)
+    Output::new(common).bytes(&text)
 }
 
-pub(crate) fn man(common: &Common, args: &ManArgs) -> Result<ExitCode, Failure> {
+pub(crate) fn man(common: &Common, args: &ManArgs) -> Result<(), Failure> {
     let mut whole = command();
     whole.build();
-    let page = match &args.verb {
+    let page = match &args.command {
         None => whole,
-        Some(verb) => {
-            let found = whole.find_subcommand(verb).cloned();
+        Some(name) => {
+            let found = whole.find_subcommand(name).cloned();
             let found = found.ok_or_else(|| {
                 Failure::usage(
-                    format!("there is no command '{verb}'"),
+                    format!("there is no command '{name}'"),
                     "`consortium --help` lists the commands",
                 )
             })?;
-            found.name(format!("consortium-{verb}"))
+            found.name(format!("consortium-{name}"))
         }
     };
     let mut text = Vec::new();
     clap_mangen::Man::new(page).render(&mut text)?;
-    Output::new(common).bytes(&text)?;
-    Ok(ExitCode::SUCCESS)
+    Output::new(common).bytes(&text)
 }
 
 /// Validates the options for views and returns them as rules.
@@ -197,11 +183,7 @@ pub(crate) fn view_rules(args: &ViewsOfGenesis) -> Result<ViewRules, Failure> {
         everyone_below: args.everyone_below,
         ..ViewRules::default()
     };
-    match rules.check() {
-        Ok(()) => Ok(rules),
-        Err(error) => Err(Failure::usage(
-            error,
-            "correct --rotation-blocks or --everyone-below",
-        )),
-    }
+    let next = "correct --rotation-blocks or --everyone-below";
+    rules.check().map_err(|error| Failure::usage(error, next))?;
+    Ok(rules)
 }

@@ -4,25 +4,25 @@
 //! member except for `--views`, and exits with 4 if a check fails. The checks themselves are in
 //! `blocks::proof` and `offline::verify`. See `docs/use/proofs.md`.
 
+pub(super) mod stored;
+
 use std::fs::File;
 use std::io::Read;
-use std::path::{Path, PathBuf};
-use std::process::ExitCode;
+use std::path::Path;
 use std::time::Instant;
 
 use serde::Serialize;
 
+use self::stored::Source;
 use super::advice::REPLACE_DATA;
 use super::args::{Common, VerifyArgs};
-use super::chance;
 use super::documents::{self, Document, kind_of};
+use super::error_probability;
 use super::failure::Failure;
 use super::next_step::{NextStep, next};
-use super::node_access;
 use super::outcome::{Kind, describe};
 use super::output::{Output, pairs, say, short};
 use super::records::show;
-use super::target::read_genesis;
 use crate::api::{Encoding, Outcome};
 use crate::application::records::check_answer;
 use crate::blocks::proof::{PROOF_BYTES_MAX, Proof, StateProof};
@@ -30,8 +30,8 @@ use crate::blocks::{Chance, Genesis, Predecessor, Step, saved_text, time};
 use crate::client::{Shown, check_proof};
 use crate::committee::{Height, MemberId, ViewId};
 use crate::crypto::{Digest, PublicKey};
-use crate::node::Legacy;
-use crate::storage::without_secrets;
+use crate::node::member_dir;
+use crate::node::member_dir::read_genesis;
 
 /// The output of `verify`.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -149,14 +149,9 @@ pub(crate) enum ProofReport {
     },
 }
 
-pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Failure> {
-    let Some(path) = &common.genesis else {
-        return Err(Failure::usage(
-            "--genesis is required, because it is the root of trust",
-            "add --genesis FILE with a copy of the ledger's genesis.json that you trust",
-        ));
-    };
-    let genesis = read_genesis(path)?;
+pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
+    let genesis_file = trusted_genesis(common)?;
+    let genesis = read_genesis(genesis_file)?;
     if let Some(evidence) = &args.evidence {
         return super::faults::verify(common, evidence, &genesis);
     }
@@ -166,13 +161,12 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Failur
     let start = Instant::now();
     let mut report = match (&args.proof, &common.dir, &args.archive) {
         (Some(proof), None, None) => of_proof(proof, &genesis)?,
-        (None, Some(dir), None) => node_access::verify_dir(common, dir, &genesis)?,
-        (None, None, Some(url)) => node_access::archive::verify(common, url, (&genesis, path))?,
+        (None, Some(dir), None) => Source::Member(dir).verify(common, &genesis)?,
+        (None, None, Some(url)) => {
+            Source::Archive { url, genesis_file }.verify(common, &genesis)?
+        }
         (None, None, None) if args.predecessor.is_some() => of_genesis(&genesis),
-        (None, None, None)
-        | (Some(_), Some(_), _)
-        | (Some(_), _, Some(_))
-        | (_, Some(_), Some(_)) => {
+        _ => {
             return Err(Failure::usage(
                 "'verify' needs exactly one thing to verify",
                 "give one of --proof FILE, --evidence FILE, --dir MEMBER_DIR, --archive URL or \
@@ -180,8 +174,8 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Failur
             ));
         }
     };
-    follow(common, args, &genesis, &mut report)?;
-    report.name_chance(&genesis);
+    check_predecessor(common, args, &genesis, &mut report)?;
+    report.add_error_probability(&genesis);
     report.seconds = start.elapsed().as_secs_f64();
     Output::new(common).document(&report, Report::table)?;
 
@@ -191,7 +185,7 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Failur
              those blocks, with `consortium archive URL --dir MEMBER_DIR`"
                 .into()
         }
-        (None, Some(dir)) if is_of_other(dir, &genesis) => {
+        (None, Some(dir)) if is_of_other_ledger(dir, &genesis) => {
             "this member belongs to another ledger than --genesis, so check both options".into()
         }
         (None, Some(_)) => next![
@@ -200,6 +194,16 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<ExitCode, Failur
             REPLACE_DATA,
         ],
         (None, None) => NextStep::from(report.next.unwrap_or(DISTRUST)),
+    })
+}
+
+/// Returns the path in `--genesis`. A genesis file from the data under test could not be trusted.
+pub(super) fn trusted_genesis(common: &Common) -> Result<&Path, Failure> {
+    common.genesis.as_deref().ok_or_else(|| {
+        Failure::usage(
+            "--genesis is required, because it is the root of trust",
+            "add --genesis FILE with a copy of the ledger's genesis.json that you trust",
+        )
     })
 }
 
@@ -218,7 +222,7 @@ fn of_genesis(genesis: &Genesis) -> Report {
 
 /// If this ledger was restored from an earlier one, checks the link between them as far as the
 /// `--predecessor` options allow. Any fault is added to `report`.
-pub(crate) fn follow(
+pub(crate) fn check_predecessor(
     common: &Common,
     args: &VerifyArgs,
     genesis: &Genesis,
@@ -240,10 +244,10 @@ pub(crate) fn follow(
     };
     if let Some(path) = &args.predecessor {
         let old = read_genesis(path)?;
-        let mut wrong = |file: &Path, what: String| {
+        let mut wrong = |file: String, what: String| {
             report.ok = false;
             report.faults.push(Found {
-                file: file.display().to_string(),
+                file,
                 height: None,
                 what,
             });
@@ -251,20 +255,20 @@ pub(crate) fn follow(
         let (got, want) = (old.chain(), predecessor.chain);
         if got != want {
             wrong(
-                path,
+                path.display().to_string(),
                 format!(
                     "it is the genesis file of chain {got}, but the successor names {want} as \
                      the chain that it was restored from"
                 ),
             );
-        } else if let Some((place, looked, legacy)) = predecessor_read(common, args, (&old, path))?
-        {
-            let found = looked.faults.into_iter().map(|found| found.what);
+        } else if let Some(source) = predecessor_source(args, path) {
+            let (checked, legacy) = source.final_state(common, &old)?;
+            let found = checked.faults.into_iter().map(|found| found.what);
             let what = found
                 .chain(differs(&legacy.predecessor, &predecessor))
                 .next();
             match what {
-                Some(what) => wrong(&place, what),
+                Some(what) => wrong(source.to_string(), what),
                 None => link.followed = "replayed",
             }
         } else {
@@ -275,24 +279,14 @@ pub(crate) fn follow(
     Ok(())
 }
 
-/// Verifies the directory or archive of the earlier ledger that this one was restored from, if the
-/// user gave one. Returns its location and the results.
-fn predecessor_read(
-    common: &Common,
-    args: &VerifyArgs,
-    (old, document): (&Genesis, &Path),
-) -> Result<Option<(PathBuf, Report, Legacy)>, Failure> {
-    Ok(match (&args.predecessor_dir, &args.predecessor_archive) {
-        (None, None) => None,
-        (Some(dir), _) => {
-            let (looked, legacy) = node_access::verify_legacy(common, dir, old)?;
-            Some((dir.clone(), looked, legacy))
-        }
-        (None, Some(url)) => {
-            let (looked, legacy) = node_access::archive::legacy(common, url, (old, document))?;
-            Some((without_secrets(url).into(), looked, legacy))
-        }
-    })
+/// Returns the directory or archive of the earlier ledger, if the user gave one.
+fn predecessor_source<'a>(args: &'a VerifyArgs, genesis_file: &'a Path) -> Option<Source<'a>> {
+    let archive = args.predecessor_archive.as_deref();
+    let archive = archive.map(|url| Source::Archive { url, genesis_file });
+    args.predecessor_dir
+        .as_deref()
+        .map(Source::Member)
+        .or(archive)
 }
 
 /// Compares the last block of the earlier ledger (`got`) with the block that the restored ledger
@@ -332,7 +326,7 @@ fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
         .map_err(|error| error.to_string())
         .and_then(|(proof, named)| {
             let shown = check_proof(&proof, genesis).map_err(|error| error.to_string())?;
-            let stated = chance::among(genesis, proof.members_count(genesis));
+            let stated = error_probability::for_members(genesis, proof.members_count(genesis));
             if named.is_some() && stated.is_ok_and(|stated| stated != named) {
                 return Err(
                     "the error probability stated in the proof differs from the one that the \
@@ -348,7 +342,7 @@ fn of_proof(path: &Path, genesis: &Genesis) -> Result<Report, Failure> {
             report.fill(&proof, shown, genesis);
         }
         Err(what) => {
-            let (what, next) = mistaken(&bytes, genesis, what);
+            let (what, next) = diagnose_proof(&bytes, genesis, what);
             report.next = Some(next);
             report.faults.push(Found {
                 file: path.display().to_string(),
@@ -367,7 +361,7 @@ const AS_WRITTEN: &str = "get an unmodified copy of the file, for example as an 
 /// Diagnoses an invalid proof file, and returns the reason and advice. It recognizes three harmless
 /// causes: an editor rewrote the file, it is another kind of file, or it belongs to another ledger.
 /// In any other case the reason is the original error, `what`.
-fn mistaken(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static str) {
+fn diagnose_proof(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static str) {
     let text = saved_text(bytes);
     let text = match &text {
         Ok(text) => text,
@@ -401,8 +395,8 @@ fn mistaken(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'static 
 }
 
 /// Returns whether the member in `dir` belongs to a different ledger than `genesis`.
-fn is_of_other(dir: &Path, genesis: &Genesis) -> bool {
-    let own = node_access::genesis_file(dir).and_then(|path| read_genesis(&path));
+fn is_of_other_ledger(dir: &Path, genesis: &Genesis) -> bool {
+    let own = member_dir::genesis_file(dir).and_then(|path| read_genesis(&path));
     own.is_ok_and(|own| own.chain() != genesis.chain())
 }
 
@@ -419,9 +413,9 @@ fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<Stri
 
 impl Report {
     /// Returns success, or the first fault as an error with the advice `next`.
-    pub(crate) fn verdict(&self, next: impl Into<NextStep>) -> Result<ExitCode, Failure> {
+    pub(crate) fn verdict(&self, next: impl Into<NextStep>) -> Result<(), Failure> {
         if self.ok {
-            return Ok(ExitCode::SUCCESS);
+            return Ok(());
         }
         let first = self.faults.first();
         let what = first.map_or_else(
@@ -432,12 +426,15 @@ impl Report {
     }
 
     /// Adds the error probability to the report if the ledger's finality is probabilistic.
-    pub(crate) fn name_chance(&mut self, genesis: &Genesis) {
-        match chance::among(genesis, self.members.unwrap_or(genesis.founders.len())) {
+    pub(crate) fn add_error_probability(&mut self, genesis: &Genesis) {
+        match error_probability::for_members(
+            genesis,
+            self.members.unwrap_or(genesis.founders.len()),
+        ) {
             Ok(None) => {}
             Ok(Some(chance)) => {
                 (self.finality, self.chance) = (Chance::FINALITY.into(), Some(chance));
-                self.assumes = chance::premise(genesis, chance.members);
+                self.assumes = error_probability::assumptions(genesis, chance.members);
             }
             Err(error) => say(format!(
                 "note: only the committee's certificate was checked, because the group engine is \
@@ -565,12 +562,9 @@ impl Report {
             }
             None => {}
         }
-        if let Some(Link {
-            predecessor,
-            followed,
-        }) = &self.successor_of
-        {
-            let (chain, height) = (predecessor.chain, predecessor.height);
+        if let Some(link) = &self.successor_of {
+            let Predecessor { chain, height, .. } = link.predecessor;
+            let followed = link.followed;
             rows.push(("successor_of", format!("{chain} at {height} ({followed})")));
         }
         for seat in self.view.iter().flat_map(|view| &view.committee) {
@@ -580,11 +574,9 @@ impl Report {
         for found in &self.faults {
             rows.push(("fault", format!("{}: {}", found.file, found.what)));
         }
-        match &self.proof {
-            Some(ProofReport::Page { table, .. }) => format!("{}\n\n{table}", pairs(&rows)),
-            Some(ProofReport::Transaction { .. } | ProofReport::State { .. }) | None => {
-                pairs(&rows)
-            }
+        if let Some(ProofReport::Page { table, .. }) = &self.proof {
+            return format!("{}\n\n{table}", pairs(&rows));
         }
+        pairs(&rows)
     }
 }

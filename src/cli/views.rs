@@ -4,14 +4,13 @@
 //! No member is trusted. The members are asked in turn for the changes after the last verified one,
 //! and a member that serves an invalid change is reported as a fault.
 
-use std::process::ExitCode;
 use std::time::Instant;
 
 use super::args::{Common, VerifyArgs};
 use super::failure::Failure;
 use super::output::Output;
 use super::target::Targets;
-use super::verify::{Found, Report, SeatReport, ViewReport, follow};
+use super::verify::{Found, Report, SeatReport, ViewReport, check_predecessor};
 use crate::blocks::{Genesis, ViewChain};
 use crate::client::{AskError, Doors, walk_views};
 use crate::committee::{Height, MemberId};
@@ -21,10 +20,10 @@ pub(crate) async fn verify(
     common: &Common,
     args: &VerifyArgs,
     genesis: &Genesis,
-) -> Result<ExitCode, Failure> {
+) -> Result<(), Failure> {
     let mut report = walked(&Targets::find(common)?, genesis).await?;
-    follow(common, args, genesis, &mut report)?;
-    report.name_chance(genesis);
+    check_predecessor(common, args, genesis, &mut report)?;
+    report.add_error_probability(genesis);
     Output::new(common).document(&report, Report::table)?;
     report.verdict("check that --genesis belongs to this ledger, then try another member")
 }
@@ -39,14 +38,14 @@ pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Repor
         ..Report::default()
     };
     let (mut silent, mut shown_count) = (AskError::Silent, 0);
-    let doors = Doors(targets.doors());
+    let apis = Doors(targets.apis());
     // Probe all members in parallel first, so that unreachable ones do not each cost a timeout.
     let first = chain.newest().view.id().next();
     let begun = targets.every(async |api, limit| api.views(first, limit).await);
     let begun = begun.await.into_iter().zip(&targets.members).enumerate();
     for (member, (begun, target)) in begun {
         let walked = match begun {
-            Ok(_) => walk_views(&mut chain, &doors, member).await,
+            Ok(_) => walk_views(&mut chain, &apis, member).await,
             Err(error) => Err(error),
         };
         match walked {
@@ -62,7 +61,7 @@ pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Repor
         }
     }
     if shown_count == 0 && report.faults.is_empty() {
-        return Err(targets.in_vain(&silent));
+        return Err(targets.request_failed(&silent));
     }
     report.ok = report.faults.is_empty();
     report.seconds = start.elapsed().as_secs_f64();

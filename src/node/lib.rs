@@ -11,8 +11,9 @@
 //! 3. Errors and setup: `error`, `progress`, `open_files`, `selftest`, `init`.
 //! 4. What threads share: `messages`, `removal`, `peers`, `status`, `held_states`, `spawner`.
 //! 5. Threads: `intake`, `overlay`, `forgettable`, `sync`, `replica`.
-//! 6. Opening a directory: `recovery`, `folder_access`, `member_files`, `single_member`.
-//! 7. Access to a running member: `handle`, `http`.
+//! 6. Opening a directory: `recovery`, `folder_access`, `member_files`, `member_dir`,
+//!    `single_member`.
+//! 7. Access to a running member: `handle`, `http`, `http_server`.
 //! 8. Starting and stopping: `start`, `launch`, and then `compat` and `testing`.
 //!
 //! Invariants:
@@ -30,11 +31,14 @@ pub mod forgettable;
 mod handle;
 mod held_states;
 mod http;
+mod http_server;
 mod identity;
 pub mod init;
 mod intake;
 pub mod keys;
 mod launch;
+#[doc(hidden)]
+pub mod member_dir;
 mod member_files;
 mod messages;
 mod open_files;
@@ -52,6 +56,7 @@ pub mod selftest;
 #[doc(hidden)]
 pub mod shell_quoting;
 mod signals;
+#[cfg(any(test, feature = "lab"))]
 mod single_member;
 mod spawner;
 mod start;
@@ -68,6 +73,8 @@ pub use self::compat::*;
 pub use self::config::{Config, Neighbours, Observer, Resources, Timing};
 pub use self::error::{GenesisFile, NodeError, ReplayError, RootError, Unusable};
 pub use self::handle::Handle;
+#[doc(hidden)]
+pub use self::http_server::HttpServer;
 pub use self::intake::pending_replies::{Promise, Refused, Settled, Settlement};
 pub use self::launch::{Launch, run};
 pub use self::member_files::{Options, read_genesis};
@@ -77,6 +84,7 @@ pub use self::progress::Progress;
 pub use self::replica::executor::execute;
 #[doc(hidden)]
 pub use self::signals::outlive_hangups;
+#[cfg(any(test, feature = "lab"))]
 pub use self::single_member::order_alone;
 pub use self::start::Node;
 pub use self::status::Tip;

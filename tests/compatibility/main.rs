@@ -1,6 +1,6 @@
 //! Checks that the programs and the stored data of earlier releases keep working.
 
-#[cfg(feature = "hbbft")]
+#[cfg(all(feature = "hbbft", feature = "lab"))]
 mod public_api;
 mod renamed;
 mod stores;

@@ -106,7 +106,7 @@ fn wrong_usage_is_2_and_says_what_to_type() {
 #[test]
 fn what_is_not_there_is_1() {
     let home = tempfile::tempdir().expect("a folder");
-    let cases: [&[&str]; 6] = [
+    let cases: &[&[&str]] = &[
         &[
             "get",
             "key",
@@ -118,6 +118,7 @@ fn what_is_not_there_is_1() {
         &["status", "--api", "http://127.0.0.1:1"],
         &["start", "--dir", "nowhere"],
         &["verify", "--genesis", "nothing.json", "--proof", "x"],
+        #[cfg(feature = "lab")]
         &["bench", "--mode", "U"],
         &["archive", "kept", "--dir", "nowhere"],
     ];
@@ -537,18 +538,12 @@ fn an_observer_answers_figures_are_counted_and_an_ended_member_has_no_process() 
     let watching = members.iter().filter(|row| row["role"] == "observer");
     assert_eq!((members.len(), watching.count()), (5, 1));
 
-    let words = [
-        "bench",
-        "--dir",
-        "ledger",
-        "--seconds",
-        "1",
-        "--clients",
-        "4",
-    ];
-    let figures = json(&run(home, &[&words[..], &["-o", "json"]].concat()));
-    for field in ["fsyncs_per_second", "log_bytes_per_tx"] {
-        assert!(figures[field].as_f64().expect(field) > 0.0, "{figures}");
+    if cfg!(feature = "lab") {
+        let line = "bench --dir ledger --seconds 1 --clients 4 -o json";
+        let figures = json(&run(home, &line.split(' ').collect::<Vec<_>>()));
+        for field in ["fsyncs_per_second", "log_bytes_per_tx"] {
+            assert!(figures[field].as_f64().expect(field) > 0.0, "{figures}");
+        }
     }
 
     let pid = cluster()["members"][3]["pid"].to_string();

@@ -165,7 +165,12 @@ fn a_bad_choice_is_refused_before_anything_is_made() {
         #[cfg(not(feature = "hbbft"))]
         ("--group-engine honeybadger", "--features hbbft"),
     ] {
-        for verb in ["dev --dir new", "init --members 4 --dir new", "bench"] {
+        for verb in [
+            "dev --dir new",
+            "init --members 4 --dir new",
+            #[cfg(feature = "lab")]
+            "bench",
+        ] {
             let (ended, talk) = place.ends(&words(&format!("{verb} {flags}")));
             assert_eq!(ended, Some(2), "{verb} {flags}: {talk}");
             assert!(talk.contains(said), "{verb} {flags}: {talk}");

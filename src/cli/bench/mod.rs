@@ -1,68 +1,39 @@
 //! The `bench` command, which measures a ledger under load from the outside.
 //!
-//! The command starts its own ledger, unless `--api` or `--dir` selects one. It warms the ledger up
-//! and then measures it with an open or a closed loop (Schroeder et al., "Open Versus Closed",
-//! 2006). Afterwards the command reads the transactions back to check that every acknowledged one
-//! executed exactly once. It always stops the processes that it started, even if it fails.
+//! The command starts its own ledger, unless `--api` or `--dir` selects one, and lets
+//! `consortium-bench` measure it. It always stops the processes that it started, even if it fails.
 
-mod etcd;
-mod etcd_client;
-mod folder;
-mod ledger;
-mod load;
-mod profile;
-mod report;
-mod resource_usage;
-mod threads;
+mod args;
+mod tables;
 
-use std::collections::BTreeMap;
-use std::process::ExitCode;
-use std::time::Duration;
+use consortium_admin::{LedgerOptions, Processes};
+use consortium_bench::etcd::{self, Etcd};
+use consortium_bench::report::{Beside, Figures, Ratios, Report};
+use consortium_bench::{BenchError, Ledger, Load, Pace, Profile, SIZE_BYTES_MIN, Step, TempDir};
 
-use futures_util::future::join_all;
-use tokio::time::{Instant, sleep};
-
-use self::etcd::Etcd;
-use self::folder::Folder;
-use self::ledger::Ledger;
-use self::load::{Outcome, Pace, Service, drive};
-use self::profile::Profile;
-use self::report::{Beside, Figures, PerTransaction, Ratios, Report, by_members, grown};
-use self::resource_usage::{Gauge, Reading};
-use super::args::{BenchArgs, BenchMode, Common, Progress, Store};
+pub(crate) use self::args::BenchArgs;
+use self::args::{BenchMode, Store};
+use super::args::Common;
 use super::dev::Signals;
 use super::failure::{Exit, Failure};
 use super::next_step::{next, on_ledger};
-use super::output::Output;
-use super::processes::{LedgerOptions, Processes};
-use super::reads::follow;
-use super::target::{QUICK, Targets, read_genesis, seconds};
-use crate::crypto::PublicKey;
+use super::output::{Output, progress, say};
+use super::reads::proved;
+use super::target::{Targets, seconds};
+use crate::node::member_dir::read_genesis;
 
-/// How long to wait for acknowledged transactions to appear in the event stream.
-const READ_BACK: Duration = Duration::from_secs(10);
-/// The warm-up takes one fifth of the measured time, up to [`WARM_UP_MAX`].
-const WARM_UP_SHARE: u32 = 5;
-const WARM_UP_MAX: Duration = Duration::from_secs(2);
+/// The default number of writes in flight in a closed loop.
+const CLIENTS: u32 = 64;
 
 /// The settings of one `bench` command.
 struct Bench<'a> {
     common: &'a Common,
     args: &'a BenchArgs,
-    pace: Pace,
-    length: Duration,
+    load: Load,
     profile: Option<Profile>,
 }
 
-/// The results of one run, with the resource usage before and after it.
-struct Measured<T> {
-    outcome: Outcome<T>,
-    before: Reading,
-    after: Reading,
-    took: Duration,
-}
-
-pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<ExitCode, Failure> {
+pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
     refuse_other_modes(args.mode)?;
     let is_running = !common.api.is_empty() || common.dir.is_some();
     if is_running && args.members.len() > 1 {
@@ -92,8 +63,14 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<ExitCode, F
     let bench = Bench {
         common,
         args,
-        pace: Pace::of(args)?,
-        length: seconds(args.seconds, "--seconds")?,
+        load: Load {
+            pace: pace(args)?,
+            length: seconds(args.seconds, "--seconds")?,
+            size_bytes: args.size,
+            batch_signature: args.batch_signature.into(),
+            wait: args.wait.into(),
+            timeout: seconds(common.timeout, "--timeout")?,
+        },
         profile,
     };
     let mut reports = Vec::new();
@@ -103,14 +80,14 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<ExitCode, F
             reports.push(until_signal(&mut signals, bench.ledger(&targets)).await?);
         } else {
             for &members in &args.members {
-                reports.push(bench.own(members, &mut signals).await?);
+                reports.push(bench.new_ledger(members, &mut signals).await?);
             }
         }
         if let Some(version) = version {
             let figures = bench.etcd(&mut signals).await?;
             for report in &mut reports {
                 report.beside = Some(Beside {
-                    name: Etcd::NAME,
+                    name: "etcd",
                     version: version.clone(),
                     members: etcd::MEMBERS,
                     ratios: Ratios::of(&report.figures, &figures),
@@ -124,8 +101,7 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<ExitCode, F
     // Print the completed measurements even if a later one failed.
     print(common, args, &reports)?;
     done?;
-    reports.iter().try_for_each(judge)?;
-    Ok(ExitCode::SUCCESS)
+    reports.iter().try_for_each(check_report)
 }
 
 /// Runs `act`, or fails if a signal arrives first.
@@ -140,6 +116,17 @@ async fn until_signal<T>(
                         rest";
             Err(Failure::refused("interrupted", next))
         }
+    }
+}
+
+fn pace(args: &BenchArgs) -> Result<Pace, Failure> {
+    match args.rate {
+        Some(rate) if rate > 0.0 && rate <= 1e6 => Ok(Pace::Rate(rate)),
+        Some(rate) => Err(Failure::usage(
+            format!("--rate {rate} is out of range"),
+            "give a number of transactions per second above 0 and at most 1000000",
+        )),
+        None => Ok(Pace::Closed(args.clients.unwrap_or(CLIENTS).max(1))),
     }
 }
 
@@ -159,13 +146,13 @@ fn refuse_other_modes(mode: BenchMode) -> Result<(), Failure> {
 
 impl Bench<'_> {
     /// Starts a temporary ledger and measures it.
-    async fn own(&self, members: u16, signals: &mut Signals) -> Result<Report, Failure> {
-        let mut options = LedgerOptions::plain(members, self.args.tables);
+    async fn new_ledger(&self, members: u16, signals: &mut Signals) -> Result<Report, Failure> {
+        let mut options = LedgerOptions::new(members, self.args.tables.name());
         options.parameters.application = super::tools::known_application(&self.args.application)?;
         let engines = &self.args.engines;
-        engines.settle(&mut options.parameters, members.into())?;
-        let folder = Folder::make("bench")?;
-        let mut processes = Processes::start(folder.path(), &options)?;
+        engines.apply_to(&mut options.parameters, members.into())?;
+        let dir = TempDir::create("bench")?;
+        let mut processes = Processes::start(dir.path(), &options, say)?;
         let measured = until_signal(signals, async {
             processes.ready().await?;
             processes.write()?;
@@ -178,141 +165,74 @@ impl Bench<'_> {
             self.ledger(&targets).await
         });
         let measured = measured.await;
-        processes.end().await;
+        processes.stop().await;
         measured
     }
 
     /// Measures a running ledger.
     async fn ledger(&self, targets: &Targets) -> Result<Report, Failure> {
-        let first = sequence(targets).await?;
-        let ledger = Ledger::new(self.args, targets, self.pace)?;
-        let gauge = Gauge::of(targets);
-        let measured = self.measure(&ledger, &gauge, self.profile.as_ref());
-        let measured = measured.await?;
-        let (lost, duplicated) = read_back(targets, first, &measured.outcome).await?;
-        Ok(self.report(targets.members.len(), &measured, (lost, duplicated)))
+        let ledger = Ledger {
+            apis: targets.apis(),
+            genesis: targets.genesis.as_ref(),
+            local: targets.members.iter().flat_map(|it| &it.known).collect(),
+        };
+        let progress = Box::new(progress(self.common, "bench"));
+        match ledger
+            .measure(self.load, self.profile.as_ref(), progress)
+            .await
+        {
+            Err(BenchError::ReadBack(error)) => Err(proved::failure(targets, &error)),
+            measured => Ok(measured?),
+        }
     }
 
     /// Starts a temporary etcd cluster and measures it.
     async fn etcd(&self, signals: &mut Signals) -> Result<Figures, Failure> {
-        let limit = seconds(self.common.timeout, "--timeout")?;
-        let mut etcd = Etcd::start(&self.args.etcd, self.args.size, limit)?;
-        let measured = until_signal(signals, async {
-            etcd.ready().await?;
-            let gauge = Gauge::of_processes(etcd.pids());
-            self.measure(&etcd, &gauge, None).await
-        });
-        let measured = measured.await;
-        etcd.end().await;
-        Ok(measured?.figures())
-    }
-
-    /// Warms `service` up and then measures it.
-    async fn measure<S: Service>(
-        &self,
-        service: &S,
-        gauge: &Gauge,
-        profile: Option<&Profile>,
-    ) -> Result<Measured<S::Named>, Failure> {
-        let quiet = Common {
-            progress: Progress::None,
-            ..self.common.clone()
-        };
-        let warm_up = (self.length / WARM_UP_SHARE).min(WARM_UP_MAX);
-        let warmed = drive(service, &quiet, self.pace, warm_up, 0).await?;
-        let recording = profile.map(|profile| profile.record(gauge.pids()));
-        let recording = recording.transpose()?;
-        let before = gauge.read().await;
-        let start = Instant::now();
-        let (pace, first) = (self.pace, warmed.submitted);
-        let outcome = drive(service, self.common, pace, self.length, first).await?;
-        let took = start.elapsed();
-        let after = gauge.read().await;
-        if let Some(recording) = recording {
-            recording.draw().await?;
-        }
-        Ok(Measured {
-            outcome,
-            before,
-            after,
-            took,
-        })
-    }
-
-    fn report<T>(
-        &self,
-        members: usize,
-        measured: &Measured<T>,
-        (lost, duplicated): (u64, u64),
-    ) -> Report {
-        let (before, after) = (&measured.before, &measured.after);
-        let figures = measured.figures();
-        let per_tx = PerTransaction::of(figures.committed, (before, after));
-        Report {
-            mode: "R",
-            members,
-            size_bytes: self.args.size,
-            log_bytes_per_tx: per_tx.log_bytes,
-            table_bytes_per_tx: per_tx.table_bytes,
-            fsyncs_per_second: grown(before.syncs, after.syncs).map(|s| s / figures.seconds),
-            lost,
-            duplicated,
-            refusals: grown(before.refusals, after.refusals),
-            leader_changes: grown(before.regency, after.regency),
-            per_tx,
-            beside: None,
-            figures,
-        }
+        let mut etcd = Etcd::start(&self.args.etcd, self.load)?;
+        let measuring = etcd.measure(Box::new(progress(self.common, "etcd")));
+        let figures = until_signal(signals, async { Ok(measuring.await?) }).await;
+        etcd.stop().await;
+        figures
     }
 }
 
-impl<T> Measured<T> {
-    fn figures(&self) -> Figures {
-        Figures::of(&self.outcome, (&self.before, &self.after), self.took)
-    }
-}
-
-/// Returns the highest count of executed transactions that any member reports.
-async fn sequence(targets: &Targets) -> Result<u64, Failure> {
-    let asks = targets.members.iter().map(|m| m.api.status(QUICK));
-    let answers = join_all(asks).await;
-    let sequences = answers.into_iter().flatten().map(|s| s.tip.sequence);
-    match sequences.max() {
-        Some(sequence) => Ok(sequence),
-        None => Err(Failure::refused(
-            "no member responds",
-            next!["check the members with ", on_ledger("status")],
-        )),
-    }
-}
-
-/// Counts the acknowledged transactions that are missing from the ledger, and those that executed
-/// twice.
-async fn read_back(
-    targets: &Targets,
-    first: u64,
-    outcome: &Outcome<(PublicKey, u64)>,
-) -> Result<(u64, u64), Failure> {
-    let mut seen: BTreeMap<(PublicKey, u64), u64> =
-        outcome.committed.iter().map(|named| (*named, 0)).collect();
-    let deadline = Instant::now() + READ_BACK;
-    let mut next = first;
-    loop {
-        let end = sequence(targets).await?;
-        follow(targets, next, end, |event| {
-            if let Some(count) = seen.get_mut(&(event.client, event.client_sequence)) {
-                *count += 1;
+impl From<BenchError> for Failure {
+    fn from(error: BenchError) -> Self {
+        let next = match error {
+            BenchError::Admin(error) => return error.into(),
+            BenchError::File(error) => return error.into(),
+            BenchError::Client(error) => return error.into(),
+            BenchError::TooSmall { .. } => {
+                return Self::usage(error, format!("use at least {SIZE_BYTES_MIN} bytes"));
             }
-            Ok(())
-        })
-        .await?;
-        next = next.max(end);
-        let lost = seen.values().filter(|count| **count == 0).count() as u64;
-        if lost == 0 || Instant::now() > deadline {
-            let duplicated = seen.values().filter(|count| **count > 1).count() as u64;
-            return Ok((lost, duplicated));
-        }
-        sleep(Duration::from_millis(100)).await;
+            BenchError::NoGenesis => return Self::usage(error, "add --genesis FILE"),
+            BenchError::NoMember | BenchError::ReadBack(_) => {
+                return Self::refused(error, next!["check the members with ", on_ledger("status")]);
+            }
+            BenchError::EtcdNotReady(_) => {
+                let next = "check that the disk is not full and that the machine is not overloaded";
+                return Self::new(Exit::TimedOut, error, next);
+            }
+            BenchError::Panicked(_) => "this is a bug; please report it",
+            BenchError::EtcdUnavailable { .. } | BenchError::NotEtcd { .. } => {
+                "install etcd with `apt-get install etcd-server`, or give its path with --etcd FILE"
+            }
+            BenchError::EtcdExited { .. } => "run the command again, which chooses different ports",
+            BenchError::NothingToProfile => "select a running 'dev' ledger with --dir",
+            BenchError::ToolUnavailable {
+                step: Step::Perf, ..
+            } => "install it with `apt-get install linux-perf`",
+            BenchError::ToolFailed {
+                step: Step::Perf, ..
+            } => "allow profiling with `sudo sysctl kernel.perf_event_paranoid=1`, or run as root",
+            BenchError::ToolFailed {
+                step: Step::Draw, ..
+            } => "raise --seconds to collect more samples",
+            BenchError::ToolUnavailable { .. } | BenchError::ToolFailed { .. } => {
+                "install it with `cargo install inferno`"
+            }
+        };
+        Self::refused(error, next)
     }
 }
 
@@ -321,13 +241,13 @@ fn print(common: &Common, args: &BenchArgs, reports: &[Report]) -> Result<(), Fa
     let output = Output::new(common);
     match reports {
         [] => Ok(()),
-        [report] if args.members.len() == 1 => output.document(report, Report::text),
-        reports => output.document(&reports, |reports| by_members(reports)),
+        [report] if args.members.len() == 1 => output.document(report, tables::text),
+        reports => output.document(&reports, |reports| tables::by_members(reports)),
     }
 }
 
 /// Fails if a transaction was lost or duplicated, or if none was committed.
-fn judge(report: &Report) -> Result<(), Failure> {
+fn check_report(report: &Report) -> Result<(), Failure> {
     if report.lost > 0 || report.duplicated > 0 {
         let (lost, duplicated) = (report.lost, report.duplicated);
         return Err(Failure::violation(
@@ -356,15 +276,23 @@ fn judge(report: &Report) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::args::{ToolVerb, Verb, parse};
+    use crate::cli::args::{Command, parse};
 
     fn args(line: &str) -> Option<BenchArgs> {
         let words = ["consortium", "bench"].into_iter().chain(line.split(' '));
         let cli = parse(words.filter(|word| !word.is_empty()).map(Into::into)).ok()?;
-        let Verb::Tool(ToolVerb::Bench(args)) = cli.verb else {
+        let Command::Bench(args) = cli.command else {
             return None;
         };
         Some(args)
+    }
+
+    #[test]
+    fn a_missing_etcd_comes_with_how_to_get_it() {
+        let failure = Failure::from(etcd::version("no-etcd".as_ref()).expect_err("there is none"));
+        assert_eq!(failure.what, "cannot find the program 'no-etcd'");
+        let next = failure.next.to_string();
+        assert!(next.contains("apt-get install etcd-server"), "{next}");
     }
 
     #[test]

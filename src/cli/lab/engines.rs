@@ -6,7 +6,6 @@
 mod picture;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::{Args, value_parser};
 use rustix::time::{ClockId, clock_gettime};
@@ -56,7 +55,7 @@ pub(crate) struct EnginesArgs {
     svg: Option<PathBuf>,
 }
 
-pub(super) fn run(common: &Common, args: &EnginesArgs) -> Result<ExitCode, Failure> {
+pub(super) fn run(common: &Common, args: &EnginesArgs) -> Result<(), Failure> {
     let trials = trials(args)?;
     let weight = |trial: &Trial| trial.members.pow(2) as u64;
     let total = trials.iter().map(|(.., trial)| weight(trial)).sum();
@@ -86,7 +85,7 @@ pub(super) fn run(common: &Common, args: &EnginesArgs) -> Result<ExitCode, Failu
             &drawn.map_err(|error| Failure::refused(error, "omit --svg"))?,
         )?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Returns every combination of engine, ledger size and loss rate. The list is built first, so that

@@ -5,7 +5,6 @@
 //! command.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use clap::{Args, value_parser};
 use serde::Serialize;
@@ -40,10 +39,10 @@ pub(crate) struct OverlayArgs {
 }
 
 /// Returns the list of experiments and the example for the `--help` of `lab COMMAND`.
-pub(super) fn help(verb: &str, experiments: &[Experiment]) -> String {
+pub(super) fn help(command: &str, experiments: &[Experiment]) -> String {
     let line = |one: &Experiment| format!("  {:>2}  {}\n", one.number, one.title);
     let lines: String = experiments.iter().map(line).collect();
-    format!("Experiments:\n{lines}Example:  consortium lab {verb} --members 100 --trials 10")
+    format!("Experiments:\n{lines}Example:  consortium lab {command} --members 100 --trials 10")
 }
 
 #[derive(Serialize)]
@@ -55,7 +54,7 @@ pub(super) fn run(
     common: &Common,
     args: &OverlayArgs,
     experiments: &[Experiment],
-) -> Result<ExitCode, Failure> {
+) -> Result<(), Failure> {
     let chosen = choose(&args.experiment, experiments)?;
     let options = Options {
         seed: args.seed,
@@ -76,7 +75,7 @@ pub(super) fn run(
     if let Some(folder) = &args.pictures {
         draw(folder, &findings.charts)?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Returns the experiments with these numbers, or all of them if `numbers` is empty.

@@ -4,7 +4,6 @@
 //! The assumed costs are printed with the results. See `docs/internals/simulator.md`.
 
 use std::ops::RangeInclusive;
-use std::process::ExitCode;
 
 use clap::Args;
 use serde::Serialize;
@@ -98,13 +97,12 @@ impl ScaleArgs {
     }
 }
 
-pub(super) fn run(common: &Common, args: &ScaleArgs) -> Result<ExitCode, Failure> {
+pub(super) fn run(common: &Common, args: &ScaleArgs) -> Result<(), Failure> {
     let members: usize = args.experiments().map(|one| one.members).sum();
     let mut meter = Meter::new(common, "scale", (members * STEPS_PER_MEMBER) as u64);
     let report = Report::measure(args, |done| meter.set(done));
     meter.finish();
-    Output::new(common).document(&report?, Report::text)?;
-    Ok(ExitCode::SUCCESS)
+    Output::new(common).document(&report?, Report::text)
 }
 
 #[derive(Serialize)]

@@ -3,7 +3,6 @@
 //! The experiment is in `consensus::snowball`. The seed determines every result.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::{Args, value_parser};
 use serde::Serialize;
@@ -79,7 +78,7 @@ impl SnowballArgs {
     }
 }
 
-pub(super) fn run(common: &Common, args: &SnowballArgs) -> Result<ExitCode, Failure> {
+pub(super) fn run(common: &Common, args: &SnowballArgs) -> Result<(), Failure> {
     let text = match &args.parameters {
         Some(parameters) => format!("snowball:{parameters}"),
         None => "snowball".into(),
@@ -105,7 +104,7 @@ pub(super) fn run(common: &Common, args: &SnowballArgs) -> Result<ExitCode, Fail
     if let Some(path) = &args.csv {
         write(path, &csv(&Row::HEADS, &cells))?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 #[derive(Serialize)]

@@ -1,12 +1,12 @@
 //! Experiments give the figures that the documents name.
 
-use super::super::args::{Verb, parse};
+use super::super::args::{Command, parse};
 use super::*;
 
 fn parsed(line: &str) -> CommitteeArgs {
     let words = std::iter::once("consortium").chain(line.split(' '));
-    match parse(words.map(Into::into)).map(|cli| cli.verb) {
-        Ok(Verb::Lab(LabVerb::Committee(args))) => args,
+    match parse(words.map(Into::into)).map(|cli| cli.command) {
+        Ok(Command::Lab(LabCommand::Committee(args))) => args,
         other => panic!("{line} is no experiment with committees: {other:?}"),
     }
 }
@@ -70,10 +70,10 @@ fn an_experiment_with_an_overlay_writes_its_rows_and_pictures_and_an_unknown_one
         words.extend([experiment.into(), "--csv".into(), rows.clone().into()]);
         words.extend(["--pictures".into(), pictures.clone().into()]);
         let cli = parse(words).expect("the words are right");
-        let Verb::Lab(verb) = &cli.verb else {
-            panic!("it is an experiment: {:?}", cli.verb);
+        let Command::Lab(command) = &cli.command else {
+            panic!("it is an experiment: {:?}", cli.command);
         };
-        run(&cli.common, verb)
+        run(&cli.common, command)
     };
     swim("1").expect("a missed target is no failure");
     let read = |path: &Path| std::fs::read_to_string(path).expect("it was written");

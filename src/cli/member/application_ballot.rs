@@ -5,28 +5,22 @@
 //! instead of the state of the ballot. The application can still reject an operation that the
 //! members approved.
 
-use std::process::ExitCode;
-
 use bytes::Bytes;
 
 use super::super::args::Common;
 use super::super::failure::Failure;
-use super::super::node_access;
 use super::super::output::{Output, say};
 use super::super::target::Targets;
 use super::folders;
-use super::submit_operation::{Told, check_format, next_of, submit_bytes, unreadable};
-use crate::api::Outcome;
+use super::submit_operation::{OperationResult, check_format, submit_as, unreadable};
+use crate::api::{Outcome, Submitted};
 use crate::cli::outcome::{Kind, describe};
 use crate::crypto::Digest;
 use crate::membership::register::{Act, Done, MOVED_BYTES_MAX, Operation, Refusal};
 
 /// Opens a ballot on `operation` as the member in `--dir`. In a `dev` ledger, all members vote in
 /// turn.
-pub(crate) async fn move_application(
-    common: &Common,
-    operation: Bytes,
-) -> Result<ExitCode, Failure> {
+pub(crate) async fn move_application(common: &Common, operation: Bytes) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     check_format(&targets, "ballots on application operations")?;
     let act = Act::MoveApplication(operation);
@@ -40,69 +34,52 @@ pub(crate) async fn move_application(
             "split the change into smaller ones",
         ));
     };
-    vote(common, &targets, (act.name(), bytes), id).await
+    vote(common, &targets, act.name(), bytes, id).await
 }
 
 /// Approves the application ballot `id`.
-pub(super) async fn approve(
-    common: &Common,
-    targets: &Targets,
-    id: Digest,
-) -> Result<ExitCode, Failure> {
+pub(super) async fn approve(common: &Common, targets: &Targets, id: Digest) -> Result<(), Failure> {
     let approval = Operation::Approve(id);
-    vote(common, targets, (approval.name(), approval.to_bytes()), id).await
+    vote(common, targets, approval.name(), approval.to_bytes(), id).await
 }
 
 /// Submits `bytes` as each voter in turn, until the ballot `id` has passed or all have voted.
 async fn vote(
     common: &Common,
     targets: &Targets,
-    (name, bytes): (&'static str, Vec<u8>),
+    name: &'static str,
+    bytes: Vec<u8>,
     id: Digest,
-) -> Result<ExitCode, Failure> {
-    let folders = folders(common)?;
-    let (mut told, mut refused) = (None, None);
-    for folder in &folders {
-        let secret = node_access::identity(folder).map_err(|failure| failure.about(folder))?;
-        let submitted = submit_bytes(targets, secret, bytes.clone()).await?;
-        let result = submitted.result.as_ref().ok_or_else(unreadable)?;
-        if let Some(refusal) = Refusal::of(result.code) {
-            if folders.len() > 1 {
-                say(format!("{}: {refusal}", folder.display()));
-            }
-            refused = Some(refusal);
-            continue;
+) -> Result<(), Failure> {
+    let decode = |submitted: &Submitted| {
+        let outcome = submitted.result.as_ref().ok_or_else(unreadable)?;
+        if let Some(refusal) = Refusal::of(outcome.code) {
+            return Ok(Err(refusal));
         }
-        let said = result.encoding.read(&result.value).unwrap_or_default();
-        if result.code != 0 {
-            return Err(in_vain(result));
+        if outcome.code != 0 {
+            return Err(rejected(outcome));
         }
         // While the ballot is open, a vote returns the ballot's state. Any other result means that
         // this vote decided it, and comes from the application executing the operation.
         let is_open = |done: &Done| matches!(done, Done::Open { ballot, .. } if *ballot == id);
-        let open = Done::from_bytes(&said).filter(is_open);
-        let done = open.unwrap_or(Done::Effective);
-        told = Some(Told::of(name, submitted.height, &done));
-        if open.is_none() {
-            break;
-        }
-    }
-    let Some(told) = told else {
-        let refusal = refused.unwrap_or(Refusal::NotListed);
-        let next = next_of(&Operation::Approve(id), refusal);
-        return Err(Failure::refused(refusal, next));
+        let value = outcome.encoding.read(&outcome.value).unwrap_or_default();
+        let open = Done::from_bytes(&value).filter(is_open);
+        Ok(Ok(open.unwrap_or(Done::Effective)))
     };
-    Output::new(common).document(&told, Told::table)?;
-    if told.result == "open" {
+    let approval = Operation::Approve(id);
+    let mut result = submit_as(targets, &folders(common)?, &approval, &bytes, decode).await?;
+    result.operation = name;
+    Output::new(common).document(&result, OperationResult::table)?;
+    if result.result == "open" {
         say(format!(
             "next: the other members vote with `consortium member approve {id} --dir MEMBER_DIR`"
         ));
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Returns the failure for an approved operation that the application rejected.
-fn in_vain(result: &Outcome) -> Failure {
+fn rejected(result: &Outcome) -> Failure {
     let result = describe(Kind::Other, result);
     Failure::refused(
         format!("the ballot passed, but the application rejected its operation: {result}"),

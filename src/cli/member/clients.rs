@@ -4,15 +4,13 @@
 //! key. If the key is on another machine, `client consent` creates the consent there and the secret
 //! never moves. See `docs/operate/members.md`.
 
-use std::process::ExitCode;
-
 use clap::Subcommand;
 use serde::Serialize;
 
 use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::next_step::{NextStep, next, on_ledger, on_member};
-use super::super::output::{Output, pairs, say, table};
+use super::super::output::{Output, or_dash, pairs, say, table};
 use super::super::signing::{Signing, client_key};
 use super::super::target::Targets;
 use super::submit_operation::{check_format, submit_bytes, unreadable};
@@ -26,7 +24,7 @@ use crate::membership::register::{
 use crate::node::shell_quoting::word;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ClientsVerb {
+pub(crate) enum ClientCommand {
     /// Register a key as a client of the member in --dir. It then signs as MEMBER/NAME.
     #[command(after_help = "Example:  consortium client add billing --dir ledger/alice")]
     Add {
@@ -81,17 +79,17 @@ struct Consented {
     consent: String,
 }
 
-pub(crate) async fn run(common: &Common, verb: &ClientsVerb) -> Result<ExitCode, Failure> {
+pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
-    match verb {
-        ClientsVerb::List => {
+    match command {
+        ClientCommand::List => {
             let found = signers(&targets).await?;
             Output::new(common).document(&found, shown)?;
         }
-        ClientsVerb::Consent { signer, key } => {
+        ClientCommand::Consent { signer, key } => {
             consent(common, &targets, signer, key.as_deref()).await?;
         }
-        ClientsVerb::Add { name, key, member } => {
+        ClientCommand::Add { name, key, member } => {
             check_name(name)?;
             let member = Member::find(common, &targets, member.clone()).await?;
             let given = key.as_deref().unwrap_or(name);
@@ -113,7 +111,7 @@ pub(crate) async fn run(common: &Common, verb: &ClientsVerb) -> Result<ExitCode,
                 ));
             }
         }
-        ClientsVerb::Strike { name, member } => {
+        ClientCommand::Strike { name, member } => {
             check_name(name)?;
             let member = Member::find(common, &targets, member.clone()).await?;
             let act = Act::StrikeClient(name.clone());
@@ -121,7 +119,7 @@ pub(crate) async fn run(common: &Common, verb: &ClientsVerb) -> Result<ExitCode,
             Output::new(common).document(&changed, Changed::table)?;
         }
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// The member that signs the change.
@@ -302,11 +300,10 @@ fn shown(found: &Signers) -> String {
 
 impl Changed {
     fn table(&self) -> String {
-        let key = self.key.map_or_else(|| "-".into(), |key| key.to_string());
         pairs(&[
             ("operation", self.operation.to_owned()),
             ("name", self.name.clone()),
-            ("key", key),
+            ("key", or_dash(self.key)),
             ("height", self.height.to_string()),
         ])
     }

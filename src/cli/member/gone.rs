@@ -6,14 +6,12 @@
 //! Accusations that the ledger would reject are filtered out first, so that one faulty member
 //! cannot spoil the evidence.
 
-use std::process::ExitCode;
-
 use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
-use super::super::target::Targets;
-use super::submit_operation::{Told, check_format, submit_as};
+use super::super::target::{Targets, median};
+use super::submit_operation::{OperationResult, check_format, outcome, submit_as};
 use super::{folders, membership};
 use crate::api::{MemberEntry, Membership, OverlayMember, OverlayStatus};
 use crate::client::Api;
@@ -30,7 +28,7 @@ pub(super) async fn remove(
     common: &Common,
     targets: &Targets,
     id: MemberId,
-) -> Result<ExitCode, Failure> {
+) -> Result<(), Failure> {
     check_format(targets, "evidence that a member is gone")?;
     let (list, rules) = (membership(targets, false).await?, targets.rules().await?);
     if list.members.iter().all(|member| member.id != id) {
@@ -41,44 +39,48 @@ pub(super) async fn remove(
         ));
     }
     let ask = async |api: Api, limit| api.overlay(limit).await;
-    let mut overlays = targets.heard(targets.every(ask).await)?;
+    let mut overlays = targets.responses(targets.every(ask).await)?;
     // Observers have no vote, so their opinion does not count.
     overlays.retain(|one| {
         list.members
             .iter()
             .any(|it| it.id == one.member && has_vote(it))
     });
-    let sights = sights(overlays, id)?;
-    let absence = evidence(&sights, id, &list, rules.chain())?;
+    let reports = detector_reports(overlays, id)?;
+    let absence = evidence(&reports, id, &list, rules.chain())?;
     say(format!(
         "note: {} members have signed a statement that the member to be removed is unreachable",
         absence.accusations().count()
     ));
     let act = Act::MoveAbsence(absence);
     let means = Operation::Move(Motion::Exclude(id));
-    let told = submit_as(targets, &folders(common)?, &means, &act.to_bytes()).await?;
-    Output::new(common).document(&told, Told::table)?;
-    Ok(ExitCode::SUCCESS)
+    let result = submit_as(targets, &folders(common)?, &means, &act.to_bytes(), outcome).await?;
+    Output::new(common).document(&result, OperationResult::table)
 }
 
 /// Returns what each member's failure detector reports about the member `id`. Fails unless most of
 /// the detectors consider it dead.
-fn sights(overlays: Vec<OverlayStatus>, id: MemberId) -> Result<Vec<OverlayMember>, Failure> {
+fn detector_reports(
+    overlays: Vec<OverlayStatus>,
+    id: MemberId,
+) -> Result<Vec<OverlayMember>, Failure> {
     let probes = |one: &OverlayStatus| one.offers.iter().any(|it| it == "failure_detection");
     let probing = overlays.into_iter().filter(probes);
     let members = probing.flat_map(|overlay| overlay.members.into_iter().find(|it| it.id == id));
-    let sights: Vec<OverlayMember> = members.collect();
-    if sights.is_empty() {
+    let reports: Vec<OverlayMember> = members.collect();
+    if reports.is_empty() {
         return Err(Failure::refused(
             "there is no evidence that the member is gone, because none of the responding members \
              runs an overlay with failure detection",
             format!("set overlay = \"swim\" in member.toml, {WITHOUT}"),
         ));
     }
-    let dead = sights.iter().filter(|it| it.state == Liveness::Dead.name());
-    let (dead, count) = (dead.count(), sights.len());
+    let dead = reports
+        .iter()
+        .filter(|it| it.state == Liveness::Dead.name());
+    let (dead, count) = (dead.count(), reports.len());
     if 2 * dead > count {
-        Ok(sights)
+        Ok(reports)
     } else {
         Err(Failure::refused(
             format!("only {dead} of {count} members consider it dead"),
@@ -93,7 +95,7 @@ fn sights(overlays: Vec<OverlayStatus>, id: MemberId) -> Result<Vec<OverlayMembe
 }
 
 fn evidence(
-    sights: &[OverlayMember],
+    reports: &[OverlayMember],
     accused: MemberId,
     list: &Membership,
     chain: &Digest,
@@ -101,10 +103,8 @@ fn evidence(
     // Ignore accusations against earlier incarnations of the member, because it has refuted them by
     // raising its incarnation number (as in SWIM). Use the median of the reported numbers as the
     // current incarnation, because a lying minority cannot shift it.
-    let mut incarnations: Vec<_> = sights.iter().map(|sight| sight.incarnation).collect();
-    incarnations.sort_unstable();
-    let present = incarnations.get(incarnations.len() / 2).copied().flatten();
-    let entries = sights.iter().flat_map(|sight| &sight.accusations);
+    let present = median(reports.iter().map(|report| report.incarnation)).flatten();
+    let entries = reports.iter().flat_map(|report| &report.accusations);
     let entries = entries.filter(|entry| Some(entry.incarnation) >= present);
     let accusations = entries.map(|entry| Accusation {
         accuser: entry.accuser,

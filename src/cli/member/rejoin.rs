@@ -9,23 +9,24 @@
 //! - If the command is interrupted, running it again continues where it stopped.
 
 use std::path::Path;
-use std::process::ExitCode;
 
 use clap::Args;
 
-use super::{Root, membership, own_folder, submit_operation};
+use super::{PinOption, membership, own_folder, submit_operation};
 use crate::api::{Condition, Order, ViewStatus};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::next_step::{next, on_ledger};
 use crate::cli::output::say;
 use crate::cli::start::{self, StartArgs};
-use crate::cli::status::voice;
+use crate::cli::status::representative;
 use crate::cli::target::Targets;
-use crate::cli::{keys, node_access, on_runtime};
+use crate::cli::{keys, on_runtime};
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Operation;
+use crate::node::keys::identity;
+use crate::node::member_dir::{self, LockedData};
 use crate::node::shell_quoting::word;
 
 #[derive(Debug, Args)]
@@ -40,15 +41,15 @@ pub(crate) struct RejoinArgs {
     #[arg(long)]
     pub(crate) start: bool,
     #[command(flatten)]
-    pub(crate) root: Root,
+    pub(crate) root: PinOption,
 }
 
 /// Replaces the consensus key if necessary, and asks the ledger to use the new key in the next
 /// committee. With `--start`, it then runs the member.
-pub(crate) fn run(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
-    let code = on_runtime(ask(common, args))?;
+pub(crate) fn run(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
+    on_runtime(ask(common, args))?;
     if !args.start {
-        return Ok(code);
+        return Ok(());
     }
     // Any `--pin` option has already been saved in member.toml.
     let start = StartArgs {
@@ -58,11 +59,11 @@ pub(crate) fn run(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failur
     start::run(common, &start)
 }
 
-async fn ask(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
+async fn ask(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
     let folder = own_folder(common)?;
-    node_access::check_folder(&folder)?;
+    member_dir::check_dir(&folder)?;
     let targets = if common.api.is_empty() {
-        Targets::beside(common, &folder)?
+        Targets::siblings(common, &folder)?
     } else {
         Targets::find(common)?
     };
@@ -73,9 +74,9 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
     } else {
         None
     };
-    let key = node_access::fresh_admission(&folder, rules.chain(), args.replace_key)?;
+    let key = member_dir::fresh_admission(&folder, rules.chain(), args.replace_key)?;
     restore_settings(&targets, &folder).await?;
-    args.root.settle(&folder)?;
+    args.root.save(&folder)?;
     let next = format!(
         "note: from now on, start this member with `consortium start --dir {}`",
         word(&folder)
@@ -83,33 +84,32 @@ async fn ask(common: &Common, args: &RejoinArgs) -> Result<ExitCode, Failure> {
     // An observer or a former member cannot rejoin the committee. With `--start`, we simply start
     // the member. Without `--start`, we send the rejoin request anyway, so that the user sees why
     // the ledger rejects it.
-    let code = match needless(&targets, &folder, &key.key).await? {
+    match reason_for_no_request(&targets, &folder, &key.key).await? {
         Some((why, is_done)) if is_done || args.start => {
             say(format!("note: no request was needed, because {why}"));
-            ExitCode::SUCCESS
         }
         Some(_) | None => {
-            submit_operation(common, &targets, &[folder], &Operation::Rejoin(key)).await?
+            submit_operation(common, &targets, &[folder], &Operation::Rejoin(key)).await?;
         }
-    };
+    }
     say(next);
-    Ok(code)
+    Ok(())
 }
 
 /// Checks that the member in `folder` will listen at the address that the ledger lists for it. If
 /// `member.toml` was lost with the disk, this writes a new one. An existing file is never changed,
 /// because a different port may be intended, for example behind NAT.
 async fn restore_settings(targets: &Targets, folder: &Path) -> Result<(), Failure> {
-    let me = MemberId::of(&node_access::identity(folder)?.public());
+    let me = MemberId::of(&identity(folder)?.public());
     let found = membership(targets, false).await?;
     let Some(entry) = found.members.iter().find(|member| member.id == me) else {
         return Ok(());
     };
     let listed = entry.addresses.first().map_or("", String::as_str);
-    if !node_access::has_settings(folder) {
-        node_access::write_settings(folder, &entry.name, keys::listen_at(listed, folder)?)?;
-        node_access::make_newcomer(folder, None)?;
-        let known = node_access::known_member(folder)?;
+    if !member_dir::has_settings(folder) {
+        member_dir::write_settings(folder, &keys::new_settings(folder, &entry.name, listed)?)?;
+        member_dir::prepare_to_join(folder, None)?;
+        let known = member_dir::identify(folder)?;
         say(format!(
             "created {}/member.toml: this member listens for members at {} and for clients at {}; \
              all other settings have their defaults",
@@ -118,7 +118,7 @@ async fn restore_settings(targets: &Targets, folder: &Path) -> Result<(), Failur
             known.api
         ));
     }
-    let listens = node_access::p2p_address(folder)?;
+    let listens = member_dir::p2p_address(folder)?;
     if listens.rsplit(':').next() != listed.rsplit(':').next() {
         say(format!(
             "note: the ledger lists this member at {listed:?}, but listen_p2p is {listens}; unless \
@@ -133,12 +133,12 @@ async fn restore_settings(targets: &Targets, folder: &Path) -> Result<(), Failur
 /// Returns `None` if the member must send a rejoin request for its consensus key `key`. Otherwise
 /// returns the reason why no request is needed, and a flag that is true if an earlier request has
 /// already succeeded.
-async fn needless(
+async fn reason_for_no_request(
     targets: &Targets,
     folder: &Path,
     key: &PublicKey,
 ) -> Result<Option<(&'static str, bool)>, Failure> {
-    let me = MemberId::of(&node_access::identity(folder)?.public());
+    let me = MemberId::of(&identity(folder)?.public());
     let found = membership(targets, false).await?;
     let entry = found.members.iter().find(|member| member.id == me);
     Ok(match entry {
@@ -161,28 +161,28 @@ async fn replace(
     folder: &Path,
     chain: &Digest,
     moves_all: bool,
-) -> Result<Option<node_access::Data>, Failure> {
-    let data = node_access::Data::hold(folder)?;
-    node_access::check_ledger(folder, chain)?;
-    if data.is_begun(folder)? && !moves_all {
+) -> Result<Option<LockedData>, Failure> {
+    let data = LockedData::lock(folder)?;
+    member_dir::check_ledger(folder, chain)?;
+    if data.belongs_to_unused_key(folder)? && !moves_all {
         say(
             "note: data/ was kept, because an earlier attempt to rejoin created it with the new \
              key. To move it aside and start again, add --replace-key",
         );
         return Ok(None);
     }
-    if data.is_there() {
-        let heard = targets.every(async |api, limit| api.status(limit).await);
-        let heard = targets.heard(heard.await)?;
+    if data.exists() {
+        let statuses = targets.every(async |api, limit| api.status(limit).await);
+        let statuses = targets.responses(statuses.await)?;
         // Ask several members whether the ledger can commit, because a single one may be
         // partitioned.
-        let status = voice(heard.iter()).expect(
+        let status = representative(statuses.iter()).expect(
             "at least one member must have responded to the \
             status request",
         );
-        node_access::check_ledger(folder, &status.member.chain)?;
-        let me = MemberId::of(&node_access::identity(folder)?.public());
-        check_spared(&status.order, &status.views, me)?;
+        member_dir::check_ledger(folder, &status.member.chain)?;
+        let me = MemberId::of(&identity(folder)?.public());
+        check_quorum_remains(&status.order, &status.views, me)?;
     }
     if let Some(place) = data.set_aside()? {
         say(format!(
@@ -195,7 +195,7 @@ async fn replace(
 
 /// Fails if the ledger cannot commit a rejoin request now, or would lose its quorum once the member
 /// `me` discards its consensus key.
-fn check_spared(order: &Order, views: &ViewStatus, me: MemberId) -> Result<(), Failure> {
+fn check_quorum_remains(order: &Order, views: &ViewStatus, me: MemberId) -> Result<(), Failure> {
     if views.condition != Condition::Live {
         let reason = views.reason.as_deref().unwrap_or("no quorum");
         return Err(Failure::refused(

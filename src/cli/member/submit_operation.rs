@@ -7,11 +7,11 @@ use serde::Serialize;
 
 use super::super::failure::Failure;
 use super::super::next_step::{NextStep, Piece, next, on_ledger, on_member};
-use super::super::output::{pairs, say};
+use super::super::output::{or_dash, pairs, say};
+use super::super::signing::identity;
 use super::super::target::Targets;
-use crate::api::{Encoding, Outcome, Submitted, Wait};
+use crate::api::{Submitted, Wait};
 use crate::blocks::Genesis;
-use crate::cli::node_access;
 use crate::client::Options;
 use crate::committee::Height;
 use crate::crypto::{Digest, SecretKey};
@@ -19,8 +19,8 @@ use crate::membership::register::{Done, Operation, Refusal};
 
 /// The result of a membership operation.
 #[derive(Serialize)]
-pub(crate) struct Told {
-    operation: &'static str,
+pub(crate) struct OperationResult {
+    pub(super) operation: &'static str,
     /// One of `done`, `open` (the ballot needs more votes) and `fell` (the ballot was rejected).
     pub(super) result: &'static str,
     pub(crate) height: Height,
@@ -35,26 +35,32 @@ pub(crate) async fn submit(
     targets: &Targets,
     folders: &[PathBuf],
     operation: &Operation,
-) -> Result<Told, Failure> {
-    submit_as(targets, folders, operation, &operation.to_bytes()).await
+) -> Result<OperationResult, Failure> {
+    submit_as(targets, folders, operation, &operation.to_bytes(), outcome).await
 }
 
-/// Like [`submit`], but sends `bytes`, which must have the same effect as `operation`.
+/// Like [`submit`], but sends `bytes`, which must have the same effect as `operation`, and reads
+/// each member's result with `decode`.
 pub(super) async fn submit_as(
     targets: &Targets,
     folders: &[PathBuf],
     operation: &Operation,
     bytes: &[u8],
-) -> Result<Told, Failure> {
-    let mut told = None;
+    decode: impl Fn(&Submitted) -> Result<Result<Done, Refusal>, Failure>,
+) -> Result<OperationResult, Failure> {
+    let mut result = None;
     let mut refused = None;
     for folder in folders {
-        let secret = node_access::identity(folder).map_err(|failure| failure.about(folder))?;
+        let secret = identity(folder)?;
         let submitted = submit_bytes(targets, secret, bytes.to_vec()).await?;
-        match outcome(&submitted)? {
+        match decode(&submitted)? {
             Ok(done) => {
                 let is_over = !matches!(done, Done::Open { .. });
-                told = Some(Told::of(operation.name(), submitted.height, &done));
+                result = Some(OperationResult::of(
+                    operation.name(),
+                    submitted.height,
+                    &done,
+                ));
                 if is_over {
                     break;
                 }
@@ -69,8 +75,8 @@ pub(super) async fn submit_as(
             }
         }
     }
-    match (told, refused) {
-        (Some(told), _) => Ok(told),
+    match (result, refused) {
+        (Some(result), _) => Ok(result),
         (None, Some(refusal)) => Err(Failure::refused(refusal, next_of(operation, refusal))),
         (None, None) => Err(Failure::usage(
             "this command must be signed by a member, but no member was found",
@@ -118,24 +124,17 @@ pub(super) fn unreadable() -> Failure {
 }
 
 /// Decodes the result of a membership operation.
-fn outcome(submitted: &Submitted) -> Result<Result<Done, Refusal>, Failure> {
-    let Outcome {
-        code,
-        value,
-        encoding,
-    } = submitted.result.as_ref().ok_or_else(unreadable)?;
-    if *code != 0 {
-        return Refusal::of(*code).map(Err).ok_or_else(unreadable);
+pub(super) fn outcome(submitted: &Submitted) -> Result<Result<Done, Refusal>, Failure> {
+    let result = submitted.result.as_ref().ok_or_else(unreadable)?;
+    if result.code != 0 {
+        return Refusal::of(result.code).map(Err).ok_or_else(unreadable);
     }
-    let bytes = match encoding {
-        Encoding::Hex => hex::decode(value).ok(),
-        Encoding::Utf8 => Some(value.as_bytes().to_vec()),
-    };
+    let bytes = result.encoding.read(&result.value);
     let done = bytes.and_then(|bytes| Done::from_bytes(&bytes));
     done.map(Ok).ok_or_else(unreadable)
 }
 
-pub(super) fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
+fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
     if *operation == Operation::Renew && refusal == Refusal::NoChange {
         return "this member already requested a new key, which it gets when the next view \
              (epoch) starts"
@@ -190,8 +189,8 @@ pub(super) fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
     }
 }
 
-impl Told {
-    pub(super) fn of(operation: &'static str, height: Height, done: &Done) -> Self {
+impl OperationResult {
+    fn of(operation: &'static str, height: Height, done: &Done) -> Self {
         let (result, open) = match *done {
             Done::Effective => ("done", None),
             Done::Fell => ("fell", None),
@@ -212,7 +211,6 @@ impl Told {
     }
 
     pub(super) fn table(&self) -> String {
-        let number = |value: Option<u32>| value.map_or_else(|| "-".into(), |n| n.to_string());
         let mut rows = vec![
             ("operation", self.operation.to_owned()),
             ("result", self.result.to_owned()),
@@ -220,8 +218,8 @@ impl Told {
         ];
         if let Some(ballot) = self.ballot {
             rows.push(("ballot", ballot.to_string()));
-            rows.push(("approvals", number(self.approvals)));
-            rows.push(("needed", number(self.votes_needed)));
+            rows.push(("approvals", or_dash(self.approvals)));
+            rows.push(("needed", or_dash(self.votes_needed)));
         }
         pairs(&rows)
     }

@@ -10,17 +10,17 @@ use crate::api::{UserEventEntry, UserEventOrder};
 use crate::blocks::time;
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
-use crate::cli::node_access;
 use crate::cli::output::Output;
 use crate::cli::target::Targets;
 use crate::client::Api;
 use crate::membership::UserEvent;
+use crate::node::keys;
 
 /// How often `--follow` polls.
 const FOLLOW_EVERY: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum EventVerb {
+pub(crate) enum EventCommand {
     /// Broadcast an event from the member in --dir (in a `dev` ledger, the first member).
     #[command(after_help = "Example:  consortium event send deploy v2 --dir ledger/alice")]
     Send {
@@ -39,10 +39,10 @@ pub(crate) enum EventVerb {
     },
 }
 
-pub(super) async fn run(common: &Common, verb: &EventVerb) -> Result<(), Failure> {
-    match verb {
-        EventVerb::Send { name, text } => send(common, name, text).await,
-        EventVerb::List { follow } => list(common, *follow).await,
+pub(super) async fn run(common: &Common, command: &EventCommand) -> Result<(), Failure> {
+    match command {
+        EventCommand::Send { name, text } => send(common, name, text).await,
+        EventCommand::List { follow } => list(common, *follow).await,
     }
 }
 
@@ -53,7 +53,7 @@ async fn send(common: &Common, name: &str, text: &str) -> Result<(), Failure> {
     let event = event.map_err(|error| {
         Failure::usage(error, "see `consortium event send --help` for the limits")
     })?;
-    let identity = node_access::identity(&folders(common)?[0])?;
+    let identity = keys::identity(&folders(common)?[0])?;
     let targets = Targets::find(common)?;
     let order = UserEventOrder {
         signature: event.order(targets.rules().await?.chain(), &identity),
@@ -63,7 +63,7 @@ async fn send(common: &Common, name: &str, text: &str) -> Result<(), Failure> {
     };
     let first = &targets.members[0].api;
     let sent = first.send_user_event(&order, targets.limit).await;
-    sent.map_err(|error| targets.in_vain(&error))?;
+    sent.map_err(|error| targets.request_failed(&error))?;
     Output::new(common).document(&order, |order| format!("sent {}", order.name))
 }
 
@@ -71,28 +71,28 @@ async fn list(common: &Common, follows: bool) -> Result<(), Failure> {
     let (targets, output) = (Targets::find(common)?, Output::new(common));
     // Each member numbers events differently, so all later requests go to the same member.
     let ask = async |api: Api, limit| Ok((api.user_events(0, limit).await?, api));
-    let (mut heard, api) = targets.first(ask).await?;
+    let (mut page, api) = targets.first(ask).await?;
     if !follows {
         let rows = |events: &[UserEventEntry]| events.iter().map(row).collect::<Vec<_>>();
-        return output.document(&heard, |heard| rows(&heard.events).join("\n"));
+        return output.document(&page, |page| rows(&page.events).join("\n"));
     }
     loop {
-        for event in &heard.events {
+        for event in &page.events {
             output.line(event, row)?;
         }
         tokio::time::sleep(FOLLOW_EVERY).await;
-        let asked = api.user_events(heard.next, targets.limit).await;
-        heard = asked.map_err(|error| targets.in_vain(&error))?;
+        let asked = api.user_events(page.next, targets.limit).await;
+        page = asked.map_err(|error| targets.request_failed(&error))?;
     }
 }
 
 fn row(event: &UserEventEntry) -> String {
-    let UserEventEntry {
-        member_name,
-        name,
-        text,
-        ..
-    } = event;
     let time = time::write(event.time_us);
-    printable(format!("{time}  {member_name}  {name}  {text}").trim_end())
+    printable(
+        format!(
+            "{time}  {}  {}  {}",
+            event.member_name, event.name, event.text
+        )
+        .trim_end(),
+    )
 }

@@ -17,7 +17,7 @@ use crate::api::{OverlayMember, OverlayStatus};
 use crate::cli::args::Common;
 use crate::cli::failure::Failure;
 use crate::cli::next_step::{next, on_member};
-use crate::cli::output::{Output, say, table};
+use crate::cli::output::{Output, or_dash, say, table};
 use crate::cli::target::Targets;
 use crate::client::Api;
 use crate::net::keyring::{Key, KeyId, Keyring, KeyringError};
@@ -25,14 +25,14 @@ use crate::node::NodeError;
 use crate::node::keys::{self, keyring_file};
 
 /// How long to wait for other members to reload their keyrings and gossip the result.
-const TOLD_WITHIN: Duration = Duration::from_secs(8);
+const REPORTED_WITHIN: Duration = Duration::from_secs(8);
 /// How often the member is polled during that wait.
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// The limit on a key that is read from standard input.
 const INPUT_BYTES_MAX: usize = 256;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum KeyringVerb {
+pub(crate) enum KeyringCommand {
     /// Print a new random key without installing it.
     #[command(after_help = "Example:  consortium keyring generate >new.key")]
     Generate,
@@ -87,42 +87,32 @@ struct Row {
     decrypted: Option<u64>,
 }
 
-pub(super) async fn run(common: &Common, verb: &KeyringVerb) -> Result<(), Failure> {
-    let keyrings = match verb {
-        KeyringVerb::Generate => return generate(common),
-        KeyringVerb::List => return list(common, status(common).await),
-        KeyringVerb::Install { key } => {
+pub(super) async fn run(common: &Common, command: &KeyringCommand) -> Result<(), Failure> {
+    let keyrings = match command {
+        KeyringCommand::Generate => return generate(common),
+        KeyringCommand::List => return list(common, status(common).await),
+        KeyringCommand::Install { key } => {
             let key = given(key)?;
             changed(common, &|keyring| keyring.with(key.clone()))?
         }
-        KeyringVerb::Use(args) => {
+        KeyringCommand::Use(args) => {
             let id: KeyId = args.id.parse().map_err(refusal)?;
             let keyrings = changed(common, &|keyring| keyring.using(id))?;
             let lacks = |keys: &[String]| !keys.contains(&id.to_string());
             let next = "install the key on those members first with `consortium keyring install`, \
                         or add --force";
-            spare(
-                common,
-                args,
-                &lacks,
-                (format!("key {id} is not installed on"), next),
-            )
-            .await?;
+            let what = format!("key {id} is not installed on");
+            check_lockout(common, args, &lacks, &what, next).await?;
             keyrings
         }
-        KeyringVerb::Remove(args) => {
+        KeyringCommand::Remove(args) => {
             let id: KeyId = args.id.parse().map_err(refusal)?;
             let keyrings = changed(common, &|keyring| keyring.without(id))?;
             let uses = |keys: &[String]| keys.first() == Some(&id.to_string());
             let next = "switch those members to another key first with `consortium keyring use`, \
                         or add --force";
-            spare(
-                common,
-                args,
-                &uses,
-                (format!("key {id} is still used for encryption by"), next),
-            )
-            .await?;
+            let what = format!("key {id} is still used for encryption by");
+            check_lockout(common, args, &uses, &what, next).await?;
             keyrings
         }
     };
@@ -170,11 +160,12 @@ fn changed(
 /// `is_locked_out` returns true for a member that could not. The function waits briefly for the
 /// members to report their keys. If some would still be locked out, it fails with the message
 /// `what` followed by their names.
-async fn spare(
+async fn check_lockout(
     common: &Common,
     args: &ChangeArgs,
     is_locked_out: &dyn Fn(&[String]) -> bool,
-    (what, next): (String, &str),
+    what: &str,
+    next: &str,
 ) -> Result<(), Failure> {
     if args.force {
         return Ok(());
@@ -194,7 +185,7 @@ async fn spare(
         if names.is_empty() {
             break;
         }
-        if start.elapsed().as_secs_f64() >= common.timeout.min(TOLD_WITHIN.as_secs_f64()) {
+        if start.elapsed().as_secs_f64() >= common.timeout.min(REPORTED_WITHIN.as_secs_f64()) {
             let what = printable(&format!("{what} {}", names.join(", ")));
             return Err(Failure::refused(what, next));
         }
@@ -216,11 +207,11 @@ fn list(common: &Common, status: Option<OverlayStatus>) -> Result<(), Failure> {
         let mut counted = status.iter().flat_map(|status| &status.keys);
         let counted = counted.find(|key| key.id == id);
         let members = status.iter().flat_map(|status| &status.members);
-        let told: Vec<_> = members.filter_map(|member| member.keys.as_ref()).collect();
-        let holders = told.iter().filter(|keys| keys.contains(&id)).count();
+        let reported: Vec<_> = members.filter_map(|member| member.keys.as_ref()).collect();
+        let holders = reported.iter().filter(|keys| keys.contains(&id)).count();
         Row {
             encrypts: place == 0,
-            members: (!told.is_empty()).then_some((holders, told.len())),
+            members: (!reported.is_empty()).then_some((holders, reported.len())),
             encrypted: counted.map(|key| key.encrypted),
             decrypted: counted.map(|key| key.decrypted),
             id,
@@ -236,15 +227,13 @@ fn shown(listed: &Listed) -> String {
                 secret"
             .into();
     }
-    let number = |number: Option<u64>| number.map_or("-".into(), |number| number.to_string());
     let cells = |row: &Row| {
         vec![
             row.id.clone(),
             if row.encrypts { "yes" } else { "no" }.into(),
-            row.members
-                .map_or("-".into(), |(some, all)| format!("{some} of {all}")),
-            number(row.encrypted),
-            number(row.decrypted),
+            or_dash(row.members.map(|(some, all)| format!("{some} of {all}"))),
+            or_dash(row.encrypted),
+            or_dash(row.decrypted),
         ]
     };
     let heads = ["id", "encrypts", "members", "encrypted", "decrypted"];

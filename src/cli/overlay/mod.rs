@@ -9,29 +9,28 @@ pub(super) mod members;
 mod tags;
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use clap::Subcommand;
+use consortium_admin::Cluster;
 
-use self::event::EventVerb;
-use self::keyring::KeyringVerb;
+use self::event::EventCommand;
+use self::keyring::KeyringCommand;
 use self::tags::TagsArgs;
 use super::args::Common;
 use super::failure::Failure;
-use super::node_access;
-use super::target::Cluster;
+use crate::node::member_dir;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum OverlayVerb {
+pub(crate) enum OverlayCommand {
     /// Broadcast an event to all members outside the ledger, or list received events.
     #[command(
         subcommand,
         after_help = "Example:  consortium event send deploy v2 --dir ledger/alice"
     )]
-    Event(EventVerb),
+    Event(EventCommand),
     /// Manage the shared keys that encrypt datagrams between members.
     #[command(subcommand, after_help = KEYRING_HELP)]
-    Keyring(KeyringVerb),
+    Keyring(KeyringCommand),
     /// Set, delete or print the tags that a member advertises.
     #[command(after_help = "Example:  consortium tags zone=north --delete rack --dir alice")]
     Tags(TagsArgs),
@@ -45,13 +44,12 @@ Example of a key rotation. Run each line on every member before you run the next
   consortium keyring use NEW_ID --dir alice
   consortium keyring remove OLD_ID --dir alice";
 
-pub(crate) async fn run(common: &Common, verb: &OverlayVerb) -> Result<ExitCode, Failure> {
-    match verb {
-        OverlayVerb::Event(verb) => event::run(common, verb).await,
-        OverlayVerb::Keyring(verb) => keyring::run(common, verb).await,
-        OverlayVerb::Tags(args) => tags::run(common, args),
-    }?;
-    Ok(ExitCode::SUCCESS)
+pub(crate) async fn run(common: &Common, command: &OverlayCommand) -> Result<(), Failure> {
+    match command {
+        OverlayCommand::Event(command) => event::run(common, command).await,
+        OverlayCommand::Keyring(command) => keyring::run(common, command).await,
+        OverlayCommand::Tags(args) => tags::run(common, args),
+    }
 }
 
 /// Returns the member directory in `--dir`, or all of them in a `dev` ledger. The list is never
@@ -62,10 +60,7 @@ fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
         Some(cluster) => cluster.all().map(|member| member.dir.clone()).collect(),
         None => vec![dir.to_owned()],
     };
-    if folders
-        .first()
-        .is_some_and(|dir| node_access::has_keys(dir))
-    {
+    if folders.first().is_some_and(|dir| member_dir::has_keys(dir)) {
         Ok(folders)
     } else {
         Err(Failure::usage(

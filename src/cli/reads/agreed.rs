@@ -33,7 +33,7 @@ pub(crate) async fn agreed<T>(
     let faults = Sizes::of(listed.max(founders)).f.max(1).min(listed - 1);
     let (deadline, mut first_newest) = (Instant::now() + AGREED_WITHIN, None);
     loop {
-        let mut answers = targets.heard(targets.every(ask).await)?;
+        let mut answers = targets.responses(targets.every(ask).await)?;
         answers.sort_by_key(|answer| Reverse(height(answer)));
         let newest = *first_newest.get_or_insert(height(&answers[0]));
         // Accept a response only if f other members returned the same content at the same or a

@@ -41,12 +41,15 @@ impl Progress {
             }
             Ok(status)
         });
-        let statuses = targets.heard(answers.await)?;
-        let executed = statuses.iter().map(|it| it.tip.sequence).collect();
-        let is_heard = 2 * statuses.len() > targets.members.len();
+        let statuses = targets.responses(answers.await)?;
+        let executed = statuses.iter().map(|it| it.tip.sequence);
+        let has_majority = 2 * statuses.len() > targets.members.len();
         Ok(Self {
-            executed: targets.newest(executed, |it| *it).unwrap_or_default(),
-            is_at_genesis: is_heard && statuses.iter().all(|it| it.tip.height == Height(0)),
+            executed: targets
+                .asks()
+                .newest(executed, |it| *it)
+                .unwrap_or_default(),
+            is_at_genesis: has_majority && statuses.iter().all(|it| it.tip.height == Height(0)),
         })
     }
 
@@ -77,7 +80,7 @@ pub(crate) fn failure(targets: &Targets, error: &AskError) -> Failure {
             "list more members with --api, and check that --genesis belongs to this ledger",
         ),
         AskError::Malformed(_) | AskError::Broken(_) | AskError::Silent | AskError::Problem(_) => {
-            targets.in_vain(error)
+            targets.request_failed(error)
         }
     }
 }

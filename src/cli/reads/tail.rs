@@ -6,13 +6,12 @@
 use std::cmp::Reverse;
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 use tokio::time::timeout;
 
 use super::super::args::Common;
-use super::super::chance;
+use super::super::error_probability;
 use super::super::failure::Failure;
 use super::super::outcome::{Kind, describe};
 use super::super::output::{Output, say, short};
@@ -20,7 +19,7 @@ use super::super::records::key_of;
 use super::super::signing::note_unknown_signers;
 use super::super::target::{QUICK, Targets};
 use super::proved;
-use crate::api::{Chosen, CloudEvent, DetailedEvent, Event, EventFilter, Whose};
+use crate::api::{Chosen, CloudEvent, DetailedEvent, EventFilter, Whose};
 use crate::application::records::TABLES;
 use crate::client::{AskError, Rules, Tail};
 use crate::crypto::Digest;
@@ -71,7 +70,7 @@ struct Reach {
     kept: Range<u64>,
 }
 
-pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, Failure> {
+pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<(), Failure> {
     let prefix = key_of(args.prefix.as_deref().unwrap_or_default(), args.hex)?;
     let prefix = if args.rows && prefix.is_empty() {
         TABLES.into()
@@ -94,7 +93,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
         (reached, ..) => reached?,
     };
     let chance = match args.format {
-        Some(Form::Cloudevents) => chance::present(&targets).await,
+        Some(Form::Cloudevents) => error_probability::current(&targets).await,
         None => None,
     };
     let rules = if args.rows {
@@ -113,7 +112,7 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
                 Default::default()
             });
             let rows = row_events((&event, &parts), &filter.prefix, (targets.asks(), rules)).await;
-            let rows = rows.map_err(|heard| proved::failure(&targets, &heard))?;
+            let rows = rows.map_err(|error| proved::failure(&targets, &error))?;
             rows.iter()
                 .try_for_each(|row| output.lines(&row.to_string()))
         }
@@ -132,12 +131,12 @@ pub(crate) async fn tail(common: &Common, args: &TailArgs) -> Result<ExitCode, F
             for event in last(&targets, &filter, kept).await? {
                 print(event).await?;
             }
-            return Ok(ExitCode::SUCCESS);
+            return Ok(());
         }
     };
     let events = open(&targets, &filter, sequences.start)?;
     read(&targets, events, sequences.end, print).await?;
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Returns the note for a `--from` that is beyond the last transaction.
@@ -157,15 +156,14 @@ fn beyond(from: u64, end: u64, follows: bool) -> String {
 /// one that lies or lags cannot decide the range.
 async fn reach(targets: &Targets) -> Result<Reach, Failure> {
     let answers = targets.every(async |api, _| api.status(QUICK).await);
-    let heard = targets.heard(answers.await)?;
-    let ends = heard.iter().map(|status| status.tip.sequence).collect();
-    let firsts = heard.iter().map(|status| status.retained.first_sequence);
-    let chains = heard.iter().map(|status| status.member.chain).collect();
-    let end = targets.newest(ends, |end| *end).unwrap_or_default();
-    let first = targets.newest(firsts.collect(), |first| Reverse(*first));
+    let statuses = targets.responses(answers.await)?;
+    let members = targets.asks();
+    let end = members.newest(&statuses, |it| it.tip.sequence);
+    let first = members.newest(&statuses, |it| Reverse(it.retained.first_sequence));
+    let chain = members.newest(&statuses, |it| it.member.chain);
     Ok(Reach {
-        chain: targets.newest(chains, |chain| *chain).unwrap_or_default(),
-        kept: first.unwrap_or_default()..end,
+        chain: chain.map_or(Digest::ZERO, |it| it.member.chain),
+        kept: first.map_or(0, |it| it.retained.first_sequence)..end.map_or(0, |it| it.tip.sequence),
     })
 }
 
@@ -191,18 +189,6 @@ async fn last(
         (found, end, count) = (earlier, from, count.saturating_mul(FURTHER));
     }
     Ok(found)
-}
-
-/// Passes the events in the range `from..end` to `take` without verifying them. `bench` uses this
-/// to count its own transactions.
-pub(crate) async fn follow(
-    targets: &Targets,
-    from: u64,
-    end: u64,
-    mut take: impl FnMut(Event) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let take = async |detailed: DetailedEvent| take(detailed.event);
-    read(targets, targets.asks().events(from), end, take).await
 }
 
 /// Returns the stream of events that match `filter`, which is verified if there is a genesis file.

@@ -5,23 +5,22 @@ pub(super) mod show;
 mod space;
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 
 pub(super) use self::read::get_at;
-use self::space::SpaceVerb;
+use self::space::SpaceCommand;
 use super::args::Common;
 use super::failure::Failure;
 use super::forgettable::{self, ForgetArgs};
 use crate::application::records::{LIMIT_MAX, Moment, Query, Range};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum RecordsVerb {
+pub(crate) enum RecordsCommand {
     /// Manage spaces, which are key prefixes with an owner, writers and rules.
     #[command(subcommand, after_help = space::HELP)]
-    Space(SpaceVerb),
+    Space(SpaceCommand),
     /// List the keys that start with a prefix, with their values.
     #[command(after_help = "Example:  consortium list invoices/ --at 2026-12-31 --certified")]
     List {
@@ -108,7 +107,7 @@ impl Reading {
 }
 
 /// Converts a key, prefix or value from the command line to bytes.
-pub(super) fn key_of(word: &str, is_hex: bool) -> Result<Bytes, Failure> {
+pub(super) fn key_of(text: &str, is_hex: bool) -> Result<Bytes, Failure> {
     let wrong = |why| {
         Failure::usage(
             format!("--hex: {why}"),
@@ -116,17 +115,17 @@ pub(super) fn key_of(word: &str, is_hex: bool) -> Result<Bytes, Failure> {
         )
     };
     if is_hex {
-        hex::decode(word).map(Bytes::from).map_err(wrong)
+        hex::decode(text).map(Bytes::from).map_err(wrong)
     } else {
-        Ok(Bytes::copy_from_slice(word.as_bytes()))
+        Ok(Bytes::copy_from_slice(text.as_bytes()))
     }
 }
 
-pub(crate) async fn run(common: &Common, verb: &RecordsVerb) -> Result<ExitCode, Failure> {
-    match verb {
-        RecordsVerb::Forget(args) => forgettable::forget(common, args).await,
-        RecordsVerb::Space(verb) => space::run(common, verb).await,
-        RecordsVerb::List {
+pub(crate) async fn run(common: &Common, command: &RecordsCommand) -> Result<(), Failure> {
+    match command {
+        RecordsCommand::Forget(args) => forgettable::forget(common, args).await,
+        RecordsCommand::Space(command) => space::run(common, command).await,
+        RecordsCommand::List {
             prefix,
             from,
             at,
@@ -135,10 +134,10 @@ pub(crate) async fn run(common: &Common, verb: &RecordsVerb) -> Result<ExitCode,
             let query = Query::List(how.range(prefix, from.as_deref())?, *at);
             read::print(common, query, how).await
         }
-        RecordsVerb::History { key, from, at, how } => {
-            read::history(common, key_of(key, how.hex)?, (*from, *at), how).await
+        RecordsCommand::History { key, from, at, how } => {
+            read::history(common, key_of(key, how.hex)?, *from, *at, how).await
         }
-        RecordsVerb::Diff {
+        RecordsCommand::Diff {
             since,
             until,
             prefix,

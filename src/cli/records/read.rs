@@ -4,14 +4,12 @@
 //! proofs, and the client extracts each page from its proof. The proof is verified if a genesis
 //! file is available.
 
-use std::process::ExitCode;
-
 use bytes::Bytes;
 use indicatif::ProgressBar;
 use serde_json::Value;
 
 use super::super::args::{Common, GetArgs, Progress};
-use super::super::chance;
+use super::super::error_probability;
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
@@ -19,7 +17,7 @@ use super::super::reads::{Lookup, proved};
 use super::super::target::Targets;
 use super::{Reading, key_of, show};
 use crate::application::records::{Answer, Moment, Next, Query};
-use crate::blocks::{WithChance, time};
+use crate::blocks::time;
 use crate::client::{Page, Rules};
 
 /// The members to query, and the rules that their proofs are verified against.
@@ -72,7 +70,7 @@ impl Reader {
                 .clone()
                 .limited(how.page_limit(count(&all.answer)));
             let next = self.targets.asks().next_page(&page, &self.rules).await;
-            let Some(next) = next.map_err(|heard| proved::failure(&self.targets, &heard))? else {
+            let Some(next) = next.map_err(|error| proved::failure(&self.targets, &error))? else {
                 break;
             };
             page = next;
@@ -97,9 +95,8 @@ impl Reader {
         if let Some(age) = page.stale_for {
             document.insert("stale_seconds".into(), age.as_secs().into());
         }
-        let chance = chance::present(&self.targets).await;
-        let document = WithChance::new(Value::from(document), chance);
-        Output::new(common).document(&document, |_| chance::below(text, chance))
+        let chance = error_probability::current(&self.targets).await;
+        error_probability::print(common, Value::from(document), chance, || text)
     }
 
     async fn print_all(
@@ -110,7 +107,7 @@ impl Reader {
     ) -> Result<usize, Failure> {
         let first = self.first(query).await?;
         if let Some(path) = &how.proof {
-            chance::write_proof(path, &first.proof, &self.targets)?;
+            error_probability::write_proof(path, &first.proof, &self.targets)?;
         }
         let bar = match common.progress {
             Progress::Auto => ProgressBar::new_spinner(),
@@ -148,20 +145,16 @@ fn from(key: &[u8], is_hex: bool) -> String {
     let text = str::from_utf8(key).ok().filter(|text| show::is_plain(text));
     match text.and_then(|text| shlex::try_quote(text).ok()) {
         _ if is_hex => format!("--from {}", hex::encode(key)),
-        Some(word) => format!("--from={word}"),
+        Some(text) => format!("--from={text}"),
         None => format!("--hex --from {}, with the prefix in hex", hex::encode(key)),
     }
 }
 
 /// Runs `query` and prints all of its pages.
-pub(super) async fn print(
-    common: &Common,
-    query: Query,
-    how: &Reading,
-) -> Result<ExitCode, Failure> {
+pub(super) async fn print(common: &Common, query: Query, how: &Reading) -> Result<(), Failure> {
     let reader = Reader::find(common, how.certified || how.proof.is_some()).await?;
     reader.print_all(common, query, how).await?;
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 /// Prints the versions of `key`. The list starts at the version `from`, or at the version that was
@@ -169,9 +162,10 @@ pub(super) async fn print(
 pub(super) async fn history(
     common: &Common,
     key: Bytes,
-    (mut from, at): (Option<u64>, Option<Moment>),
+    mut from: Option<u64>,
+    at: Option<Moment>,
     how: &Reading,
-) -> Result<ExitCode, Failure> {
+) -> Result<(), Failure> {
     let reader = Reader::find(common, how.certified || how.proof.is_some()).await?;
     if at.is_some() {
         let then = reader.first(Query::Get(key.clone(), at)).await?;
@@ -194,7 +188,7 @@ pub(super) async fn history(
                 " shows how long versions are retained"
             ],
         )),
-        _ => Ok(ExitCode::SUCCESS),
+        _ => Ok(()),
     }
 }
 
@@ -204,7 +198,7 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
     let key = key_of(&args.key, args.hex)?;
     let page = reader.first(Query::Get(key.clone(), Some(at))).await?;
     if let Some(path) = &args.proof {
-        chance::write_proof(path, &page.proof, &reader.targets)?;
+        error_probability::write_proof(path, &page.proof, &reader.targets)?;
     }
     let (output, entry) = (Output::new(common), page.answer.entries.first());
     let value = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
@@ -213,7 +207,7 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
     } else if let Some(value) = value {
         let (targets, held) = (&reader.targets, value.clone());
         output
-            .value(&crate::cli::forgettable::bytes_of(targets, (&key, page.height), held).await?)?;
+            .value(&crate::cli::forgettable::bytes_of(targets, &key, page.height, held).await?)?;
     }
     let (key, next) = (
         show::text(&key),

@@ -15,21 +15,21 @@ pub(crate) fn question(query: &Query, time_us: u64) -> String {
     if query.looks_beyond(time_us) {
         format!(
             "{}, as far as known at {}",
-            words(query),
+            describe(query),
             time::write(time_us)
         )
     } else {
-        words(query)
+        describe(query)
     }
 }
 
-fn words(query: &Query) -> String {
-    let at = |word, at: &Option<_>| {
+fn describe(query: &Query) -> String {
+    let at = |preposition, at: &Option<_>| {
         at.iter()
-            .map(|at| format!(" {word} {at}"))
+            .map(|at| format!(" {preposition} {at}"))
             .collect::<String>()
     };
-    let (words, range) = match query {
+    let (subject, range) = match query {
         Query::Get(key, then) => return format!("get {}{}", text(key), at("at", then)),
         Query::History { key, from, .. } => {
             let from = from.map(|number| format!(" from version {number}"));
@@ -42,7 +42,7 @@ fn words(query: &Query) -> String {
     };
     let from = (!range.from.is_empty()).then(|| format!(", from {}", text(&range.from)));
     let prefix = text(&range.prefix);
-    format!("{words}, prefix {prefix}{}", from.unwrap_or_default())
+    format!("{subject}, prefix {prefix}{}", from.unwrap_or_default())
 }
 
 /// Formats `answer` with one row per item.

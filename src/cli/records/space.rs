@@ -5,7 +5,6 @@
 //! members' approval is submitted as a ballot instead. See `docs/use/records.md`.
 
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
@@ -32,7 +31,7 @@ Examples:
   consortium space show";
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum SpaceVerb {
+pub(crate) enum SpaceCommand {
     /// Create a space on a prefix that has no entries. The signer becomes its owner.
     #[command(
         after_help = "Example:  consortium space create invoices/ --writers alice,bob --once"
@@ -137,13 +136,13 @@ fn seconds(text: &str) -> Result<u32, String> {
     seconds.map_err(|_| "the maximum is 136 years; use 0 to keep versions forever".to_owned())
 }
 
-pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, Failure> {
+pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), Failure> {
     let all = |named: &[Who]| named.iter().cloned().collect::<BTreeSet<_>>();
-    match verb {
-        SpaceVerb::Show { prefix, how } => {
+    match command {
+        SpaceCommand::Show { prefix, how } => {
             read::print(common, Query::Spaces(how.range(prefix, None)?), how).await
         }
-        SpaceVerb::Create {
+        SpaceCommand::Create {
             prefix,
             writers,
             forgettable,
@@ -160,7 +159,7 @@ pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, F
             };
             let prefix = key_of(prefix, terms.hex)?;
             let operation = Operation::CreateSpace(prefix.clone(), rules);
-            submit(common, (prefix, bytes_of(&operation)?), &terms.signing).await?;
+            submit(common, prefix, bytes_of(&operation)?, &terms.signing).await?;
             say(if *forgettable {
                 "note: the owner can erase values in this space with `consortium forget KEY`, but \
                  keys are permanent"
@@ -168,9 +167,9 @@ pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, F
                 "note: values written to this space remain in blocks and archives permanently. \
                  Only a space created with --forgettable allows erasing them"
             });
-            Ok(ExitCode::SUCCESS)
+            Ok(())
         }
-        SpaceVerb::Change {
+        SpaceCommand::Change {
             prefix,
             owner,
             add_writers,
@@ -193,9 +192,9 @@ pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, F
             }
             let prefix = key_of(prefix, terms.hex)?;
             let operation = Operation::ChangeSpace(prefix.clone(), change);
-            decide(common, (prefix, operation), &terms.signing, *vote).await
+            decide(common, prefix, operation, &terms.signing, *vote).await
         }
-        SpaceVerb::Remove {
+        SpaceCommand::Remove {
             prefix,
             vote,
             hex,
@@ -203,7 +202,7 @@ pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, F
         } => {
             let prefix = key_of(prefix, *hex)?;
             let operation = Operation::RemoveSpace(prefix.clone());
-            decide(common, (prefix, operation), signing, *vote).await
+            decide(common, prefix, operation, signing, *vote).await
         }
     }
 }
@@ -212,14 +211,15 @@ pub(super) async fn run(common: &Common, verb: &SpaceVerb) -> Result<ExitCode, F
 /// members to vote on the operation instead.
 async fn decide(
     common: &Common,
-    (prefix, operation): (Bytes, Operation),
+    prefix: Bytes,
+    operation: Operation,
     signing: &Signing,
     is_voted: bool,
-) -> Result<ExitCode, Failure> {
+) -> Result<(), Failure> {
     let operation = bytes_of(&operation)?;
     if !is_voted {
-        submit(common, (prefix, operation), signing).await?;
-        return Ok(ExitCode::SUCCESS);
+        submit(common, prefix, operation, signing).await?;
+        return Ok(());
     }
     // Validate the prefix before opening the ballot. The operation executes only with the last
     // vote, so without this check only the last voter would see the error.
@@ -249,7 +249,8 @@ fn bytes_of(operation: &Operation) -> Result<Bytes, Failure> {
 /// resulting settings.
 async fn submit(
     common: &Common,
-    (prefix, operation): (Bytes, Bytes),
+    prefix: Bytes,
+    operation: Bytes,
     signing: &Signing,
 ) -> Result<(), Failure> {
     let reader = Reader::find(common, false).await?;

@@ -15,7 +15,6 @@ use clap::Args;
 use super::super::args::Common;
 use super::super::dev::Signals;
 use super::super::failure::Failure;
-use super::super::node_access;
 use super::super::output::{Output, say, table};
 use super::super::signing::{Signing, note_unknown_signers};
 use super::super::target::Targets;
@@ -23,6 +22,7 @@ use super::report::Reporter;
 use crate::application::records;
 use crate::client::{Options, Rules};
 use crate::crypto::PublicKey;
+use crate::node::member_dir;
 use crate::postgres::apply::{self, Checked};
 use crate::postgres::share::{self, Choice};
 use crate::postgres::{Address, Halt, Ledger};
@@ -220,8 +220,9 @@ fn ledger(common: &Common) -> Result<(Targets, Ledger), Failure> {
 /// Returns the directory and name of the member in `--dir`, if that is a member's directory.
 fn own_member(common: &Common) -> Result<Option<(PathBuf, String)>, Failure> {
     let dir = common.dir.clone().unwrap_or_else(|| ".".into());
-    if node_access::has_keys(&dir) {
-        node_access::known_member(&dir).map(|known| Some((dir, known.name)))
+    if member_dir::has_keys(&dir) {
+        let name = member_dir::identify(&dir)?.name;
+        Ok(Some((dir, name)))
     } else {
         Ok(None)
     }

@@ -21,7 +21,7 @@ use crate::application::records::Moment;
 use crate::tables::{Place, join_key};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum TablesVerb {
+pub(crate) enum TablesCommand {
     /// Publish PostgreSQL tables and their changes on the ledger.
     ///
     /// Every member can read every shared row, and a shared row cannot be taken back.
@@ -55,13 +55,13 @@ pub(crate) struct RowArgs {
     proof: Option<PathBuf>,
 }
 
-pub(crate) fn run(common: &Common, verb: &TablesVerb) -> Result<ExitCode, Failure> {
-    match verb {
+pub(crate) fn run(common: &Common, command: &TablesCommand) -> Result<ExitCode, Failure> {
+    match command {
         #[cfg(feature = "postgres")]
-        TablesVerb::Share(args) => database::on_one_thread(database::share(common, args)),
+        TablesCommand::Share(args) => database::on_one_thread(database::share(common, args)),
         #[cfg(feature = "postgres")]
-        TablesVerb::Apply(args) => database::on_one_thread(database::apply(common, args)),
-        TablesVerb::Row(args) => on_runtime(row(common, args)),
+        TablesCommand::Apply(args) => database::on_one_thread(database::apply(common, args)),
+        TablesCommand::Row(args) => on_runtime(row(common, args)),
     }
 }
 

@@ -1,7 +1,6 @@
 //! Evidence of a later view is judged by that view, or by nothing.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use serde_json::json;
 
@@ -26,23 +25,23 @@ fn evidence(builder: &Builder) -> String {
 }
 
 /// Judges a file of what a member keeps, as `faults -o json` prints it.
-fn judged(evidence: &str, views: &[Step]) -> Result<ExitCode, Failure> {
+fn judged(evidence: &str, views: &[Step]) -> Result<(), Failure> {
     let document = json!({"members": [
         {"faults": [{"evidence": evidence}], "views": views},
     ]});
     judged_file(document.to_string().as_bytes())
 }
 
-fn judged_file(bytes: &[u8]) -> Result<ExitCode, Failure> {
+fn judged_file(bytes: &[u8]) -> Result<(), Failure> {
     let folder = tempfile::tempdir().expect("a folder");
     let path: PathBuf = folder.path().join("evidence.json");
     std::fs::write(&path, bytes).expect("ours");
-    let common = parse(words("verify")).expect("a verb").common;
+    let common = parse(words("verify")).expect("a command").common;
     verify(&common, &path, &full_genesis())
 }
 
 #[track_caller]
-fn refused(judged: Result<ExitCode, Failure>, what: &str) {
+fn refused(judged: Result<(), Failure>, what: &str) {
     let failure = judged.expect_err("it proves nothing");
     assert_eq!(failure.exit, Exit::Violation);
     assert!(failure.what.contains(what), "{}", failure.what);
@@ -54,11 +53,7 @@ fn evidence_of_any_view_convicts_with_the_steps_to_it() {
     for views in 0..3 {
         let builder = Builder::rotated(&genesis, views);
         let judged = judged(&evidence(&builder), &builder.steps);
-        assert_eq!(
-            judged.expect("it convicts"),
-            ExitCode::SUCCESS,
-            "view {views}"
-        );
+        assert!(judged.is_ok(), "view {views}: {judged:?}");
     }
 }
 
@@ -78,7 +73,7 @@ fn evidence_convicts_however_it_was_saved() {
             [b"\xef\xbb\xbf", text.as_bytes()].concat(),
             [0xff, 0xfe].into_iter().chain(wide).collect(),
         ] {
-            assert_eq!(judged_file(&bytes).expect("it convicts"), ExitCode::SUCCESS);
+            judged_file(&bytes).expect("it convicts");
         }
     }
     refused(judged_file(&document.as_bytes()[..40]), "EOF while parsing");

@@ -148,8 +148,8 @@ async fn proofs_of_a_later_view_are_files_that_the_genesis_document_alone_checks
         }
     }
     let name = (&client, (last.0 - 1) * 4);
-    let told = served.api().transaction(name, true, limit).await;
-    let transaction = told
+    let result = served.api().transaction(name, true, limit).await;
+    let transaction = result
         .expect("it is remembered")
         .proof
         .expect("it was asked for");
@@ -194,23 +194,23 @@ async fn a_client_that_asks_for_the_height_learns_the_views_as_well() {
     let served = Served::start().await;
     let genesis = &served.world.genesis;
     let rules = Rules::of(genesis).expect("a view");
-    let doors = Arc::new(crate::client::Doors(vec![served.api()]));
+    let apis = Arc::new(crate::client::Doors(vec![served.api()]));
     let options = Options {
         limit: std::time::Duration::from_millis(500),
         ..Options::default()
     };
     let secret = crate::crypto::SecretKey::from_seed([5; 32]);
-    let client = Client::new(doors, rules.clone(), &genesis.parameters, secret, options);
+    let client = Client::new(apis, rules.clone(), &genesis.parameters, secret, options);
     // Nobody orders it: the only member with a seat does not run.
-    let told = client
+    let result = client
         .submit(b"x".as_slice().into(), api::Wait::Durable)
         .await;
     assert!(
         matches!(
-            told,
+            result,
             Err(ClientError::TimedOut { .. } | ClientError::Refused { .. })
         ),
-        "{told:?}"
+        "{result:?}"
     );
     let proved = rules.proved().expect("with a genesis document");
     assert_eq!(proved.newest().view.id(), ViewId(served.views()));

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use plotters::coord::Shift;
 use plotters::prelude::*;
 
-use super::{FIGURES, Figure, Row, TITLE};
+use super::{FIGURES, Row, TITLE};
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type DrawError = DrawingAreaErrorKind<std::io::Error>;
@@ -68,8 +68,8 @@ fn page(page: &Area<'_>, rows: &[Row<'_>]) -> Result<(), DrawError> {
         },
     ];
     for (strip, sweep) in body.split_evenly((2, 1)).iter().zip(&sweeps) {
-        for (area, figure) in strip.split_evenly((1, FIGURES.len())).iter().zip(FIGURES) {
-            sweep.chart(area, figure, &engines)?;
+        for (area, (name, of)) in strip.split_evenly((1, FIGURES.len())).iter().zip(FIGURES) {
+            sweep.chart(area, name, of, &engines)?;
         }
     }
     page.present()
@@ -86,7 +86,8 @@ impl Sweep<'_> {
     fn chart(
         &self,
         area: &Area<'_>,
-        (name, of): Figure,
+        name: &str,
+        of: fn(&Row<'_>) -> f64,
         engines: &[(&str, RGBColor)],
     ) -> Result<(), DrawError> {
         let points = self.rows.iter().map(|(x, row)| (row.engine, *x, of(row)));

@@ -1,14 +1,14 @@
 //! Flags reach the model, wrong ones are refused, and the documented prices are the real ones.
 
 use super::*;
-use crate::cli::args::{Verb, parse};
-use crate::cli::lab::LabVerb;
+use crate::cli::args::{Command, parse};
+use crate::cli::lab::LabCommand;
 
 fn parsed(flags: &str) -> Result<ScaleArgs, String> {
     let line = format!("consortium lab scale {flags}");
     let cli = parse(line.split_whitespace().map(Into::into)).map_err(|error| error.to_string())?;
-    let Verb::Lab(LabVerb::Scale(args)) = cli.verb else {
-        panic!("{line} is another verb");
+    let Command::Lab(LabCommand::Scale(args)) = cli.command else {
+        panic!("{line} is another command");
     };
     Ok(args)
 }

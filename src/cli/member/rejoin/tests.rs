@@ -26,7 +26,7 @@ fn judged(condition: Condition, lost: &[u8], me: u8) -> Result<(), Failure> {
         committee: (0..4).map(seat).collect(),
         ..ViewStatus::default()
     };
-    check_spared(&order, &views, id(me))
+    check_quorum_remains(&order, &views, id(me))
 }
 
 #[test]

@@ -7,41 +7,56 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::TryRng;
-use rand::rngs::SysRng;
+use consortium_api::Wait;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
-use crate::cli::args::{BenchArgs, Common};
-use crate::cli::failure::Failure;
-use crate::cli::output::Meter;
+use crate::resource_usage::{Gauge, Reading};
+use crate::{BenchError, Profile};
 
 /// The maximum number of writes in flight when writes are sent at a fixed rate (an open loop).
 /// Further writes wait, and the waiting time counts towards their latency.
-pub(crate) const UNDER_WAY_MAX: usize = 16_384;
-/// The default number of writes in flight in a closed loop.
-const CLIENTS: u32 = 64;
+pub(crate) const IN_FLIGHT_MAX: usize = 16_384;
 /// The size of a `put` without its value: the opcode, two lengths and a 40-byte key.
 const FRAME_BYTES: usize = 9 + 40;
+/// The size of the smallest operation, whose value has one byte.
+pub const SIZE_BYTES_MIN: usize = FRAME_BYTES + 1;
+/// The warm-up takes one fifth of the measured time, up to [`WARM_UP_MAX`].
+const WARM_UP_SHARE: u32 = 5;
+const WARM_UP_MAX: Duration = Duration::from_secs(2);
+
+/// Receives the elapsed and the total milliseconds of a measurement, at most once per millisecond.
+pub type Progress<'a> = Box<dyn FnMut(u64, u64) + 'a>;
+
+/// The load to apply.
+#[derive(Clone, Copy, Debug)]
+pub struct Load {
+    pub pace: Pace,
+    /// The duration of the measurement, without the warm-up.
+    pub length: Duration,
+    /// The size of each encoded operation.
+    pub size_bytes: usize,
+    /// The maximum number of the ledger's transactions that share one signature.
+    pub batch_signature: usize,
+    /// The guarantee that each of the ledger's transactions waits for.
+    pub wait: Wait,
+    /// The timeout of each write.
+    pub timeout: Duration,
+}
 
 /// A system under test.
 pub(crate) trait Service {
-    /// The name to show in progress reports.
-    const NAME: &'static str;
     /// The identifier of an acknowledged write.
-    type Named: Send + 'static;
+    type Id: Send + 'static;
 
     /// Writes record `number` and waits for its acknowledgement.
-    fn put(
-        &self,
-        number: u64,
-    ) -> impl Future<Output = Result<Self::Named, String>> + Send + 'static;
+    fn put(&self, number: u64) -> impl Future<Output = Result<Self::Id, String>> + Send + 'static;
 }
 
 /// The schedule on which writes are sent.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Pace {
+pub enum Pace {
     /// This many writes per second.
     Rate(f64),
     /// This many writes in flight.
@@ -66,32 +81,22 @@ pub(crate) struct Outcome<T> {
     pub(crate) first_failure: Option<String>,
 }
 
-impl Pace {
-    pub(crate) fn of(args: &BenchArgs) -> Result<Self, Failure> {
-        match (args.rate, args.clients) {
-            (Some(rate), _) if rate > 0.0 && rate <= 1e6 => Ok(Pace::Rate(rate)),
-            (Some(rate), _) => {
-                let what = format!("--rate {rate} is out of range");
-                let next = "give a number of transactions per second above 0 and at most 1000000";
-                Err(Failure::usage(what, next))
-            }
-            (None, clients) => Ok(Pace::Closed(clients.unwrap_or(CLIENTS).max(1))),
-        }
-    }
+/// The results of one run, with the resource usage before and after it.
+pub(crate) struct Measured<T> {
+    pub(crate) outcome: Outcome<T>,
+    pub(crate) before: Reading,
+    pub(crate) after: Reading,
+    pub(crate) took: Duration,
 }
 
 impl Records {
     /// Sizes the values so that each encoded `put` has `size` bytes.
-    pub(crate) fn new(size: usize) -> Result<Self, Failure> {
-        if size <= FRAME_BYTES {
-            let what = format!("--size {size} is too small");
-            let next = format!("use at least {} bytes", FRAME_BYTES + 1);
-            return Err(Failure::usage(what, next));
+    pub(crate) fn new(size: usize) -> Result<Self, BenchError> {
+        if size < SIZE_BYTES_MIN {
+            return Err(BenchError::TooSmall { size_bytes: size });
         }
-        let mut run = [0; 8];
-        draw(&mut run)?;
         Ok(Self {
-            run: u64::from_le_bytes(run),
+            run: u64::from_le_bytes(consortium_admin::random()?),
             value_bytes: size - FRAME_BYTES,
         })
     }
@@ -103,25 +108,54 @@ impl Records {
     }
 }
 
+/// Warms `service` up and then measures it.
+pub(crate) async fn measure<S: Service>(
+    service: &S,
+    load: &Load,
+    gauge: &Gauge,
+    profile: Option<&Profile>,
+    progress: Progress<'_>,
+) -> Result<Measured<S::Id>, BenchError> {
+    let warm_up = (load.length / WARM_UP_SHARE).min(WARM_UP_MAX);
+    let warmed = drive(service, load.pace, warm_up, 0, Box::new(|_, _| {})).await?;
+    let recording = profile.map(|profile| profile.record(&gauge.pids));
+    let recording = recording.transpose()?;
+    let before = gauge.read().await;
+    let start = Instant::now();
+    let outcome = drive(service, load.pace, load.length, warmed.submitted, progress).await?;
+    let took = start.elapsed();
+    let after = gauge.read().await;
+    if let Some(recording) = recording {
+        recording.draw().await?;
+    }
+    Ok(Measured {
+        outcome,
+        before,
+        after,
+        took,
+    })
+}
+
 /// Sends load to `service` for `length`, starting with record number `first`.
 pub(crate) async fn drive<S: Service>(
     service: &S,
-    common: &Common,
     pace: Pace,
     length: Duration,
     first: u64,
-) -> Result<Outcome<S::Named>, Failure> {
+    mut progress: Progress<'_>,
+) -> Result<Outcome<S::Id>, BenchError> {
     let start = Instant::now();
     let end = start + length;
     let total = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
-    let mut meter = Meter::new(common, S::NAME, total);
+    let mut reported_ms = 0;
+    progress(0, total);
     let mut outcome = Outcome::default();
     let mut tasks = JoinSet::new();
     let (limit, rate) = match pace {
-        Pace::Rate(rate) => (UNDER_WAY_MAX, Some(rate)),
+        Pace::Rate(rate) => (IN_FLIGHT_MAX, Some(rate)),
         Pace::Closed(clients) => (clients as usize, None),
     };
-    let places = Arc::new(Semaphore::new(limit));
+    let permits = Arc::new(Semaphore::new(limit));
     let mut number = 0_u64;
     loop {
         let due = rate.map_or_else(Instant::now, |rate| {
@@ -133,28 +167,31 @@ pub(crate) async fn drive<S: Service>(
         if rate.is_some() {
             sleep_until(due).await;
         }
-        let place = Arc::clone(&places).acquire_owned().await;
-        let place = place.expect("the semaphore should never be closed");
+        let permit = Arc::clone(&permits).acquire_owned().await;
+        let permit = permit.expect("the semaphore should never be closed");
         let due = if rate.is_some() { due } else { Instant::now() };
         if Instant::now() >= end {
             break;
         }
         let put = service.put(first + number);
         tasks.spawn(async move {
-            let told = put.await;
-            drop(place);
-            (due.elapsed(), told)
+            let result = put.await;
+            drop(permit);
+            result.map(|id| (id, due.elapsed()))
         });
         number += 1;
         while let Some(done) = tasks.try_join_next() {
-            outcome.add(done.map_err(panicked)?);
+            outcome.add(done?);
         }
-        meter.set(u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX));
+        let elapsed_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
+        if elapsed_ms > reported_ms {
+            reported_ms = elapsed_ms;
+            progress(elapsed_ms, total);
+        }
     }
     while let Some(done) = tasks.join_next().await {
-        outcome.add(done.map_err(panicked)?);
+        outcome.add(done?);
     }
-    meter.finish();
     outcome.submitted = number;
     outcome.latencies_us.sort_unstable();
     Ok(outcome)
@@ -173,10 +210,10 @@ impl<T> Default for Outcome<T> {
 }
 
 impl<T> Outcome<T> {
-    fn add(&mut self, (took, told): (Duration, Result<T, String>)) {
-        match told {
-            Ok(named) => {
-                self.committed.push(named);
+    fn add(&mut self, result: Result<(T, Duration), String>) {
+        match result {
+            Ok((id, took)) => {
+                self.committed.push(id);
                 let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
                 self.latencies_us.push(us);
             }
@@ -186,17 +223,4 @@ impl<T> Outcome<T> {
             }
         }
     }
-}
-
-/// Fills `bytes` from the system's random number generator.
-pub(crate) fn draw(bytes: &mut [u8]) -> Result<(), Failure> {
-    let drawn = SysRng.try_fill_bytes(bytes);
-    drawn.map_err(Failure::no_randomness)
-}
-
-fn panicked(error: tokio::task::JoinError) -> Failure {
-    Failure::refused(
-        format!("a client task panicked: {error}"),
-        "this is a bug; please report it",
-    )
 }

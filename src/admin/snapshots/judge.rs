@@ -5,18 +5,17 @@
 //! height is reported as disputed and no member is blamed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
+use consortium_api::CheckpointEntry;
+use consortium_checkpoint::Leaf;
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::Digest;
 use serde::Serialize;
-
-use super::super::output::short;
-use crate::api::CheckpointEntry;
-use crate::checkpoint::Leaf;
-use crate::committee::{Height, MemberId};
-use crate::crypto::Digest;
 
 /// One member's snapshot at one height.
 #[derive(Clone)]
-pub(super) struct Held {
+pub(super) struct Snapshot {
     pub(super) id: MemberId,
     /// The member's name for display.
     pub(super) member: String,
@@ -26,28 +25,28 @@ pub(super) struct Held {
 
 /// The agreed snapshot at one height, and the members that have it.
 #[derive(Debug, Serialize)]
-pub(super) struct Equal {
-    pub(super) height: Height,
-    pub(super) digest: Digest,
-    pub(super) manifest: Digest,
-    pub(super) segments: u32,
-    pub(super) members: Vec<String>,
+pub struct Agreed {
+    pub height: Height,
+    pub digest: Digest,
+    pub manifest: Digest,
+    pub segments: u32,
+    pub members: Vec<String>,
 }
 
 /// A member whose snapshot differs from the agreed one.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Difference {
-    pub(super) member: String,
-    pub(super) height: Height,
+pub struct Difference {
+    pub member: String,
+    pub height: Height,
     /// The first segment that differs, or `None` if only the state digest or the header differs.
-    pub(super) segment: Option<u32>,
-    pub(super) what: String,
+    pub segment: Option<u32>,
+    pub what: String,
 }
 
 /// A height at which members differ and too few agree to tell which one is wrong.
 #[derive(Debug, Serialize)]
-pub(super) struct Dispute {
-    pub(super) height: Height,
+pub struct Dispute {
+    pub height: Height,
     copies: Vec<Claim>,
 }
 
@@ -66,30 +65,30 @@ struct Claim {
 #[derive(Debug)]
 pub(super) enum Judged {
     /// There is an agreed snapshot, and these members differ from it.
-    Settled(Equal, Vec<Difference>),
+    Agreed(Agreed, Vec<Difference>),
     /// No snapshot has enough support.
-    Open(Dispute),
+    Disputed(Dispute),
 }
 
 /// Snapshots with identical digests.
-type Alike<'a> = Vec<&'a Held>;
+type Alike<'a> = Vec<&'a Snapshot>;
 
-/// Compares the snapshots of one height, assuming that up to `liars_max` members lie.
+/// Compares the snapshots of one height, assuming that up to `faulty_max` members are faulty.
 ///
 /// Returns `None` if fewer than two members have one.
-pub(super) fn judge(copies: &[Held], liars_max: usize) -> Option<Judged> {
-    if voices(copies) < 2 {
+pub(super) fn judge(copies: &[Snapshot], faulty_max: usize) -> Option<Judged> {
+    if count_members(copies) < 2 {
         return None;
     }
     let mut groups: BTreeMap<_, Alike<'_>> = BTreeMap::new();
     for copy in copies {
         let entry = &copy.entry;
-        let said = (entry.digest, entry.manifest, entry.state_digest);
-        groups.entry(said).or_default().push(copy);
+        let digests = (entry.digest, entry.manifest, entry.state_digest);
+        groups.entry(digests).or_default().push(copy);
     }
     let groups: Vec<Alike<'_>> = groups.into_values().collect();
-    let Some(common) = common(&groups, liars_max) else {
-        return Some(Judged::Open(Dispute::of(
+    let Some(common) = common(&groups, faulty_max) else {
+        return Some(Judged::Disputed(Dispute::of(
             copies.first()?.entry.height,
             &groups,
         )));
@@ -98,15 +97,15 @@ pub(super) fn judge(copies: &[Held], liars_max: usize) -> Option<Judged> {
     let others = groups.iter().flatten();
     let others = others.filter(|copy| !common.iter().any(|same| std::ptr::eq(*same, **copy)));
     let entry = &first.entry;
-    let equal = Equal {
+    let agreed = Agreed {
         height: entry.height,
         digest: entry.digest,
         manifest: entry.manifest,
         segments: entry.segments,
         members: names(common),
     };
-    Some(Judged::Settled(
-        equal,
+    Some(Judged::Agreed(
+        agreed,
         others.map(|other| differs(other, first)).collect(),
     ))
 }
@@ -117,16 +116,16 @@ pub(super) fn judge(copies: &[Held], liars_max: usize) -> Option<Judged> {
 /// If there is only one set, it wins. Otherwise the set with more than f members wins. Two sets can
 /// both be that large if members run different program versions. In that case, the set whose
 /// snapshot is certified wins.
-fn common<'a, 'b>(groups: &'a [Alike<'b>], liars_max: usize) -> Option<&'a Alike<'b>> {
+fn common<'a, 'b>(groups: &'a [Alike<'b>], faulty_max: usize) -> Option<&'a Alike<'b>> {
     if let [all] = groups {
         return Some(all);
     }
     // Require at least two matching members, even if f = 0.
-    let outweighs = |count: usize| count > liars_max.max(1);
-    let is_backed = |group: &&Alike<'_>| outweighs(voices(group.iter().copied()));
+    let outweighs = |count: usize| count > faulty_max.max(1);
+    let is_backed = |group: &&Alike<'_>| outweighs(count_members(group.iter().copied()));
     let is_certified = |group: &&Alike<'_>| {
         let certified = group.iter().copied().filter(|copy| copy.entry.certified);
-        outweighs(voices(certified))
+        outweighs(count_members(certified))
     };
     let backed = groups.iter().filter(is_backed);
     only(backed.clone()).or_else(|| only(backed.filter(is_certified)))
@@ -138,17 +137,17 @@ fn only<T>(mut things: impl Iterator<Item = T>) -> Option<T> {
 }
 
 /// Counts distinct members. A member that the user gave under two addresses counts once.
-pub(super) fn voices<'a>(copies: impl IntoIterator<Item = &'a Held>) -> usize {
+pub(super) fn count_members<'a>(copies: impl IntoIterator<Item = &'a Snapshot>) -> usize {
     let ids: BTreeSet<&MemberId> = copies.into_iter().map(|copy| &copy.id).collect();
     ids.len()
 }
 
-fn names(copies: &[&Held]) -> Vec<String> {
+fn names(copies: &[&Snapshot]) -> Vec<String> {
     copies.iter().map(|copy| copy.member.clone()).collect()
 }
 
 /// Describes the first difference between `copy` and the agreed snapshot.
-fn differs(copy: &Held, common: &Held) -> Difference {
+fn differs(copy: &Snapshot, common: &Snapshot) -> Difference {
     let most = copy.leaves.len().max(common.leaves.len());
     let mut places = 0..most;
     let place = places.find(|at| copy.leaves.get(*at) != common.leaves.get(*at));
@@ -176,12 +175,13 @@ fn differs(copy: &Held, common: &Held) -> Difference {
     }
 }
 
-impl Difference {
-    pub(super) fn worded(&self) -> String {
-        let segment = self.segment.map(|segment| format!(", segment {segment}"));
-        let (member, height) = (&self.member, self.height);
-        let segment = segment.unwrap_or_default();
-        format!("{member}, snapshot {height}{segment}: {}", self.what)
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}, snapshot {}", self.member, self.height)?;
+        if let Some(segment) = self.segment {
+            write!(f, ", segment {segment}")?;
+        }
+        write!(f, ": {}", self.what)
     }
 }
 
@@ -202,21 +202,23 @@ impl Dispute {
             copies: copies.collect(),
         }
     }
+}
 
-    /// Formats each version of the snapshot with its members.
-    pub(super) fn worded(&self) -> String {
+/// Lists each version of the snapshot with its members and its abbreviated digests.
+impl fmt::Display for Dispute {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let claims = self.copies.iter().map(|claim| {
             let certified = if claim.certified { ", certified" } else { "" };
             format!(
-                "{}: header {}, manifest {}, state {}{certified}",
+                "{}: header {:.12}, manifest {:.12}, state {:.12}{certified}",
                 claim.members.join(" "),
-                short(claim.digest),
-                short(claim.manifest),
-                short(claim.state_digest)
+                claim.digest.to_string(),
+                claim.manifest.to_string(),
+                claim.state_digest.to_string()
             )
         });
         let claims: Vec<String> = claims.collect();
-        format!("snapshot {}: {}", self.height, claims.join("; "))
+        write!(f, "snapshot {}: {}", self.height, claims.join("; "))
     }
 }
 

@@ -6,20 +6,21 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use consortium_client::Api;
 use futures_util::future::join_all;
 
 use super::threads::{self, Threads};
-use crate::cli::target::Targets;
-use crate::client::Api;
+use crate::Ledger;
 
 /// The length of a clock tick in `/proc`. Linux always reports 100 ticks per second to user space.
 pub(crate) const TICK_US: f64 = 10_000.0;
 
 /// The processes, directories and HTTP addresses to read from.
+#[derive(Default)]
 pub(crate) struct Gauge {
-    pids: Vec<u32>,
-    dirs: Vec<PathBuf>,
-    doors: Vec<Api>,
+    pub(crate) pids: Vec<u32>,
+    pub(crate) dirs: Vec<PathBuf>,
+    pub(crate) apis: Vec<Api>,
 }
 
 /// The counters of all servers at one instant, summed.
@@ -46,10 +47,9 @@ pub(crate) struct Reading {
 }
 
 impl Gauge {
-    /// Creates a reader of the resource usage of the members in `targets`. Their process ids and
-    /// directories are known only if the `dev` command started them.
-    pub(crate) fn of(targets: &Targets) -> Self {
-        let known = targets.members.iter().filter_map(|m| m.known.as_ref());
+    pub(crate) fn of(ledger: &Ledger<'_>) -> Self {
+        let known = ledger.local.iter();
+        // A recorded process id may be stale, so check that it still belongs to a `start` command.
         let runs = |pid: &u32| {
             let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
             line.contains("start")
@@ -57,22 +57,8 @@ impl Gauge {
         Self {
             pids: known.clone().filter_map(|m| m.pid).filter(runs).collect(),
             dirs: known.map(|member| member.dir.clone()).collect(),
-            doors: targets.doors(),
+            apis: ledger.apis.clone(),
         }
-    }
-
-    /// Creates a reader of the resource usage of the processes in `pids`. It reads no directories
-    /// or metrics.
-    pub(crate) fn of_processes(pids: Vec<u32>) -> Self {
-        Self {
-            pids,
-            dirs: Vec::new(),
-            doors: Vec::new(),
-        }
-    }
-
-    pub(crate) fn pids(&self) -> &[u32] {
-        &self.pids
     }
 
     pub(crate) async fn read(&self) -> Reading {
@@ -104,29 +90,29 @@ impl Gauge {
             vote_bytes: sum(&texts, "sent_bytes", r#"lane="votes""#),
             bulk_bytes: sum(&texts, "sent_bytes", r#"lane="bulk""#),
             refusals: sum(&texts, "api_requests", r#"status="4xx""#),
-            height: most(&texts, "consortium_height"),
-            regency: most(&texts, "consortium_regency"),
+            height: highest(&texts, "consortium_height"),
+            regency: highest(&texts, "consortium_regency"),
             threads: threads::read(&self.pids),
         }
     }
 
     async fn metrics(&self) -> Vec<String> {
         let limit = Duration::from_secs(2);
-        let asks = self.doors.iter().map(|door| door.metrics(limit));
+        let asks = self.apis.iter().map(|api| api.metrics(limit));
         join_all(asks).await.into_iter().flatten().collect()
     }
 }
 
 /// Sums a counter over the metrics of all members that responded.
-fn sum(texts: &[String], word: &str, label: &str) -> Option<f64> {
-    let counts = texts.iter().map(|text| counted(text, word, label));
+fn sum(texts: &[String], part: &str, label: &str) -> Option<f64> {
+    let counts = texts.iter().map(|text| counted(text, part, label));
     { counts }
         .sum::<Option<f64>>()
         .filter(|_| !texts.is_empty())
 }
 
 /// Returns the highest value of the gauge `name` among the members.
-fn most(texts: &[String], name: &str) -> Option<f64> {
+fn highest(texts: &[String], name: &str) -> Option<f64> {
     let lines = texts.iter().flat_map(|text| text.lines());
     let values = lines.filter_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok());
     values.max_by(f64::total_cmp)
@@ -177,13 +163,13 @@ fn disk_bytes(dir: &Path, part: fn(&Path) -> bool) -> u64 {
 }
 
 /// Sums the matching counters in `text`, which is in the Prometheus format. A counter matches if
-/// its name contains `word` and its labels contain `label`.
-fn counted(text: &str, word: &str, label: &str) -> Option<f64> {
+/// its name contains `part` and its labels contain `label`.
+fn counted(text: &str, part: &str, label: &str) -> Option<f64> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let found = lines.filter_map(|line| {
         let (series, value) = line.rsplit_once(' ')?;
         let name = series.split('{').next()?;
-        let is_wanted = name.contains(word) && name.ends_with("_total") && series.contains(label);
+        let is_wanted = name.contains(part) && name.ends_with("_total") && series.contains(label);
         is_wanted.then(|| value.parse::<f64>().ok()).flatten()
     });
     let values: Vec<f64> = found.collect();
@@ -203,6 +189,6 @@ mod tests {
         assert_eq!(counted(text, "sent_bytes", r#"lane="votes""#), Some(7.0));
         assert_eq!(counted(text, "sent_bytes", ""), Some(107.0));
         assert_eq!(counted(text, "fsync", ""), None);
-        assert_eq!(most(&[text.to_owned()], "a_height"), Some(7.0));
+        assert_eq!(highest(&[text.to_owned()], "a_height"), Some(7.0));
     }
 }

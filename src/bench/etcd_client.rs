@@ -25,7 +25,7 @@ const SMALL_FRAMES_BYTES: usize = 16 << 20;
 
 /// Why a write to etcd failed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum EtcdError {
+pub enum EtcdError {
     #[error("etcd: {0}")]
     Connect(#[from] std::io::Error),
     #[error("etcd: {0}")]
@@ -74,37 +74,37 @@ impl Connection {
             .header(TE, "trailers")
             .body(())?;
         let mut sender = self.sender.clone().ready().await?;
-        let (answer, mut body): (_, SendStream<Bytes>) = sender.send_request(request, false)?;
+        let (response, mut body): (_, SendStream<Bytes>) = sender.send_request(request, false)?;
         body.send_data(put_frame(key, value), true)?;
-        let (head, mut answer) = answer.await?.into_parts();
+        let (head, mut response) = response.await?.into_parts();
         if head.status != StatusCode::OK {
             return Err(EtcdError::Status(head.status));
         }
-        let trailers = read_out(&mut answer).await?;
+        let trailers = trailers(&mut response).await?;
         // An immediate rejection has no body, and its status is in the headers.
         check(&trailers.unwrap_or(head.headers))
     }
 }
 
 /// Discards the body and returns the trailers.
-async fn read_out(answer: &mut RecvStream) -> Result<Option<HeaderMap>, h2::Error> {
-    while let Some(data) = answer.data().await {
+async fn trailers(response: &mut RecvStream) -> Result<Option<HeaderMap>, h2::Error> {
+    while let Some(data) = response.data().await {
         let length = data?.len();
-        answer.flow_control().release_capacity(length)?;
+        response.flow_control().release_capacity(length)?;
     }
-    answer.trailers().await
+    response.trailers().await
 }
 
 fn check(headers: &HeaderMap) -> Result<(), EtcdError> {
-    let told = |name: &str| {
+    let header = |name: &str| {
         let value = headers.get(name)?;
         Some(String::from_utf8_lossy(value.as_bytes()).into_owned())
     };
-    match told("grpc-status") {
+    match header("grpc-status") {
         Some(code) if code == "0" => Ok(()),
         code => Err(EtcdError::Refused {
             code: code.unwrap_or_else(|| "none".into()),
-            message: told("grpc-message").unwrap_or_default(),
+            message: header("grpc-message").unwrap_or_default(),
         }),
     }
 }
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn only_status_0_is_taken_for_a_yes() {
+    fn only_status_0_means_success() {
         let headers = |pairs: &[(&'static str, &'static str)]| {
             let pairs = pairs.iter().map(|(name, value)| {
                 let value = hyper::header::HeaderValue::from_static(value);

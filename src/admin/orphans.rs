@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Starts reaping orphans if this process is PID 1. It must be called on a Tokio runtime. A command
 /// that waits for its own children must not call it, because the reaper would take their exit
 /// statuses.
-pub(crate) fn bury_orphans() {
+pub fn reap_orphans() {
     if std::process::id() != 1 {
         return;
     }

@@ -6,70 +6,63 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::cli::failure::Failure;
-use crate::cli::next_step::{Piece, next};
-use crate::node::{NodeError, folder_access, keys, process_on};
-use crate::storage::{Store, StoreError};
+use consortium_storage::{Store, StoreError};
+
+use super::DirError;
+use crate::config::Config;
+use crate::{folder_access, keys};
 
 /// A member's data directory, locked until this value is dropped.
-pub(crate) struct Data {
+pub struct LockedData {
     path: PathBuf,
     _lock: Option<File>,
 }
 
-impl Data {
+impl LockedData {
     /// Locks the data of the member in `dir`, even if it is damaged.
-    pub(crate) fn hold(dir: &Path) -> Result<Self, Failure> {
-        let path = dir.join(&super::load(dir)?.data);
+    pub fn lock(dir: &Path) -> Result<Self, DirError> {
+        let path = dir.join(&Config::load(dir)?.data);
         folder_access::check_keys(dir)?;
         let lock = path.is_dir().then(|| Store::hold(&path)).transpose();
         let lock = lock.map_err(|error| {
             if matches!(error, StoreError::InUse { .. }) {
-                Failure::refused(
-                    format!("{} is using {}", process_on(&path), path.display()),
-                    "stop this member before you replace its data",
-                )
+                DirError::InUse { data: path.clone() }
             } else {
-                NodeError::from(error).into()
+                error.into()
             }
         })?;
         Ok(Self { path, _lock: lock })
     }
 
     /// Returns whether the data directory exists.
-    pub(crate) fn is_there(&self) -> bool {
+    pub fn exists(&self) -> bool {
         self.path.is_dir()
     }
 
     /// Returns whether the data belongs to the member's current consensus key, and that key has
     /// never voted.
-    pub(crate) fn is_begun(&self, dir: &Path) -> Result<bool, Failure> {
-        let [key, _] = keys::held(dir).map_err(NodeError::from)?;
+    pub fn belongs_to_unused_key(&self, dir: &Path) -> Result<bool, DirError> {
+        let [key, _] = keys::held(dir)?;
         let store = Store::read_id(&self.path).ok();
         Ok(key.is_some_and(|key| !key.is_bound && Some(key.store) == store))
     }
 
     /// Durably renames the data directory to an unused name. Returns the new path, or `None` if
     /// there is no data.
-    pub(crate) fn set_aside(&self) -> Result<Option<PathBuf>, Failure> {
-        self.shift().map_err(|error| {
-            Failure::refused(
-                format!("{} cannot be moved aside: {error}", self.path.display()),
-                next![
-                    "if it is a mount point, move its contents elsewhere, then run ",
-                    Piece::Rejoin("--start")
-                ],
-            )
+    pub fn set_aside(&self) -> Result<Option<PathBuf>, DirError> {
+        self.rename().map_err(|source| DirError::CannotMove {
+            data: self.path.clone(),
+            source,
         })
     }
 
-    fn shift(&self) -> io::Result<Option<PathBuf>> {
+    fn rename(&self) -> io::Result<Option<PathBuf>> {
         // If the path is a symbolic link, move and recreate its target, so that the data stays on
         // that disk.
         let link = fs::read_link(&self.path).ok();
-        let beside = self.path.parent().unwrap_or(Path::new("."));
+        let parent = self.path.parent().unwrap_or(Path::new("."));
         let place = match &link {
-            Some(to) => beside.join(to),
+            Some(to) => parent.join(to),
             None => self.path.clone(),
         };
         let aside = if place.is_dir() {
@@ -124,12 +117,12 @@ mod tests {
     }
 
     fn set_aside(dir: &Path) -> Option<PathBuf> {
-        let data = Data::hold(dir).expect("nobody has it");
+        let data = LockedData::lock(dir).expect("nobody has it");
         data.set_aside().expect("it can be moved")
     }
 
     #[test]
-    fn data_goes_to_the_first_free_name_beside_it_and_what_is_there_stays() {
+    fn data_is_moved_to_the_first_unused_name() {
         let dir = member("disk/state");
         let data = dir.path().join("disk/state");
         assert_eq!(set_aside(dir.path()), None, "there is none yet");
@@ -146,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn data_behind_a_link_stays_on_its_disk() {
+    fn symlinked_data_stays_on_its_disk() {
         let (dir, disk) = (member("data"), tempfile::tempdir().expect("a folder"));
         let place = disk.path().join("ledger");
         fs::create_dir(&place).expect("made");
@@ -161,12 +154,11 @@ mod tests {
     }
 
     #[test]
-    fn data_of_a_member_that_runs_is_refused_with_its_process() {
+    fn data_that_is_in_use_cannot_be_locked() {
         let dir = member("data");
         fs::create_dir(dir.path().join("data")).expect("made");
-        let _runs = Data::hold(dir.path()).expect("nobody has it");
-        let refused = Data::hold(dir.path()).err().expect("it is in use");
-        let process = format!("process {} is using", std::process::id());
-        assert!(refused.what.starts_with(&process), "{}", refused.what);
+        let _runs = LockedData::lock(dir.path()).expect("nobody has it");
+        let refused = LockedData::lock(dir.path()).err().expect("it is in use");
+        assert!(matches!(refused, DirError::InUse { .. }), "{refused}");
     }
 }

@@ -6,50 +6,63 @@
 
 use std::path::Path;
 
+use serde::Serialize;
+
+use super::args::Common;
 use super::failure::Failure;
+use super::output::Output;
 use super::target::Targets;
 use crate::blocks::proof::Proof;
-use crate::blocks::{Chance, Genesis};
+use crate::blocks::{Chance, Genesis, WithChance};
 use crate::consensus::{ChoiceError, EngineChoice};
 
 /// Returns the error probability of finality for a ledger with `members` members, or `None` if its
 /// finality is deterministic. Fails if this program was built without the ledger's finality
 /// protocol.
-pub(super) fn among(genesis: &Genesis, members: usize) -> Result<Option<Chance>, ChoiceError> {
+pub(super) fn for_members(
+    genesis: &Genesis,
+    members: usize,
+) -> Result<Option<Chance>, ChoiceError> {
     let choice = EngineChoice::parse(&genesis.parameters.group_engine)?;
     Ok(choice.finality(members)?.chance(members))
 }
 
 /// Returns the assumptions under which the error bound of the ledger's finality protocol holds.
-pub(super) fn premise(genesis: &Genesis, members: usize) -> Option<&'static str> {
+pub(super) fn assumptions(genesis: &Genesis, members: usize) -> Option<&'static str> {
     let choice = EngineChoice::parse(&genesis.parameters.group_engine).ok()?;
     Some(choice.watcher(members).ok()?.profile()?.needs)
 }
 
 /// Returns the error probability of finality that a member currently reports. If no member
 /// responds, it is calculated from the founding members in the genesis file.
-pub(super) async fn present(targets: &Targets) -> Option<Chance> {
+pub(super) async fn current(targets: &Targets) -> Option<Chance> {
     let genesis = targets.genesis.as_ref();
-    let founded = genesis.and_then(|genesis| among(genesis, genesis.founders.len()).ok());
+    let founded = genesis.and_then(|genesis| for_members(genesis, genesis.founders.len()).ok());
     if founded == Some(None) {
         return None;
     }
-    let told = targets.first(async |api, limit| api.chance(limit).await);
-    told.await.ok().flatten().or(founded.flatten())
+    let reported = targets.first(async |api, limit| api.chance(limit).await);
+    reported.await.ok().flatten().or(founded.flatten())
 }
 
 /// Writes `proof` to `path`, including its error probability if the genesis file is available.
 pub(super) fn write_proof(path: &Path, proof: &Proof, targets: &Targets) -> Result<(), Failure> {
     let genesis = targets.genesis.as_ref();
-    let chance = genesis.and_then(|genesis| among(genesis, proof.members_count(genesis)).ok()?);
+    let chance =
+        genesis.and_then(|genesis| for_members(genesis, proof.members_count(genesis)).ok()?);
     let written = std::fs::write(path, proof.to_json_with(chance));
     written.map_err(|error| Failure::file(path, &error))
 }
 
-/// Appends a line about the error probability to `text`, unless `chance` is `None`.
-pub(super) fn below(text: String, chance: Option<Chance>) -> String {
-    match chance {
-        Some(chance) => format!("{text}\nfinality is {}: {chance}", Chance::FINALITY),
-        None => text,
-    }
+/// Prints `value` as JSON or else as `text`, in both cases with the error probability, if any.
+pub(super) fn print(
+    common: &Common,
+    value: impl Serialize,
+    chance: Option<Chance>,
+    text: impl FnOnce() -> String,
+) -> Result<(), Failure> {
+    Output::new(common).document(&WithChance::new(value, chance), |_| match chance {
+        Some(chance) => format!("{}\nfinality is {}: {chance}", text(), Chance::FINALITY),
+        None => text(),
+    })
 }

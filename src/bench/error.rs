@@ -1,0 +1,55 @@
+//! The errors of a measurement.
+
+use std::io;
+use std::path::PathBuf;
+use std::process::ExitStatus;
+
+use consortium_admin::{AdminError, FileError};
+use consortium_client::{AskError, ClientError};
+use tokio::task::JoinError;
+
+use crate::Step;
+use crate::etcd_client::EtcdError;
+
+/// Why a measurement could not be completed. A failed write is counted instead.
+#[derive(Debug, thiserror::Error)]
+pub enum BenchError {
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    ReadBack(AskError),
+    #[error("--size {size_bytes} is too small")]
+    TooSmall { size_bytes: usize },
+    #[error("'bench' needs the genesis file to verify transaction results")]
+    NoGenesis,
+    #[error("no member responds")]
+    NoMember,
+    #[error("a client task panicked: {0}")]
+    Panicked(#[from] JoinError),
+    #[error("{}", cannot_run(&program.to_string_lossy(), source))]
+    EtcdUnavailable { program: PathBuf, source: io::Error },
+    #[error("'{program} --version' did not print an etcd version")]
+    NotEtcd { program: PathBuf },
+    #[error("an etcd member exited ({status}) and logged: {logged}")]
+    EtcdExited { status: ExitStatus, logged: String },
+    #[error(transparent)]
+    EtcdNotReady(EtcdError),
+    #[error("--profile found no member process on this machine")]
+    NothingToProfile,
+    #[error("{}", cannot_run(step.program(), source))]
+    ToolUnavailable { step: Step, source: io::Error },
+    #[error("{} failed: {logged}", step.program())]
+    ToolFailed { step: Step, logged: String },
+}
+
+fn cannot_run(program: &str, error: &io::Error) -> String {
+    if error.kind() == io::ErrorKind::NotFound {
+        format!("cannot find the program '{program}'")
+    } else {
+        format!("{program}: {error}")
+    }
+}

@@ -1,0 +1,269 @@
+//! The results of a measurement: throughput, latency, costs per transaction and ratios to etcd.
+//!
+//! A figure that cannot be observed from outside the members is `null`.
+
+use serde::Serialize;
+
+use super::load::Measured;
+use super::resource_usage::Reading;
+use super::threads;
+
+/// The results for one ledger.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Report {
+    pub mode: &'static str,
+    pub members: usize,
+    pub size_bytes: usize,
+    #[serde(flatten)]
+    pub figures: Figures,
+    pub log_bytes_per_tx: Option<f64>,
+    pub table_bytes_per_tx: Option<f64>,
+    pub fsyncs_per_second: Option<f64>,
+    pub lost: u64,
+    pub duplicated: u64,
+    /// The number of 4xx responses, which under load are mostly `busy`.
+    pub refusals: Option<f64>,
+    pub leader_changes: Option<f64>,
+    pub per_tx: PerTransaction,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub beside: Option<Beside>,
+}
+
+/// The figures that can be measured for both the ledger and etcd.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Figures {
+    pub seconds: f64,
+    pub submitted: u64,
+    pub committed: u64,
+    pub committed_per_second: f64,
+    pub latency_ms: Latency,
+    pub cpu_us_per_tx: Cpu,
+    pub rss_max_mib: Option<f64>,
+    /// The number of submissions that were rejected or timed out.
+    pub failed: u64,
+    /// The error of the first failed submission.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_failure: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct Latency {
+    pub p50: f64,
+    pub p95: f64,
+    pub p99: f64,
+    pub max: f64,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct Cpu {
+    pub members: Option<f64>,
+    pub clients: Option<f64>,
+}
+
+/// The cost of one committed transaction, summed over all members.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct PerTransaction {
+    pub wake_ups: Option<f64>,
+    pub blocks: Option<f64>,
+    pub syncs: Option<f64>,
+    pub hashed_bytes: Option<f64>,
+    pub vote_frames: Option<f64>,
+    pub vote_bytes: Option<f64>,
+    pub bulk_bytes: Option<f64>,
+    pub log_bytes: Option<f64>,
+    pub table_bytes: Option<f64>,
+    /// The usage by thread name, sorted by processor time with the highest first.
+    pub threads: Vec<ThreadUsage>,
+}
+
+/// The usage of all threads that have the same name.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct ThreadUsage {
+    pub name: String,
+    pub cpu_us: f64,
+    pub wake_ups: f64,
+}
+
+/// The results of the same load on another system.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Beside {
+    pub name: &'static str,
+    pub version: String,
+    pub members: usize,
+    #[serde(flatten)]
+    pub figures: Figures,
+    pub ratios: Ratios,
+}
+
+/// The ledger's figures divided by those of the other system.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct Ratios {
+    pub committed_per_second: Option<f64>,
+    pub latency_p50: Option<f64>,
+    pub latency_p99: Option<f64>,
+    pub cpu_us_per_tx: Option<f64>,
+    pub rss_max_mib: Option<f64>,
+}
+
+impl Report {
+    /// `executions` says how often each acknowledged transaction was found on the ledger.
+    pub(crate) fn of<T>(
+        members: usize,
+        size_bytes: usize,
+        measured: &Measured<T>,
+        executions: &[u64],
+    ) -> Self {
+        let Measured { before, after, .. } = measured;
+        let figures = Figures::of(measured);
+        let per_tx = PerTransaction::of(figures.committed, before, after);
+        Self {
+            mode: "R",
+            members,
+            size_bytes,
+            log_bytes_per_tx: per_tx.log_bytes,
+            table_bytes_per_tx: per_tx.table_bytes,
+            fsyncs_per_second: grown(before.syncs, after.syncs).map(|s| s / figures.seconds),
+            lost: executions.iter().filter(|count| **count == 0).count() as u64,
+            duplicated: executions.iter().filter(|count| **count > 1).count() as u64,
+            refusals: grown(before.refusals, after.refusals),
+            leader_changes: grown(before.regency, after.regency),
+            per_tx,
+            beside: None,
+            figures,
+        }
+    }
+}
+
+impl Figures {
+    pub(crate) fn of<T>(measured: &Measured<T>) -> Self {
+        let Measured {
+            outcome,
+            before,
+            after,
+            took,
+        } = measured;
+        let committed = outcome.committed.len() as u64;
+        let per_tx = |from, to| per_tx(committed, from, to);
+        Self {
+            seconds: took.as_secs_f64(),
+            submitted: outcome.submitted,
+            committed,
+            committed_per_second: committed as f64 / took.as_secs_f64(),
+            latency_ms: Latency::of(&outcome.latencies_us),
+            cpu_us_per_tx: Cpu {
+                members: per_tx(before.members_us, after.members_us),
+                clients: per_tx(before.own_us, after.own_us),
+            },
+            rss_max_mib: after.rss_max_mib,
+            failed: outcome.failed,
+            first_failure: outcome.first_failure.clone(),
+        }
+    }
+}
+
+impl Latency {
+    fn of(sorted_us: &[u64]) -> Self {
+        let at = |share: f64| percentile(sorted_us, share) as f64 / 1_000.0;
+        Self {
+            p50: at(0.50),
+            p95: at(0.95),
+            p99: at(0.99),
+            max: at(1.0),
+        }
+    }
+}
+
+/// Returns the nearest-rank percentile, or 0 if `sorted` is empty.
+fn percentile(sorted: &[u64], share: f64) -> u64 {
+    let rank = (share * sorted.len() as f64).ceil() as usize;
+    let index = rank.clamp(1, sorted.len().max(1)) - 1;
+    sorted.get(index).copied().unwrap_or(0)
+}
+
+fn per_tx(committed: u64, from: Option<f64>, to: Option<f64>) -> Option<f64> {
+    let grown = grown(from, to)?;
+    (committed > 0).then(|| grown / committed as f64)
+}
+
+/// Returns the increase of a counter between two readings.
+fn grown(from: Option<f64>, to: Option<f64>) -> Option<f64> {
+    Some(to? - from?)
+}
+
+impl PerTransaction {
+    fn of(committed: u64, before: &Reading, after: &Reading) -> Self {
+        let used = threads::used(&before.threads, &after.threads);
+        let share = |sum: f64| sum / committed.max(1) as f64;
+        let usages = used.into_iter().map(|(name, used)| ThreadUsage {
+            name,
+            cpu_us: share(used.processor_us),
+            wake_ups: share(used.wake_ups),
+        });
+        let mut threads: Vec<ThreadUsage> = usages
+            .filter(|usage| committed > 0 && usage.cpu_us + usage.wake_ups > 0.0)
+            .collect();
+        threads.sort_by(|a, b| b.cpu_us.total_cmp(&a.cpu_us));
+        let per_tx = |of: fn(&Reading) -> Option<f64>| per_tx(committed, of(before), of(after));
+        Self {
+            wake_ups: (!threads.is_empty()).then(|| threads.iter().map(|t| t.wake_ups).sum()),
+            blocks: per_tx(|reading| reading.height),
+            syncs: per_tx(|reading| reading.syncs),
+            hashed_bytes: per_tx(|reading| reading.hashed_bytes),
+            vote_frames: per_tx(|reading| reading.vote_frames),
+            vote_bytes: per_tx(|reading| reading.vote_bytes),
+            bulk_bytes: per_tx(|reading| reading.bulk_bytes),
+            log_bytes: per_tx(|reading| reading.log_bytes),
+            table_bytes: per_tx(|reading| reading.table_bytes),
+            threads,
+        }
+    }
+}
+
+/// The name of a compared figure, and a function that extracts its value.
+pub type Compared = (&'static str, fn(&Figures) -> Option<f64>);
+pub const COMPARED: [Compared; 5] = [
+    ("committed_per_second", |f| Some(f.committed_per_second)),
+    ("p50_ms", |f| Some(f.latency_ms.p50)),
+    ("p99_ms", |f| Some(f.latency_ms.p99)),
+    ("cpu_us_per_tx", |f| f.cpu_us_per_tx.members),
+    ("rss_max_mib", |f| f.rss_max_mib),
+];
+
+impl Ratios {
+    pub fn of(ours: &Figures, theirs: &Figures) -> Self {
+        let [
+            committed_per_second,
+            latency_p50,
+            latency_p99,
+            cpu_us_per_tx,
+            rss_max_mib,
+        ] = COMPARED.map(|(_, figure)| ratio(figure(ours), figure(theirs)));
+        Self {
+            committed_per_second,
+            latency_p50,
+            latency_p99,
+            cpu_us_per_tx,
+            rss_max_mib,
+        }
+    }
+}
+
+pub fn ratio(ours: Option<f64>, theirs: Option<f64>) -> Option<f64> {
+    let (ours, theirs) = (ours?, theirs?);
+    (theirs > 0.0).then(|| ours / theirs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn percentiles_are_values_that_were_there() {
+        let sorted: Vec<u64> = (1..=100).collect();
+        assert_eq!(
+            [0.5, 0.99, 1.0].map(|share| percentile(&sorted, share)),
+            [50, 99, 100]
+        );
+        assert_eq!(percentile(&[], 0.5), 0);
+    }
+}

@@ -1,0 +1,81 @@
+//! The options of `bench`.
+
+use std::path::PathBuf;
+
+use clap::{Args, ValueEnum};
+
+use crate::cli::args::{Tables, WaitFor};
+use crate::cli::engines::EngineArgs;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct BenchArgs {
+    /// Size of the ledger to start. Several sizes, separated by commas, are measured in turn.
+    #[arg(
+        long,
+        value_name = "N",
+        value_delimiter = ',',
+        default_value = "4",
+        value_parser = clap::value_parser!(u16).range(1..=64)
+    )]
+    pub(crate) members: Vec<u16>,
+    /// Application of the ledger to start.
+    #[arg(long, default_value = "kv")]
+    pub(crate) application: String,
+    /// Size of each operation in bytes.
+    #[arg(long, default_value_t = 512)]
+    pub(crate) size: usize,
+    /// Durability and signing mode. Only R, the mode of a real ledger, is supported.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) mode: BenchMode,
+    /// Maximum number of transactions that share one signature.
+    #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=256))]
+    pub(crate) batch_signature: u16,
+    /// Open loop: send this many transactions per second, without waiting for results.
+    #[arg(long, conflicts_with = "clients")]
+    pub(crate) rate: Option<f64>,
+    /// Closed loop: keep this many transactions in flight [default: 64].
+    #[arg(long)]
+    pub(crate) clients: Option<u32>,
+    /// Duration of the measurement.
+    #[arg(long, default_value_t = 20.0)]
+    pub(crate) seconds: f64,
+    /// Guarantee that each transaction waits for.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) wait: WaitFor,
+    /// Storage engine for each member's local database.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) tables: Tables,
+    #[command(flatten)]
+    pub(crate) engines: EngineArgs,
+    /// Afterwards, start this system on the same machine and measure the same load.
+    #[arg(long, value_enum, value_name = "STORE")]
+    pub(crate) beside: Option<Store>,
+    /// Path of the etcd program.
+    #[arg(long, value_name = "FILE", default_value = "etcd")]
+    pub(crate) etcd: PathBuf,
+    /// Write a flame graph of the members to FILE as SVG (needs perf and inferno).
+    #[arg(long, value_name = "FILE")]
+    pub(crate) profile: Option<PathBuf>,
+}
+
+/// A system to compare the ledger with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Store {
+    /// An etcd cluster of three members.
+    Etcd,
+}
+
+/// The guarantees of a benchmark run, from the weakest to the strongest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+#[value(rename_all = "UPPER")]
+pub(crate) enum BenchMode {
+    /// Unsigned and in memory.
+    U,
+    /// On disk without signatures.
+    D,
+    /// Signed, in memory.
+    S,
+    /// Signed, on disk and certified, as the ledger always runs.
+    #[default]
+    R,
+}

@@ -1,0 +1,177 @@
+//! Verifies a member's directory or an archive, with a progress bar and advice for errors.
+//!
+//! Nothing is written. A file that cannot be read is an error of the command, not a fault in the
+//! data.
+
+use std::fmt;
+use std::path::Path;
+
+use super::{Found, Report};
+use crate::blocks::Genesis;
+use crate::cli::args::Common;
+use crate::cli::failure::Failure;
+use crate::cli::output::{progress, say};
+use crate::cli::system_errors;
+use crate::committee::Height;
+use crate::node::folder_access::{self, Purpose};
+use crate::node::{self, Config, Legacy, VerifyArchive, VerifyDir, VerifyError, member_dir};
+use crate::storage::{Access, Objects, without_secrets};
+
+/// The label of the progress bar for a member's directory.
+const LOG: &str = "bytes of the log";
+
+/// A stored copy of a ledger.
+#[derive(Clone, Copy)]
+pub(crate) enum Source<'a> {
+    /// A member's directory.
+    Member(&'a Path),
+    /// An archive. The initial state of a restored ledger is read from next to `genesis_file`.
+    Archive {
+        url: &'a str,
+        genesis_file: &'a Path,
+    },
+}
+
+impl Source<'_> {
+    /// Verifies all stored data against `genesis`.
+    pub(crate) fn verify(self, common: &Common, genesis: &Genesis) -> Result<Report, Failure> {
+        let (verdict, group) = match self {
+            Self::Member(dir) => check_dir(common, LOG, dir, genesis, node::verify_group)?,
+            Self::Archive { url, genesis_file } => {
+                check_archive(common, url, genesis, genesis_file, node::archive_group)?
+            }
+        };
+        Ok(Report {
+            members: Some(group.members),
+            finished_rounds: Some(group.finished_rounds).filter(|rounds| *rounds > 0),
+            ..report(verdict)
+        })
+    }
+
+    /// Like [`Self::verify`], but also returns the final state, from which a new ledger can start.
+    pub(crate) fn final_state(
+        self,
+        common: &Common,
+        genesis: &Genesis,
+    ) -> Result<(Report, Legacy), Failure> {
+        let (verdict, legacy) = match self {
+            Self::Member(dir) => check_dir(common, LOG, dir, genesis, node::verify_legacy)?,
+            Self::Archive { url, genesis_file } => {
+                check_archive(common, url, genesis, genesis_file, node::archive_legacy)?
+            }
+        };
+        Ok((report(verdict), legacy))
+    }
+}
+
+impl fmt::Display for Source<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Member(dir) => dir.display().fmt(f),
+            Self::Archive { url, .. } => f.write_str(&without_secrets(url)),
+        }
+    }
+}
+
+/// Runs `verify` on a member's directory, under a progress bar with the given `label`.
+pub(crate) fn check_dir<T>(
+    common: &Common,
+    label: &'static str,
+    dir: &Path,
+    genesis: &Genesis,
+    verify: impl FnOnce(VerifyDir<'_>) -> Result<T, VerifyError>,
+) -> Result<T, Failure> {
+    member_dir::check_dir(dir)?;
+    folder_access::check_data(dir, &Config::load(dir)?, Purpose::Read)?;
+    let options = VerifyDir {
+        dir: dir.to_owned(),
+        genesis: genesis.clone(),
+        progress: &mut progress(common, label),
+    };
+    verify(options).map_err(|error| {
+        let next = system_errors::of(&error).unwrap_or_else(|| advice_for_dir(&error).into());
+        Failure::refused(error, next)
+    })
+}
+
+fn check_archive<T>(
+    common: &Common,
+    url: &str,
+    genesis: &Genesis,
+    genesis_file: &Path,
+    verify: impl FnOnce(VerifyArchive<'_>) -> Result<T, VerifyError>,
+) -> Result<T, Failure> {
+    let options = VerifyArchive {
+        objects: &Objects::open(url, Access::Read)?,
+        genesis: genesis.clone(),
+        document: genesis_file,
+        progress: &mut progress(common, "bytes of the archive"),
+    };
+    verify(options).map_err(|error| match error {
+        VerifyError::Objects(error) => error.into(),
+        VerifyError::Carried(_) => Failure::refused(&error, advice_for_dir(&error)),
+        VerifyError::NothingArchived { .. } => Failure::refused(
+            error,
+            "check the address, and that --genesis belongs to the archived ledger. To create the \
+             archive, run `consortium archive URL --dir MEMBER_DIR`",
+        ),
+        VerifyError::Config(_)
+        | VerifyError::NoData { .. }
+        | VerifyError::Genesis(_)
+        | VerifyError::Application(_)
+        | VerifyError::Running { .. }
+        | VerifyError::Log(_)
+        | VerifyError::Tables(_)
+        | VerifyError::Io { .. } => {
+            Failure::refused(error, "check that --genesis belongs to the archived ledger")
+        }
+    })
+}
+
+/// Returns advice for an error that prevented the verification.
+fn advice_for_dir(error: &VerifyError) -> &'static str {
+    match error {
+        VerifyError::Carried(_) => {
+            "put the .state file that 'restore' wrote next to the genesis file"
+        }
+        VerifyError::Config(_) => {
+            "correct member.toml; `consortium config print` lists every setting with its default"
+        }
+        VerifyError::Running { .. } => "try again, or stop that member first",
+        VerifyError::Genesis(_) | VerifyError::Application(_) => {
+            "check that --genesis belongs to this member's ledger"
+        }
+        VerifyError::Log(_) | VerifyError::Tables(_) | VerifyError::Io { .. } => {
+            "check `dmesg` for disk errors. Nothing was changed"
+        }
+        VerifyError::NoData { .. }
+        | VerifyError::Objects(_)
+        | VerifyError::NothingArchived { .. } => {
+            "give --dir the directory that contains the member's member.toml and data/"
+        }
+    }
+}
+
+/// Prints the notes of `verdict` and converts it to the output of `verify`.
+fn report(verdict: node::Verdict) -> Report {
+    verdict.notes.iter().for_each(say);
+    let found = |fault: node::Fault| Found {
+        file: fault.file,
+        height: Some(Height(fault.height)),
+        what: fault.what,
+    };
+    Report {
+        ok: verdict.ok,
+        finality: verdict.finality.into(),
+        height: verdict.height,
+        digest: verdict.digest,
+        state_digest: Some(verdict.state_digest),
+        blocks: verdict.blocks,
+        views: verdict.views,
+        checkpoints: verdict.checkpoints,
+        signatures: verdict.signatures,
+        seconds: verdict.seconds,
+        faults: verdict.faults.into_iter().map(found).collect(),
+        ..Report::default()
+    }
+}

@@ -1,0 +1,36 @@
+//! Runs a member's HTTP server as a task.
+//!
+//! The functions that serve HTTP are generic and asynchronous, so they are compiled in the crate
+//! that calls them. Spawning them here keeps the server out of the less optimised command line.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use consortium_api::{Entrance, serve_from_start_with};
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+/// A running HTTP server, which begins to shut down when it is dropped.
+pub struct HttpServer {
+    stop: oneshot::Sender<()>,
+    task: JoinHandle<()>,
+}
+
+impl HttpServer {
+    /// Serves `entrance` on the current Tokio runtime, and closes idle connections after `idle`.
+    pub fn spawn(listener: TcpListener, entrance: Arc<Entrance>, idle: Duration) -> Self {
+        let (stop, stopped) = oneshot::channel();
+        let until = async move { stopped.await.unwrap_or_default() };
+        let task = tokio::spawn(serve_from_start_with(listener, entrance, idle, until));
+        Self { stop, task }
+    }
+
+    /// Shuts the server down and waits for it.
+    pub async fn stop(self) {
+        drop(self.stop);
+        if let Err(error) = self.task.await {
+            tracing::error!(%error, "the HTTP server task failed");
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! Reads and prepares the directory of a member that is not running: its keys, settings, genesis
+//! file and data. The commands that create, join and repair members are built on these functions.
+
+mod data;
+mod error;
+mod timing;
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use consortium_blocks::{Founder, Genesis, saved_text};
+use consortium_committee::{KeyProof, MemberId, ViewId};
+use consortium_crypto::Digest;
+use consortium_membership::register::is_signer_name;
+use consortium_storage::{Store, StoreError};
+use consortium_util::fs::replace_file;
+use serde::Serialize;
+
+pub use self::data::LockedData;
+pub use self::error::{DirError, FileError};
+pub use self::timing::CheckedTiming;
+use crate::config::{CONFIG_FILE, Config, Settings};
+use crate::folder_access::{self, Purpose};
+use crate::member_files::read_genesis as read_own_genesis;
+use crate::predecessor_state::PredecessorState;
+use crate::{init, keys};
+
+/// Returns the proof that the member in `dir` owns its consensus key, for joining `chain`.
+pub fn admission(dir: &Path, chain: &Digest) -> Result<KeyProof, DirError> {
+    let consensus = keys::consensus(dir)?;
+    let identity = keys::identity(dir)?;
+    Ok(KeyProof::make(
+        chain,
+        ViewId(0),
+        &Digest::ZERO,
+        &identity,
+        &consensus.secret,
+    ))
+}
+
+/// Like [`admission`], but first makes sure that the member's consensus key has never voted.
+///
+/// A key that has voted is replaced, because the record of its votes may be lost and the member
+/// could then contradict them. An unused key from an earlier attempt to rejoin is reused. If the
+/// data and the key are both intact, this fails unless `replaces` is set.
+pub fn fresh_admission(dir: &Path, chain: &Digest, replaces: bool) -> Result<KeyProof, DirError> {
+    check_ledger(dir, chain)?;
+    let config = Config::load(dir)?;
+    folder_access::check_keys(dir)?;
+    folder_access::check_data(dir, &config, Purpose::Run)?;
+    let data = dir.join(&config.data);
+    let has_log = data.join("log").is_dir();
+    let store = match Store::read_id(&data) {
+        Err(source @ (StoreError::Damaged { .. } | StoreError::Missing { .. })) if has_log => {
+            return Err(DirError::Damaged {
+                dir: dir.into(),
+                source,
+            });
+        }
+        Err(StoreError::Missing { .. }) => None,
+        store => Some(store?),
+    };
+    // Keep the data locked until the key is replaced, so that the member cannot start in between.
+    let _lock = store.map(|id| Store::open(&data, id)).transpose()?;
+    let [present, next] = keys::held(dir)?;
+    let is_fresh = |key: &keys::Consensus| !key.is_bound && key.call.is_none();
+    let is_intact = present
+        .as_ref()
+        .is_some_and(|key| key.is_bound && Some(key.store) == store);
+    if is_intact && has_log && !replaces {
+        return Err(DirError::Intact { dir: dir.into() });
+    }
+    if next.is_some() || !present.as_ref().is_some_and(is_fresh) {
+        keys::rotate(dir, store)?;
+    }
+    admission(dir, chain)
+}
+
+/// Fails if the member in `dir` does not belong to `chain`.
+pub fn check_ledger(dir: &Path, chain: &Digest) -> Result<(), DirError> {
+    let own = read_own_genesis(dir, &Config::load(dir)?)?.chain();
+    if own != *chain {
+        return Err(DirError::OtherChain {
+            dir: dir.into(),
+            own,
+            served: *chain,
+        });
+    }
+    Ok(())
+}
+
+/// Fails if `dir` is not a directory, or contains a whole ledger instead of one member.
+pub fn check_dir(dir: &Path) -> Result<(), DirError> {
+    if !has_keys(dir) && !has_settings(dir) && first_member_dir(dir).is_dir() {
+        return Err(DirError::WholeLedger { dir: dir.into() });
+    }
+    if !fs::metadata(dir).map_err(FileError::at(dir))?.is_dir() {
+        return Err(DirError::NotADirectory { dir: dir.into() });
+    }
+    Ok(())
+}
+
+/// Returns whether `dir` contains an identity key.
+pub fn has_keys(dir: &Path) -> bool {
+    dir.join(keys::IDENTITY_FILE).exists()
+}
+
+/// Prepares the member in `dir` to join, and copies the `genesis` file there if it has none.
+///
+/// The member is configured as an observer unless it is a founder. A member that left earlier has
+/// no consensus key any more, so it gets a new one.
+pub fn prepare_to_join(dir: &Path, genesis: Option<&Path>) -> Result<(), DirError> {
+    let mut settings = Settings::load(dir)?;
+    let config = &mut settings.config;
+    let document = dir.join(&config.genesis);
+    if let Some(genesis) = genesis.filter(|_| !document.exists()) {
+        let text = fs::read(genesis).map_err(FileError::at(genesis))?;
+        // A ledger created by `restore` has a state file next to its genesis file. Copy the state
+        // first, so that the genesis file never exists without it.
+        let state = PredecessorState::path(genesis);
+        match fs::read(&state) {
+            Ok(bytes) => write_file(&PredecessorState::path(&document), &bytes)?,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(FileError::at(&state)(error).into()),
+        }
+        write_file(&document, &text)?;
+    }
+    let me = keys::member(dir)?;
+    let genesis = read_own_genesis(dir, config);
+    let is_founder = genesis.is_ok_and(|genesis| founder(&genesis, me).is_some());
+    if !config.observer && !is_founder {
+        config.observer = true;
+        if !has_settings(dir) {
+            settings.api_hosts.get_or_insert_default();
+        }
+        write_file(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
+    }
+    if keys::held(dir)?.iter().all(Option::is_none) {
+        let store = Store::read_id(&dir.join(&settings.config.data)).ok();
+        keys::rotate(dir, store)?;
+    }
+    Ok(())
+}
+
+/// Returns the path of the genesis file of the member in `dir`.
+pub fn genesis_file(dir: &Path) -> Result<PathBuf, DirError> {
+    Ok(dir.join(Config::load(dir)?.genesis))
+}
+
+/// Reads a text file, accepting a byte order mark, UTF-16 and any line endings.
+pub fn read_text(path: &Path) -> Result<String, FileError> {
+    let text = fs::read(path).and_then(|bytes| Ok(saved_text(&bytes)?));
+    text.map_err(FileError::at(path))
+}
+
+/// Reads and validates the genesis file at `path`.
+pub fn read_genesis(path: &Path) -> Result<Genesis, DirError> {
+    let text = read_text(path)?;
+    Genesis::from_json(&text).map_err(|source| DirError::Genesis {
+        path: path.into(),
+        text,
+        source,
+    })
+}
+
+fn write_file(path: &Path, bytes: &[u8]) -> Result<(), DirError> {
+    Ok(replace_file(path, bytes).map_err(FileError::at(path))?)
+}
+
+fn founder(genesis: &Genesis, member: MemberId) -> Option<&Founder> {
+    let mut founders = genesis.founders.iter();
+    founders.find(|founder| MemberId::of(&founder.identity) == member)
+}
+
+/// Returns whether `dir` contains a `member.toml`.
+pub fn has_settings(dir: &Path) -> bool {
+    dir.join(CONFIG_FILE).exists()
+}
+
+/// Returns the name in the settings of the member in `dir`, or else the name of that directory.
+pub fn member_name(dir: &Path) -> Result<String, DirError> {
+    let name = if has_settings(dir) {
+        Config::load(dir)?.name
+    } else {
+        String::new()
+    };
+    if !name.is_empty() {
+        return Ok(name);
+    }
+    let last = dir.file_name().map(|name| name.to_string_lossy());
+    Ok(last.map_or_else(|| "member".into(), |name| name.into_owned()))
+}
+
+/// Writes the settings file of a new member.
+pub fn write_settings(dir: &Path, config: &Config) -> Result<(), DirError> {
+    let text = Settings::from(config.clone()).to_toml();
+    write_file(&dir.join(CONFIG_FILE), text.as_bytes())
+}
+
+/// Returns the member's `listen_p2p`, or an empty string if it has no settings file.
+pub fn p2p_address(dir: &Path) -> Result<String, DirError> {
+    if has_settings(dir) {
+        Ok(Config::load(dir)?.listen_p2p.to_string())
+    } else {
+        Ok(String::new())
+    }
+}
+
+/// The identity of a member whose keys, settings and genesis file are consistent.
+#[derive(Clone, Debug, Serialize)]
+pub struct MemberInfo {
+    pub member: MemberId,
+    pub name: String,
+    pub chain: Digest,
+    pub p2p: String,
+    pub api: String,
+    #[serde(skip)]
+    pub config: Config,
+    #[serde(skip)]
+    pub genesis: Genesis,
+}
+
+/// Identifies the member in `dir` from its files.
+pub fn identify(dir: &Path) -> Result<MemberInfo, DirError> {
+    let config = Config::load(dir)?;
+    let member = keys::member(dir)?;
+    let genesis = read_own_genesis(dir, &config)?;
+    let dir = dir.to_owned();
+    let name = match (founder(&genesis, member), config.observer) {
+        (Some(founder), false) => founder.name.clone(),
+        (None, true) => config.name.clone(),
+        (Some(_), true) => return Err(DirError::FounderAsObserver { dir, member }),
+        (None, false) => return Err(DirError::NotAFounder { dir, member }),
+    };
+    Ok(MemberInfo {
+        member,
+        name,
+        chain: genesis.chain(),
+        p2p: config.listen_p2p.to_string(),
+        api: format!("http://{}", config.listen_api),
+        config,
+        genesis,
+    })
+}
+
+/// Returns whether `name` is a valid member name that cannot clash with other files in a ledger's
+/// directory.
+pub fn is_dir_name(name: &str) -> bool {
+    let is_reserved =
+        name.starts_with('.') || name.starts_with("observer-") || name.ends_with(".json");
+    is_signer_name(name) && !is_reserved
+}
+
+/// Returns the founders' directories under `dir`. Each directory has the founder's name or a
+/// number.
+pub fn founder_dirs(dir: &Path, genesis: &Genesis) -> Vec<PathBuf> {
+    let folder = |(number, founder): (usize, &Founder)| {
+        let named = is_dir_name(&founder.name).then(|| dir.join(&founder.name));
+        let named = named.filter(|named| has_settings(named));
+        named.unwrap_or_else(|| init::member_dir(dir, number))
+    };
+    genesis.founders.iter().enumerate().map(folder).collect()
+}
+
+/// Returns the first member's subdirectory of `dir`, assuming that `dir` contains all members of a
+/// test ledger.
+pub fn first_member_dir(dir: &Path) -> PathBuf {
+    let genesis = read_genesis(&dir.join(init::GENESIS_FILE)).ok();
+    let first = genesis.and_then(|genesis| founder_dirs(dir, &genesis).into_iter().next());
+    first.unwrap_or_else(|| init::member_dir(dir, 0))
+}
