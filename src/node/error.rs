@@ -375,9 +375,9 @@ mod tests {
     fn a_fork_names_both_pins_as_a_person_types_them() {
         let view = ViewId(7);
         let (ours, theirs) = (Digest([0xab; 32]), Digest([0xcd; 32]));
-        let told = RootError::Forked { view, ours, theirs }.to_string();
-        assert!(told.contains("in member.toml"), "{told}");
-        let pins: Vec<Pin> = told
+        let message = RootError::Forked { view, ours, theirs }.to_string();
+        assert!(message.contains("in member.toml"), "{message}");
+        let pins: Vec<Pin> = message
             .split("pin = \"")
             .skip(1)
             .map(|rest| rest.split('"').next().unwrap_or_default())

@@ -148,8 +148,11 @@ mod tests {
             "data/tables/a",
             "data/STORE",
         ] {
-            let told = refused(name, run).expect(name);
-            assert!(told.contains(name) && told.contains("mode 0000"), "{told}");
+            let message = refused(name, run).expect(name);
+            assert!(
+                message.contains(name) && message.contains("mode 0000"),
+                "{message}"
+            );
         }
         assert_eq!(refused("data/lost+found", run), None, "the system's own");
         assert!(refused("identity.key", check_keys).is_some());

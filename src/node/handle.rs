@@ -26,7 +26,7 @@ use super::messages::ToReplica;
 use super::overlay::board::Board;
 use super::status::latest::Latest;
 use super::status::{SharedStatus, Tip};
-use super::store::index::{Index, IndexError};
+use super::store::index::Index;
 use super::store::proofs::Certified;
 use super::sync::request_queue::Missed;
 use super::wakeup::WakingSender;
@@ -167,7 +167,10 @@ impl Handle {
     ///
     /// Returns a description of the storage error.
     pub fn block(&self, height: Height) -> Result<Option<Block>, String> {
-        self.parts.index.block_at(height).map_err(told)
+        self.parts
+            .index
+            .block_at(height)
+            .map_err(|error| error.to_string())
     }
 
     /// Returns a channel for watching the number of transactions executed since genesis.
@@ -179,8 +182,4 @@ impl Handle {
     pub fn net_stats(&self) -> Option<Stats> {
         self.parts.net.upgrade().map(|net| net.stats())
     }
-}
-
-pub(crate) fn told(error: IndexError) -> String {
-    error.to_string()
 }

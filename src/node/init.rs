@@ -114,7 +114,7 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
         })?;
     write(&path, &genesis.to_json())?;
     let observers = observers(dir, cluster)?;
-    for (number, address) in cluster.addresses.iter().enumerate() {
+    for (number, &(p2p, api)) in cluster.addresses.iter().enumerate() {
         let config = Config {
             neighbours: Neighbours {
                 observers: observers.clone(),
@@ -123,9 +123,9 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
             name: founding.name(number),
             ..cluster.config.clone()
         };
-        furnish(&member_dir(number), &genesis, config, *address)?;
+        write_files(&member_dir(number), &genesis, config, p2p, api)?;
     }
-    for (number, address) in cluster.observers.iter().enumerate() {
+    for (number, &(p2p, api)) in cluster.observers.iter().enumerate() {
         let mut neighbours = cluster.config.neighbours.clone();
         // With any overlay except the default, observers forward blocks to each other.
         if neighbours.overlay != Neighbours::default().overlay {
@@ -138,7 +138,7 @@ pub fn found(dir: &Path, cluster: &Cluster, founding: &Founding) -> Result<Genes
             name: format!("observer-{number}"),
             ..cluster.config.clone()
         };
-        furnish(&observer_dir(dir, number), &genesis, config, *address)?;
+        write_files(&observer_dir(dir, number), &genesis, config, p2p, api)?;
     }
     if cluster.config.signs_operations {
         let members = (0..cluster.addresses.len()).map(member_dir);
@@ -163,11 +163,12 @@ fn observers(dir: &Path, cluster: &Cluster) -> Result<Vec<Observer>, NodeError> 
     made.collect()
 }
 
-fn furnish(
+fn write_files(
     dir: &Path,
     genesis: &Genesis,
     config: Config,
-    (listen_p2p, listen_api): (SocketAddr, SocketAddr),
+    listen_p2p: SocketAddr,
+    listen_api: SocketAddr,
 ) -> Result<(), NodeError> {
     let config = Config {
         listen_p2p,

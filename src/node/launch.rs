@@ -74,8 +74,8 @@ impl Launch {
         Arc::clone(&self.entrance)
     }
 
-    /// Starts the member and connects the HTTP backend to it. Returns `None` if `ends` completes
-    /// first.
+    /// Starts the member and connects the HTTP backend to it. Returns `None` if `cancelled`
+    /// completes first.
     ///
     /// # Errors
     ///
@@ -83,12 +83,12 @@ impl Launch {
     pub async fn start(
         &self,
         options: Options,
-        ends: impl Future<Output = ()>,
+        cancelled: impl Future<Output = ()>,
     ) -> Result<Option<Node>, NodeError> {
-        let (tell, mut told) = oneshot::channel();
+        let (sender, mut receiver) = oneshot::channel();
         let progress = Arc::clone(&self.progress);
         // Use a plain thread, because the runtime would wait for a blocking task at shutdown.
-        let starting = move || drop(tell.send(Node::start_under(options, &progress)));
+        let starting = move || drop(sender.send(Node::start_with_progress(options, &progress)));
         let builder = thread::Builder::new().name("start".into());
         let builder = builder.stack_size(STACK_BYTES);
         builder.spawn(starting).map_err(no_thread)?;
@@ -96,11 +96,16 @@ impl Launch {
             reason: "the startup thread exited unexpectedly".into(),
         };
         let started = tokio::select! {
-            started = &mut told => started.map_err(lost)?,
-            () = ends => {
+            started = &mut receiver => started.map_err(lost)?,
+            () = cancelled => {
                 self.progress.end();
-                let Ok(Ok(started)) = timeout(START_END_MAX, told).await else {
-                    tracing::warn!("startup did not stop in time, so it is being abandoned");
+                let Ok(Ok(started)) = timeout(START_END_MAX, receiver).await else {
+                    tracing::warn!(
+                        "the member was told to stop while it was starting, but is still busy \
+                         after {} s. No longer waiting for it; this is as safe as a crash, and \
+                         the next start resumes from the data on disk",
+                        START_END_MAX.as_secs()
+                    );
                     return Ok(None);
                 };
                 started
@@ -140,10 +145,10 @@ pub async fn run(
         what: format!("cannot listen on {address}"),
         source,
     };
-    let door = tokio::net::TcpListener::bind(address)
+    let listener = tokio::net::TcpListener::bind(address)
         .await
         .map_err(named)?;
-    let api_address = door.local_addr().map_err(named)?;
+    let api_address = listener.local_addr().map_err(named)?;
     let idle = Settings::load_beside_config(&options.dir)?.api_idle();
     let launch = Launch::new(&options)?;
     outlive_hangups();
@@ -155,30 +160,26 @@ pub async fn run(
         closed.await.ok(); // an error also means that the member has stopped
     };
     let entrance = launch.entrance();
-    let sync_request = tokio::spawn(api::serve_from_start_with(door, entrance, idle, closing));
+    let server = tokio::spawn(api::serve_from_start_with(
+        listener, entrance, idle, closing,
+    ));
     let node = launch.start(options, signalled()).await;
-    let ended = match node {
-        Ok(Some(node)) => {
-            started(node.p2p_addr(), api_address);
-            node.wait().await;
-            drop(close);
-            sync_request.await.ok(); // the server logs its own errors
-            let restarts = node.restarts();
-            finish(node).await?;
-            return if restarts {
-                Err(NodeError::Failed {
-                    reason: "this member must restart to recover its data: start it again".into(),
-                })
-            } else {
-                Ok(())
-            };
-        }
-        Ok(None) => Ok(()),
-        Err(error) => Err(error),
-    };
+    if let Ok(Some(node)) = &node {
+        started(node.p2p_addr(), api_address);
+        node.wait().await;
+    }
     drop(close);
-    sync_request.await.ok(); // the server logs its own errors
-    ended
+    server.await.ok(); // the server logs its own errors
+    let Some(node) = node? else {
+        return Ok(());
+    };
+    let restarts = node.restarts();
+    finish(node).await?;
+    if restarts {
+        let reason = "this member must restart to recover its data: start it again".into();
+        return Err(NodeError::Failed { reason });
+    }
+    Ok(())
 }
 
 /// Shuts a member down without blocking the runtime's threads.

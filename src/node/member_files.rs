@@ -155,7 +155,8 @@ impl MemberFiles {
     pub(crate) fn replica(
         &self,
         config: &Config,
-        (seed, first_counter): ([u8; 32], u64),
+        seed: [u8; 32],
+        first_counter: u64,
     ) -> ReplicaOptions {
         ReplicaOptions {
             me: self.me,

@@ -237,4 +237,4 @@ pub(crate) const FORGETTABLE_KEYS_MAX: usize = 65_536;
 pub(crate) const FORGETTABLE_FRAMES_OF_ONE_MAX: usize = 48;
 
 /// The capacity of the `overlay` queue. Only the newest state needs to be saved.
-pub(crate) const KEPT_MAX: usize = 1;
+pub(crate) const OVERLAY_STATES_MAX: usize = 1;

@@ -24,21 +24,21 @@ const WINDOW_LEAST: Duration = Duration::from_millis(250);
 /// The progress of a start, and the means to cancel it.
 #[derive(Debug, Default)]
 pub struct Progress {
-    now: Mutex<Now>,
+    state: Mutex<State>,
     is_ended: AtomicBool,
     is_shown: AtomicBool,
 }
 
 #[derive(Debug)]
-struct Now {
-    told: Bootstrap,
-    pace: Pace,
+struct State {
+    report: Bootstrap,
+    rate_meter: Rate,
 }
 
-impl Default for Now {
+impl Default for State {
     fn default() -> Self {
         Self {
-            told: Bootstrap {
+            report: Bootstrap {
                 stage: BootstrapStage::Open,
                 view: None,
                 height: None,
@@ -50,23 +50,29 @@ impl Default for Now {
                 bytes_per_second: None,
                 seconds_left: None,
             },
-            pace: Pace::at(Instant::now(), 0),
+            rate_meter: Rate::at(Instant::now(), 0),
         }
     }
 }
 
 /// Measures the rate at which a counter grows.
 #[derive(Clone, Copy, Debug)]
-struct Pace {
-    /// The time and the counter's value at the start of the previous measuring window.
-    earlier: (Instant, u64),
-    /// The time and the counter's value at the start of the current measuring window.
-    later: (Instant, u64),
+struct Rate {
+    /// The start of the previous measuring window.
+    earlier: Sample,
+    /// The start of the current measuring window.
+    later: Sample,
 }
 
-impl Pace {
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    at: Instant,
+    done: u64,
+}
+
+impl Rate {
     fn at(now: Instant, done: u64) -> Self {
-        let mark = (now, done);
+        let mark = Sample { at: now, done };
         Self {
             earlier: mark,
             later: mark,
@@ -74,17 +80,16 @@ impl Pace {
     }
 
     fn advance(&mut self, now: Instant, done: u64) {
-        if now.duration_since(self.later.0) >= WINDOW {
+        if now.duration_since(self.later.at) >= WINDOW {
             self.earlier = self.later;
-            self.later = (now, done);
+            self.later = Sample { at: now, done };
         }
     }
 
     /// Returns the growth per second, or `None` if too little time has passed.
     fn per_second(&self, now: Instant, done: u64) -> Option<f64> {
-        let (since, before) = self.earlier;
-        let span = now.duration_since(since);
-        let grown = done.saturating_sub(before) as f64;
+        let span = now.duration_since(self.earlier.at);
+        let grown = done.saturating_sub(self.earlier.done) as f64;
         (span >= WINDOW_LEAST).then(|| grown / span.as_secs_f64())
     }
 }
@@ -96,18 +101,21 @@ impl Progress {
     }
 
     fn look_at(&self, now: Instant) -> Bootstrap {
-        let Now { told, pace } = *self.now();
-        let mut told = told;
-        let Some((done, of)) = told.measure() else {
-            return told;
+        let State {
+            mut report,
+            rate_meter,
+        } = *self.state();
+        let Some((done, of)) = report.measure() else {
+            return report;
         };
-        let rate = pace.per_second(now, done);
-        if told.stage != BootstrapStage::Replay {
-            told.bytes_per_second = rate.map(|rate| rate.round() as u64);
+        let rate = rate_meter.per_second(now, done);
+        if report.stage != BootstrapStage::Replay {
+            report.bytes_per_second = rate.map(|rate| rate.round() as u64);
         }
         let rate = rate.filter(|rate| *rate > 0.0);
-        told.seconds_left = rate.map(|rate| (of.saturating_sub(done) as f64 / rate).ceil() as u64);
-        told
+        report.seconds_left =
+            rate.map(|rate| (of.saturating_sub(done) as f64 / rate).ceil() as u64);
+        report
     }
 
     /// Asks the start to stop at its next step.
@@ -145,10 +153,10 @@ impl Progress {
     }
 
     fn enter_at(&self, at: Instant, stage: BootstrapStage) {
-        let mut now = self.now();
-        now.told.stage = stage;
-        let done = now.told.measure().map_or(0, |(done, _)| done);
-        now.pace = Pace::at(at, done);
+        let mut state = self.state();
+        state.report.stage = stage;
+        let done = state.report.measure().map_or(0, |(done, _)| done);
+        state.rate_meter = Rate::at(at, done);
     }
 
     /// Starts the stage that corresponds to a stage of the bootstrap state machine.
@@ -168,18 +176,18 @@ impl Progress {
     }
 
     fn note_at(&self, at: Instant, note: impl FnOnce(&mut Bootstrap)) {
-        let mut now = self.now();
-        let before = now.told.measure().map(|(_, of)| of);
-        note(&mut now.told);
-        let Some((done, of)) = now.told.measure() else {
+        let mut state = self.state();
+        let before = state.report.measure().map(|(_, of)| of);
+        note(&mut state.report);
+        let Some((done, of)) = state.report.measure() else {
             return;
         };
         if before == Some(of) {
-            now.pace.advance(at, done)
+            state.rate_meter.advance(at, done)
         } else {
             // The total has changed, so restart the measurement. Data that an earlier attempt left
             // on disk must not count towards the rate.
-            now.pace = Pace::at(at, done)
+            state.rate_meter = Rate::at(at, done)
         }
     }
 
@@ -190,36 +198,38 @@ impl Progress {
             0 => 0, // The size is not reported until the manifest has arrived.
             _ => taken.bytes,
         };
-        self.note(|told| {
-            told.target_height = Some(taken.height);
-            (told.segments, told.segments_held) = (tally.segments, tally.segments_held);
-            (told.bytes, told.bytes_held) = (bytes, held(bytes, &tally));
+        self.note(|report| {
+            report.target_height = Some(taken.height);
+            (report.segments, report.segments_held) = (tally.segments, tally.segments_held);
+            (report.bytes, report.bytes_held) = (bytes, held(bytes, &tally));
         });
     }
 
     /// Starts the stage that restores a snapshot of `bytes` bytes.
     pub(crate) fn log_replay(&self, height: Height, bytes: u64) {
-        self.note(|told| {
-            told.target_height = Some(height);
-            (told.bytes_held, told.bytes) = (0, bytes);
+        self.note(|report| {
+            report.target_height = Some(height);
+            (report.bytes_held, report.bytes) = (0, bytes);
         });
         self.enter(BootstrapStage::Restore);
     }
 
     /// Records that `bytes` more have been restored.
     pub(crate) fn restored(&self, bytes: u64) {
-        self.note(|told| told.bytes_held = told.bytes_held.saturating_add(bytes).min(told.bytes));
+        self.note(|report| {
+            report.bytes_held = report.bytes_held.saturating_add(bytes).min(report.bytes)
+        });
     }
 
     /// Records that replay has reached `height` out of `top`. Fails if the start has been
     /// cancelled.
     pub(crate) fn replayed(&self, height: Height, top: Height) -> Result<(), NodeError> {
-        self.note(|told| (told.height, told.target_height) = (Some(height), Some(top)));
+        self.note(|report| (report.height, report.target_height) = (Some(height), Some(top)));
         self.go_on()
     }
 
-    fn now(&self) -> MutexGuard<'_, Now> {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner)
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -242,7 +252,9 @@ mod tests {
     fn gathering(start: Instant, done: u64, of: u64) -> Progress {
         let progress = Progress::default();
         progress.enter_at(start, BootstrapStage::Gather);
-        progress.note_at(start, |told| (told.bytes_held, told.bytes) = (done, of));
+        progress.note_at(start, |report| {
+            (report.bytes_held, report.bytes) = (done, of)
+        });
         progress
     }
 
@@ -250,12 +262,12 @@ mod tests {
     fn a_rate_counts_what_came_and_not_what_was_there() {
         let start = Instant::now();
         let progress = gathering(start, 500, 1_000);
-        let told = progress.look_at(start);
-        assert_eq!((told.bytes_per_second, told.seconds_left), (None, None));
-        progress.note_at(after(start, 2), |told| told.bytes_held = 600);
-        let told = progress.look_at(after(start, 2));
+        let report = progress.look_at(start);
+        assert_eq!((report.bytes_per_second, report.seconds_left), (None, None));
+        progress.note_at(after(start, 2), |report| report.bytes_held = 600);
+        let report = progress.look_at(after(start, 2));
         assert_eq!(
-            (told.bytes_per_second, told.seconds_left),
+            (report.bytes_per_second, report.seconds_left),
             (Some(50), Some(8))
         );
     }
@@ -265,12 +277,15 @@ mod tests {
         let start = Instant::now();
         let progress = gathering(start, 0, 10_000);
         for second in 1..=60 {
-            progress.note_at(after(start, second), |told| {
-                told.bytes_held = (second * 100).min(3_000);
+            progress.note_at(after(start, second), |report| {
+                report.bytes_held = (second * 100).min(3_000);
             });
         }
-        let told = progress.look_at(after(start, 60));
-        assert_eq!((told.bytes_per_second, told.seconds_left), (Some(0), None));
+        let report = progress.look_at(after(start, 60));
+        assert_eq!(
+            (report.bytes_per_second, report.seconds_left),
+            (Some(0), None)
+        );
     }
 
     #[test]
@@ -291,16 +306,19 @@ mod tests {
         let progress = Progress::default();
         progress.enter_at(start, BootstrapStage::Replay);
         let at = |height| {
-            move |told: &mut Bootstrap| {
-                told.height = Some(Height(height));
-                told.target_height = Some(Height(100));
+            move |report: &mut Bootstrap| {
+                report.height = Some(Height(height));
+                report.target_height = Some(Height(100));
             }
         };
         progress.note_at(start, at(20));
         progress.note_at(after(start, 4), at(60));
-        let told = progress.look_at(after(start, 4));
-        assert_eq!((told.bytes_per_second, told.seconds_left), (None, Some(4)));
-        assert_eq!(told.brief(), "replay 60%");
+        let report = progress.look_at(after(start, 4));
+        assert_eq!(
+            (report.bytes_per_second, report.seconds_left),
+            (None, Some(4))
+        );
+        assert_eq!(report.brief(), "replay 60%");
     }
 
     #[test]

@@ -128,8 +128,15 @@ impl Measured {
 
     /// Assesses `timing` leniently, as a starting member does.
     pub fn judge_start(&self, timing: &Timing) -> Verdict {
-        let is_telling = self.sync.count >= SYNCS_LEAST;
-        self.verdict(timing, if is_telling { self.floor_ms() } else { 0 })
+        let has_enough_samples = self.sync.count >= SYNCS_LEAST;
+        self.verdict(
+            timing,
+            if has_enough_samples {
+                self.floor_ms()
+            } else {
+                0
+            },
+        )
     }
 
     fn verdict(&self, timing: &Timing, works_ms: u64) -> Verdict {
@@ -192,7 +199,8 @@ pub fn measure(data: &Path, peers: &[String], needed: usize) -> io::Result<Measu
 pub(crate) fn try_timing(
     dir: &Path,
     config: &Config,
-    (genesis, me): (&Genesis, &MemberId),
+    genesis: &Genesis,
+    me: &MemberId,
 ) -> Result<(), NodeError> {
     let measured = run(dir, config, genesis, me).map_err(|source| {
         let what = format!("self-test in {}", dir.join(&config.data).display());
@@ -263,20 +271,21 @@ fn time_syncs(file: &mut File) -> io::Result<Vec<Duration>> {
 /// Measures the round trips to `peers`. Returns the samples of the peer that ranks number `needed`
 /// by speed, and the number of peers that responded.
 fn round_trips(peers: &[String], needed: usize) -> io::Result<(Samples, usize)> {
-    let (tell, told) = sync_channel(PEERS_MAX);
+    let (sender, receiver) = sync_channel(PEERS_MAX);
     for peer in peers.iter().filter(|peer| !peer.is_empty()).take(PEERS_MAX) {
-        let (tell, peer) = (tell.clone(), peer.clone());
+        let (sender, peer) = (sender.clone(), peer.clone());
         // Resolving a name can take long, so the thread is detached and we wait only until a
         // deadline.
-        let time_connects = move || tell.send(Samples::of(time_connects(&peer)));
+        let time_connects = move || sender.send(Samples::of(time_connects(&peer)));
         thread::Builder::new()
             .name("knock".into())
             .spawn(time_connects)?;
     }
-    drop(tell);
+    drop(sender);
     let deadline = Instant::now() + KNOCKS_TIME_MAX;
     let mut answers: Vec<Samples> = Vec::new();
-    while let Ok(answer) = told.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
+    while let Ok(answer) = receiver.recv_timeout(deadline.saturating_duration_since(Instant::now()))
+    {
         answers.extend(answer);
     }
     answers.sort_by_key(|samples| samples.p99_us);
@@ -288,8 +297,8 @@ fn round_trips(peers: &[String], needed: usize) -> io::Result<(Samples, usize)> 
 }
 
 fn loopback() -> io::Result<Samples> {
-    let door = TcpListener::bind(("127.0.0.1", 0))?;
-    let times = time_connects(&door.local_addr()?.to_string());
+    let listener = TcpListener::bind(("127.0.0.1", 0))?;
+    let times = time_connects(&listener.local_addr()?.to_string());
     Samples::of(times)
         .ok_or_else(|| io::Error::other("cannot connect to this machine over loopback"))
 }

@@ -81,7 +81,7 @@ impl SingleMember {
         let recovered = files.recover(&options.config, &Progress::default())?;
         files.keys.resume(&recovered.restored.view)?;
         let now = Time(recovered.restored.ledger.tip().timestamp_us);
-        let replica = files.replica(&options.config, ([1; 32], 0));
+        let replica = files.replica(&options.config, [1; 32], 0);
         let seats = recovered.restored.view.seats().len();
         assert_eq!(seats, 1, "the committee must have exactly one member");
         let replica = Consortium::new(replica, recovered.restored, now);

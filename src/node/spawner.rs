@@ -31,12 +31,12 @@ impl Spawner {
         name: &'static str,
         work: impl FnOnce() + Send + 'static,
     ) -> Result<(), NodeError> {
-        let alarm = Alarm {
+        let guard = PanicGuard {
             shared_status: Arc::clone(&self.shared_status),
             name,
         };
         let spawned = thread::Builder::new().name(name.into()).spawn(move || {
-            let _alarm = alarm;
+            let _guard = guard;
             work();
         });
         self.threads.push(spawned.map_err(no_thread)?);
@@ -44,13 +44,13 @@ impl Spawner {
     }
 
     /// Starts a thread with low priority, for work that consensus does not wait for.
-    pub(super) fn start_below(
+    pub(super) fn start_background(
         &mut self,
         name: &'static str,
         work: impl FnOnce() + Send + 'static,
     ) -> Result<(), NodeError> {
         self.start(name, move || {
-            step_back(name);
+            lower_priority(name);
             work();
         })
     }
@@ -63,20 +63,20 @@ impl Spawner {
 
 /// Lowers the priority of the calling thread. This is done only on Linux, because on other systems
 /// the nice value applies to the whole process.
-fn step_back(name: &str) {
-    let is_of_a_thread = cfg!(target_os = "linux");
-    if is_of_a_thread && let Err(error) = rustix::process::setpriority_process(None, NICE) {
+fn lower_priority(name: &str) {
+    let is_per_thread = cfg!(target_os = "linux");
+    if is_per_thread && let Err(error) = rustix::process::setpriority_process(None, NICE) {
         tracing::warn!(%error, name, "cannot lower the thread's priority");
     }
 }
 
 /// A guard that stops the member if its thread panics.
-struct Alarm {
+struct PanicGuard {
     shared_status: Arc<SharedStatus>,
     name: &'static str,
 }
 
-impl Drop for Alarm {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if thread::panicking() {
             self.shared_status

@@ -71,28 +71,28 @@ impl Node {
     /// Fails if the member's files are invalid or damaged, or if it cannot get the resources that
     /// it needs. No vote has been sent in that case.
     pub fn start(options: Options) -> Result<Self, NodeError> {
-        Self::start_under(options, &Progress::default())
+        Self::start_with_progress(options, &Progress::default())
     }
 
     /// Like [`Node::start`], but reports to `progress`. Returns [`NodeError::Ended`] if it is
     /// cancelled through `progress`.
-    pub(crate) fn start_under(options: Options, progress: &Progress) -> Result<Self, NodeError> {
+    pub(crate) fn start_with_progress(
+        options: Options,
+        progress: &Progress,
+    ) -> Result<Self, NodeError> {
         let mut files = MemberFiles::open(&options)?;
-        let (founders, observers) = (
-            &files.genesis.founders,
-            &options.config.neighbours.observers,
-        );
+        let founders = files.genesis.founders.len();
+        let observers = options.config.neighbours.observers.len();
         // Reserve descriptors for observers if possible, but start without them otherwise.
-        open_files::make_room(founders.len() + observers.len())
-            .or_else(|_| open_files::make_room(founders.len()))?;
-        selftest::try_timing(&options.dir, &options.config, (&files.genesis, &files.me))?;
+        open_files::make_room(founders + observers).or_else(|_| open_files::make_room(founders))?;
+        selftest::try_timing(&options.dir, &options.config, &files.genesis, &files.me)?;
         progress.go_on()?;
         let prefetched = catch_up(&files, &options, progress)?;
         let recovered = files.recover(&options.config, progress)?;
         files.carried = None; // The local database now contains this state.
         files.keys.resume(&recovered.restored.view)?;
-        fits_build(&recovered)?;
-        fits_pin(options.config.pin, &recovered)?;
+        check_build(&recovered)?;
+        check_pin(options.config.pin, &recovered)?;
         fits_checkpoints(&recovered.index, recovered.restored.ledger.tip())?;
         progress.go_on()?;
         threads::start(files, recovered, prefetched, options)
@@ -121,7 +121,7 @@ impl Node {
             () = signalled() => {}
             // An error means that the sender is gone, which also counts as stopping.
             _ended = ending.wait_for(|ends| *ends) => {}
-            () = peer_warnings::tell(&self.net, &self.shared_status) => {}
+            () = peer_warnings::log_changes(&self.net, &self.shared_status) => {}
         }
         self.shared_status.end();
     }
@@ -151,7 +151,7 @@ impl Node {
 
 /// Fails if the ledger chooses its committees at random and this build lacks the threshold
 /// cryptography for that. Such a build would compute different blocks than the other members.
-fn fits_build(recovered: &Recovered) -> Result<(), NodeError> {
+fn check_build(recovered: &Recovered) -> Result<(), NodeError> {
     let register = recovered.restored.ledger.register();
     if !threshold::IS_BUILT && register.needs_threshold() {
         let reason = UNFIT.into();
@@ -162,7 +162,7 @@ fn fits_build(recovered: &Recovered) -> Result<(), NodeError> {
 
 /// Fails if the log conflicts with the trusted block in the `pin` setting. If the log has not
 /// reached that block's view yet, [`SharedStatus::enter`] checks it later.
-fn fits_pin(pin: Option<Pin>, recovered: &Recovered) -> Result<(), NodeError> {
+fn check_pin(pin: Option<Pin>, recovered: &Recovered) -> Result<(), NodeError> {
     let Some(pin) = pin else {
         return Ok(());
     };
@@ -191,7 +191,7 @@ fn catch_up(
 ) -> Result<Option<PrefetchedBlocks>, NodeError> {
     let data = files.store.dir();
     if state_sync::wanted(data)?.is_none() {
-        let is_new = !files.has_voted && is_bare(&files.store.log_dir());
+        let is_new = !files.has_voted && is_empty_dir(&files.store.log_dir());
         if options.config.pin.is_none() || !is_new {
             return Ok(None);
         }
@@ -203,16 +203,15 @@ fn catch_up(
     }
     let listen = match &options.p2p {
         Some(socket) => {
-            let what = || "cannot duplicate the socket for connections from members".into();
             let shared = socket.try_clone();
             net::Listen::Bound(shared.map_err(|source| NodeError::System {
-                what: what(),
+                what: "cannot duplicate the socket for connections from members".into(),
                 source,
             })?)
         }
         None => net::Listen::Address(options.config.listen_p2p),
     };
-    let overlay = NewcomerOverlay::new(&files.replica(&options.config, chance(Clock::start())?));
+    let overlay = NewcomerOverlay::new(&replica_options(files, options, Clock::start())?);
     let overlay = overlay.map_err(NodeError::Plug)?;
     let prepare = |it: &NewcomerOverlay| prepare(&options.dir, &options.config, it.overlay());
     let prepared = overlay.as_ref().map(prepare).transpose()?;
@@ -231,15 +230,20 @@ fn catch_up(
     })
 }
 
-/// Returns a random seed, and an initial counter for overlay messages. The counter is derived from
-/// the clock, so that it exceeds the values used before a restart.
-fn chance(clock: Clock) -> Result<([u8; 32], u64), NodeError> {
-    let seed = keys::entropy().map_err(NodeError::no_entropy)?;
-    Ok((seed, (clock.now().0 / 1_000) << 20))
+/// Returns the replica's options, with a random seed. The initial counter for overlay messages is
+/// derived from the clock, so that it exceeds the values used before a restart.
+fn replica_options(
+    files: &MemberFiles,
+    options: &Options,
+    clock: Clock,
+) -> Result<consortium_replica::Options, NodeError> {
+    let rng_seed = keys::entropy().map_err(NodeError::no_entropy)?;
+    let first_counter = (clock.now().0 / 1_000) << 20;
+    Ok(files.replica(&options.config, rng_seed, first_counter))
 }
 
 /// Returns whether `folder` is empty or missing.
-fn is_bare(folder: &Path) -> bool {
+fn is_empty_dir(folder: &Path) -> bool {
     !fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some())
 }
 
@@ -262,16 +266,20 @@ fn resume(
         header: restored.ledger.tip().clone(),
         digest: restored.ledger.tip_digest(),
     };
-    let replica = files.replica(&options.config, chance(clock)?);
+    let replica = replica_options(files, options, clock)?;
     let faults = restored.faults.clone();
     let replica = Consortium::new(replica, restored, clock.now()).map_err(NodeError::Plug)?;
-    let shown = (
-        Arc::clone(replica.ledger().register()),
-        replica.view().clone(),
-    );
-    let shared_status = Arc::new(SharedStatus::new(tip, shown, certified, replica.overview()));
+    let register = Arc::clone(replica.ledger().register());
+    let view = replica.view().clone();
+    let shared_status = Arc::new(SharedStatus::new(
+        tip,
+        register,
+        view,
+        certified,
+        replica.overview(),
+    ));
     shared_status.pin(options.config.pin);
-    shared_status.lives_in(&options.dir);
+    shared_status.set_dir(&options.dir);
     shared_status.restore(faults, open);
     Ok((replica, shared_status))
 }

@@ -22,7 +22,7 @@ use consortium_membership::register::Register;
 use consortium_replica::{Change, Fault, Overview, Untimely};
 use tokio::sync::watch;
 
-use self::lag::{Lag, Place};
+use self::lag::{Lag, OwnPosition};
 use self::view_health::ViewHealth;
 use super::error::RootError;
 use super::removal::Removal;
@@ -67,7 +67,7 @@ struct State {
     /// The trusted block in the `pin` setting.
     pin: Option<Pin>,
     /// The member's directory, quoted for a shell.
-    folder: Option<String>,
+    dir: Option<String>,
     health: ViewHealth,
     /// The applied headers that have no certificate yet.
     uncertified: BTreeMap<Height, Header>,
@@ -106,7 +106,8 @@ impl SharedStatus {
     /// Creates the status of a member whose newest block is `tip`.
     pub(crate) fn new(
         tip: Tip,
-        (register, view): (Arc<Register>, View),
+        register: Arc<Register>,
+        view: View,
         certified: Option<Certified>,
         overview: Overview,
     ) -> Self {
@@ -130,7 +131,7 @@ impl SharedStatus {
                 failure: None,
                 restarts: false,
                 pin: None,
-                folder: None,
+                dir: None,
                 health: ViewHealth::default(),
                 uncertified: BTreeMap::new(),
             }),
@@ -155,7 +156,7 @@ impl SharedStatus {
         // A removed member cannot reach any peer. That does not mean that the committee is
         // unhealthy, so skip the health assessment.
         if removal.is_none() {
-            health.beat(overview, view);
+            health.update(overview, view);
         }
     }
 
@@ -191,13 +192,13 @@ impl SharedStatus {
             return Some(format!("it was {removal}"));
         }
         let view = self.view();
-        let place = Place {
+        let position = OwnPosition {
             me,
             view: &view,
             applied: self.tip().header.height,
             is_live: self.condition().0 == Condition::Live,
         };
-        self.lag.behind(Instant::now(), &place)
+        self.lag.behind(Instant::now(), &position)
     }
 
     /// Sets the trusted block (the `pin` setting) against which new views are checked.
@@ -206,18 +207,18 @@ impl SharedStatus {
     }
 
     /// Sets the member's directory, for use in log messages.
-    pub(crate) fn lives_in(&self, dir: &Path) {
-        self.state().folder = Some(word(dir));
+    pub(crate) fn set_dir(&self, dir: &Path) {
+        self.state().dir = Some(word(dir));
     }
 
     /// Replaces the placeholder `MEMBER_DIR` in `text` with the member's directory.
     ///
     /// This is only for log output. HTTP responses keep the placeholder so that they do not reveal
     /// local paths, and `consortium status` fills it in itself.
-    pub(crate) fn typed(&self, text: &str) -> String {
+    pub(crate) fn with_dir(&self, text: &str) -> String {
         let state = self.state();
-        match &state.folder {
-            Some(folder) => text.replace("--dir MEMBER_DIR", &format!("--dir {folder}")),
+        match &state.dir {
+            Some(dir) => text.replace("--dir MEMBER_DIR", &format!("--dir {dir}")),
             None => text.to_owned(),
         }
     }
@@ -337,9 +338,8 @@ impl SharedStatus {
                      our log. Stop this member and rejoin with a fresh key: consortium rejoin \
                      --dir MEMBER_DIR --api URL --replace-key --start"
                 );
-                let typed = self.typed(&why);
                 tracing::error!(
-                    why = %typed, "this member has stopped signing"
+                    why = %self.with_dir(&why), "this member has stopped signing"
                 );
                 self.state().lapsed = Some(why);
             }
@@ -371,8 +371,8 @@ impl SharedStatus {
     /// once for each such leader.
     pub(crate) fn refuses(&self, untimely: Option<Untimely>) {
         let before = std::mem::replace(&mut self.state().untimely, untimely);
-        let told = before.map(|untimely| untimely.leader);
-        let news = untimely.filter(|untimely| told != Some(untimely.leader));
+        let logged = before.map(|untimely| untimely.leader);
+        let news = untimely.filter(|untimely| logged != Some(untimely.leader));
         if let Some(Untimely { leader, ahead }) = news {
             let seconds = ahead.as_ms() / 1_000;
             tracing::warn!(
@@ -550,14 +550,15 @@ fn of_snapshot(ours: &Taken, certified: &Taken) -> String {
 
 /// Describes which aspect of our snapshot differs from the certified one.
 pub(crate) fn differing(ours: &Taken, certified: &Taken) -> String {
-    let is_cut = ours.state == certified.state;
-    let (what, first) = match ours.header == certified.header {
-        false => ("chain", ""),
-        true if is_cut => (
+    let (what, first) = if ours.header != certified.header {
+        ("chain", "")
+    } else if ours.state == certified.state {
+        (
             "cut",
             "; first install the same version that the other members run",
-        ),
-        true => ("state", ""),
+        )
+    } else {
+        ("state", "")
     };
     format!(
         "the {what} of our snapshot at height {} differs from the certified one (manifest {}, \

@@ -97,7 +97,7 @@ impl World {
     /// The records of `blocks` blocks, and the header digest of the last.
     pub fn story(&self, blocks: u64) -> Vec<Record> {
         let secret = keys::consensus(&self.member()).expect("its key").secret;
-        let mut teller = Teller {
+        let mut builder = ChainBuilder {
             world: self,
             view: self.view.clone(),
             voter: Voter::new(&self.view, secret).expect("it has a seat"),
@@ -106,8 +106,8 @@ impl World {
             certificate: None,
             records: Vec::new(),
         };
-        (1..=blocks).for_each(|height| teller.block(Height(height)));
-        teller.records
+        (1..=blocks).for_each(|height| builder.block(Height(height)));
+        builder.records
     }
 
     /// Writes the records as a log; gives their positions.
@@ -245,7 +245,7 @@ impl World {
 }
 
 /// Makes the story of one chain.
-struct Teller<'a> {
+struct ChainBuilder<'a> {
     world: &'a World,
     view: View,
     voter: Voter,
@@ -255,7 +255,7 @@ struct Teller<'a> {
     records: Vec<Record>,
 }
 
-impl Teller<'_> {
+impl ChainBuilder<'_> {
     fn block(&mut self, height: Height) {
         let (body, groups) = match self.control() {
             Some(body) => (body, Vec::new()),

@@ -46,15 +46,16 @@ pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Resul
         Origin::Member(dir) => {
             let config = Config::load(dir).map_err(io::Error::other)?;
             let files = Files(dir.join(config.data).join(FOLDER));
-            let read = |place: &Place, version| files.read(place, version);
+            let read = |place: &Place, number, digest| files.read(place, number, digest);
             copy(legacy, &to, |place| files.names(place), read)
         }
         Origin::Archive(objects) => {
             let chain = &legacy.predecessor.chain;
             let held = listed(objects, chain).map_err(io::Error::other)?;
             let names = |place: &Place| Ok(held.get(place).cloned().unwrap_or_default());
-            copy(legacy, &to, names, |place, version| {
-                let found = fetch(objects, chain, place, version).map_err(io::Error::other)?;
+            copy(legacy, &to, names, |place, number, digest| {
+                let found =
+                    fetch(objects, chain, place, number, digest).map_err(io::Error::other)?;
                 found.map_err(io::Error::other)
             })
         }
@@ -65,7 +66,7 @@ fn copy(
     legacy: &Legacy,
     to: &Files,
     names: impl Fn(&Place) -> io::Result<Vec<Name>>,
-    read: impl Fn(&Place, (u64, Digest)) -> io::Result<Option<Salted>>,
+    read: impl Fn(&Place, u64, Digest) -> io::Result<Option<Salted>>,
 ) -> io::Result<Carried> {
     let mut application = Records::new();
     let filled = legacy.carried.fill(&mut application);
@@ -91,7 +92,7 @@ fn copy(
                 let Some(digest) = stand_ins.digest(number) else {
                     continue;
                 };
-                match read(&place, (number, digest))? {
+                match read(&place, number, digest)? {
                     Some(salted) => {
                         to.write(number, &salted)?;
                         carried.written += 1;

@@ -198,11 +198,7 @@ impl Files {
 
     /// Reads the value of a version, or returns `None` if it is missing or was erased meanwhile.
     /// Fails with [`io::ErrorKind::InvalidData`] if the file does not match its name.
-    pub fn read(
-        &self,
-        place: &Place,
-        (number, digest): (u64, Digest),
-    ) -> io::Result<Option<Salted>> {
+    pub fn read(&self, place: &Place, number: u64, digest: Digest) -> io::Result<Option<Salted>> {
         let path = self.path(place, Name::Value(number, digest));
         let Some(file) = unless_absent(File::open(&path))? else {
             return Ok(None);

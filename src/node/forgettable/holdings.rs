@@ -79,7 +79,7 @@ impl Holdings {
             Ok(locked) => locked,
             Err(found) => return Ok(found),
         };
-        if self.checked(&place, (number, digest))?.is_none() {
+        if self.checked(&place, number, digest)?.is_none() {
             self.files.write(number, salted)?;
         }
         Ok(Found::Held(()))
@@ -92,8 +92,8 @@ impl Holdings {
             Ok(locked) => locked,
             Err(found) => return Ok(found),
         };
-        let was_there = self.has(key, (number, *digest));
-        let found = self.checked(&place, (number, *digest))?;
+        let was_there = self.has(key, number, *digest);
+        let found = self.checked(&place, number, *digest)?;
         if was_there && found.is_none() {
             self.inbox.touch([key.clone()]);
         }
@@ -101,7 +101,7 @@ impl Holdings {
     }
 
     /// Returns whether a file exists for this version of `key`.
-    pub(crate) fn has(&self, key: &[u8], (number, digest): (u64, Digest)) -> bool {
+    pub(crate) fn has(&self, key: &[u8], number: u64, digest: Digest) -> bool {
         let name = Name::Value(number, digest);
         self.files.path(&Place::of(key), name).exists()
     }
@@ -228,10 +228,10 @@ impl Holdings {
     }
 
     /// Reads the value of a version. A damaged file is erased, so that it is fetched again.
-    fn checked(&self, place: &Place, version: (u64, Digest)) -> io::Result<Option<Salted>> {
-        match self.files.read(place, version) {
+    fn checked(&self, place: &Place, number: u64, digest: Digest) -> io::Result<Option<Salted>> {
+        match self.files.read(place, number, digest) {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                let name = Name::Value(version.0, version.1);
+                let name = Name::Value(number, digest);
                 tracing::warn!(
                     %place, %name,
                     "a forgettable value is damaged and will be fetched again"

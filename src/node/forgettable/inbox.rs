@@ -66,7 +66,7 @@ pub(crate) struct Inbox {
 impl Inbox {
     /// Returns whether `payload` is a valid frame about forgettable values, and queues it if there
     /// is room.
-    pub(crate) fn hear(&self, from: PeerId, payload: &Bytes) -> bool {
+    pub(crate) fn on_frame(&self, from: PeerId, payload: &Bytes) -> bool {
         if !payload.starts_with(&MARK) {
             return false;
         }

@@ -27,7 +27,7 @@ pub(super) fn take_over(carried: &Files, holdings: &Holdings) -> io::Result<()> 
         };
         for name in carried.names(&place)? {
             if let Name::Value(number, digest) = name {
-                match carried.read(&place, (number, digest)) {
+                match carried.read(&place, number, digest) {
                     Ok(Some(salted)) => _ = holdings.take(&salted)?,
                     Err(error) if error.kind() != io::ErrorKind::InvalidData => return Err(error),
                     Ok(None) | Err(_) => {} // Another founder may have an intact copy.

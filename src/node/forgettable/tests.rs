@@ -301,9 +301,9 @@ fn a_key_with_many_values_is_erased_in_turns() {
 fn the_inbox_is_bounded_and_says_that_it_lost_keys() {
     let member = Member::new(0);
     let (inbox, lack) = (&member.holdings.inbox, Frame::Lack(Digest::ZERO).to_bytes());
-    assert!(!inbox.hear(Digest::ZERO, &Bytes::from_static(&[1, 0, 0, 0])));
-    (0..1000).for_each(|_| assert!(inbox.hear(Digest::ZERO, &lack)));
-    assert!(inbox.hear(Digest([1; 32]), &lack));
+    assert!(!inbox.on_frame(Digest::ZERO, &Bytes::from_static(&[1, 0, 0, 0])));
+    (0..1000).for_each(|_| assert!(inbox.on_frame(Digest::ZERO, &lack)));
+    assert!(inbox.on_frame(Digest([1; 32]), &lack));
     inbox.touch((0..=FORGETTABLE_KEYS_MAX).map(|number| number.to_string().into()));
     let mail = inbox.next(Duration::ZERO);
     let counts: Vec<usize> = mail.frames.values().map(Vec::len).collect();

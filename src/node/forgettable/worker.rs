@@ -82,8 +82,9 @@ struct Running {
     /// Whether a disk operation has failed since the last sweep started.
     has_failed: bool,
     peers: Vec<PeerId>,
-    /// The bytes charged to each peer in the current second, and when that second started.
-    served: (BTreeMap<PeerId, usize>, Instant),
+    /// The bytes charged to each peer in the second that started at `served_since`.
+    served_bytes: BTreeMap<PeerId, usize>,
+    served_since: Instant,
 }
 
 impl Worker {
@@ -108,7 +109,8 @@ impl Worker {
             has_lost_keys: true,
             has_failed: false,
             peers: Vec::new(),
-            served: (BTreeMap::new(), Instant::now()),
+            served_bytes: BTreeMap::new(),
+            served_since: Instant::now(),
         };
         while !running.worker.shared_status.is_ending() {
             running.step();
@@ -133,11 +135,14 @@ impl Running {
         {
             self.settle(&key);
         }
-        if self.served.1.elapsed() >= Duration::from_secs(1) {
-            self.served = (BTreeMap::new(), Instant::now());
+        if self.served_since.elapsed() >= Duration::from_secs(1) {
+            self.served_bytes.clear();
+            self.served_since = Instant::now();
         }
         for (from, frames) in mail.frames {
-            frames.into_iter().for_each(|frame| self.hear(from, frame));
+            frames
+                .into_iter()
+                .for_each(|frame| self.on_frame(from, frame));
         }
         self.ask();
     }
@@ -198,11 +203,11 @@ impl Running {
         }
     }
 
-    fn hear(&mut self, from: PeerId, frame: Frame) {
+    fn on_frame(&mut self, from: PeerId, frame: Frame) {
         let now = Instant::now();
         match frame {
             Frame::Want(digest, key) => {
-                if self.served.0.get(&from) >= Some(&SERVED_BYTES_MAX) {
+                if self.served_bytes.get(&from) >= Some(&SERVED_BYTES_MAX) {
                     return;
                 }
                 let found = self.worker.holdings.read(&key, &digest);
@@ -214,7 +219,7 @@ impl Running {
                 };
                 let time_charge = now.elapsed().as_micros() as usize * CHARGE_BYTES_PER_US;
                 let charge = answer.len() + time_charge.max(ANSWER_CHARGE_BYTES);
-                *self.served.0.entry(from).or_default() += charge;
+                *self.served_bytes.entry(from).or_default() += charge;
                 self.worker.net.send(from, Lane::Bulk, answer);
             }
             Frame::Have(salted) => {
@@ -248,7 +253,7 @@ impl Running {
         }
         let is_lacking = |it: &Lacking| {
             let is_kept = |stand_ins: StandIns<'_>| it.number >= stand_ins.floor();
-            !holdings.has(&it.key, (it.number, it.digest))
+            !holdings.has(&it.key, it.number, it.digest)
                 && StandIns::of(&*holdings.state(), &it.key).is_some_and(is_kept)
         };
         let now = Instant::now();

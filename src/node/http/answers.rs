@@ -33,16 +33,16 @@ pub(crate) fn proved(
 ) -> DeferredAnswers {
     let parts = &*handle.parts;
     let proof = group_proof::bind(parts, group, &mut settlement);
-    let words = match wait {
-        Wait::Durable => words(parts, &settlement, proof.as_ref()),
+    let signed_replies = match wait {
+        Wait::Durable => signed_replies(parts, &settlement, proof.as_ref()),
         // If the client did not wait for durability, `answers` already signs every result.
         Wait::Ordered | Wait::Executed => Vec::new(),
     };
     let results = defer_long_results(handle, &mut settlement);
     let mut answers = answers(parts, settlement, wait);
-    for (at, word) in words {
+    for (at, signed) in signed_replies {
         if let Some(api::Settled::Done(submitted)) = answers.transactions.get_mut(at) {
-            submitted.reply = Some(word);
+            submitted.reply = Some(signed);
         }
     }
     let answers = ProvedAnswers {
@@ -71,7 +71,7 @@ fn defer_long_results(
                 let whole = whole.map_err(|error| not_found(error.into()))?;
                 Ok(responses::outcome(&whole.unwrap_or(executed.outcome)))
             };
-            results.insert(position, Box::pin(async move { handle.look(load).await }));
+            results.insert(position, Box::pin(async move { handle.read(load).await }));
         }
     }
     results
@@ -79,7 +79,7 @@ fn defer_long_results(
 
 /// Signs a reply for each result that `proof` does not cover. Returns each reply together with the
 /// position of its transaction in the submission.
-fn words(
+fn signed_replies(
     parts: &Parts,
     settlement: &Settlement,
     proof: Option<&GroupProof>,
@@ -90,18 +90,18 @@ fn words(
     };
     let places = settlement.transactions.iter().enumerate();
     let unbound = places.filter(|(at, _)| !is_bound(*at));
-    let word = |(at, (sequence, settled)): (usize, &(u64, Settled))| match settled {
+    let signed = |(at, (sequence, settled)): (usize, &(u64, Settled))| match settled {
         Settled::Answered(Verdict::Executed(executed) | Verdict::Repeated(executed), _) => {
             Some((at, reply(parts, &settlement.client, *sequence, executed)))
         }
         Settled::Answered(..) | Settled::Ordered(_) => None,
     };
-    unbound.filter_map(word).collect()
+    unbound.filter_map(signed).collect()
 }
 
 /// Returns whether any of the submitted transactions had already executed before this submission.
 /// If so, the member must read from disk to build the response.
-pub(crate) fn is_old(settlement: &Settlement) -> bool {
+pub(crate) fn has_repeats(settlement: &Settlement) -> bool {
     let mut all = settlement.transactions.iter();
     all.any(|(_, settled)| matches!(settled, Settled::Answered(Verdict::Repeated(_), _)))
 }
@@ -115,7 +115,6 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
     } = settlement;
     let is_alone = transactions.len() == 1;
     let settled = transactions.into_iter().map(|(sequence, settled)| {
-        let name = (client, sequence);
         let refused = |refusal: Refusal| {
             api::Settled::Refused(api::Refused {
                 client,
@@ -123,21 +122,20 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
                 error: refusal.into(),
             })
         };
+        let answer = |executed: &Executed, block| {
+            let alone = certificate.as_ref().filter(|_| is_alone).cloned();
+            let done = done(parts, client, sequence, executed, block, wait, alone);
+            api::Settled::Done(Box::new(done))
+        };
         match settled {
             Settled::Ordered(height) => {
                 api::Settled::Done(Box::new(ordered(client, sequence, height)))
             }
-            Settled::Answered(Verdict::Executed(executed), block) => {
-                let alone = certificate.clone().filter(|_| is_alone);
-                let done = done(parts, name, &executed, Some(block), (wait, alone));
-                api::Settled::Done(Box::new(done))
-            }
-            Settled::Answered(Verdict::Repeated(executed), _) => {
-                let block = proofs::header_digest(&parts.index, executed.height).ok();
-                let alone = certificate.clone().filter(|_| is_alone);
-                let done = done(parts, name, &executed, block, (wait, alone));
-                api::Settled::Done(Box::new(done))
-            }
+            Settled::Answered(Verdict::Executed(executed), block) => answer(&executed, Some(block)),
+            Settled::Answered(Verdict::Repeated(executed), _) => answer(
+                &executed,
+                proofs::header_digest(&parts.index, executed.height).ok(),
+            ),
             Settled::Answered(Verdict::Conflict, _) => refused(Refusal::Conflict),
             Settled::Answered(Verdict::Expired, _) => refused(Refusal::Expired {
                 reason: "the transaction's expiry height has passed or is too far ahead".into(),
@@ -171,10 +169,12 @@ fn ordered(client: PublicKey, sequence: u64, height: Height) -> api::Submitted {
 
 fn done(
     parts: &Parts,
-    (client, sequence): (PublicKey, u64),
+    client: PublicKey,
+    sequence: u64,
     executed: &Executed,
     block: Option<Digest>,
-    (persistence, certificate): (Wait, Option<Certificate>),
+    persistence: Wait,
+    certificate: Option<Certificate>,
 ) -> api::Submitted {
     // A durable result has a certificate, which is stronger than one member's signature.
     let is_durable = persistence == Wait::Durable;
@@ -196,11 +196,11 @@ fn done(
 /// Returns the remembered result of a transaction, with a proof if `with_proof` is set.
 pub(crate) fn transaction(
     parts: &Parts,
-    name: (PublicKey, u64),
+    client: PublicKey,
+    sequence: u64,
     executed: &Executed,
     with_proof: bool,
 ) -> Result<api::Transaction, Refusal> {
-    let (client, sequence) = name;
     let what = format!(
         "block {}, which contains transaction {sequence} of {client},",
         executed.height
@@ -226,13 +226,20 @@ pub(crate) fn transaction(
             return Err(Refusal::NotFound { what });
         }
         (Some(newest), true) => {
-            let proof = proofs::transaction(&parts.index, newest, name, executed);
+            let proof = proofs::transaction(&parts.index, newest, client, sequence, executed);
             Some(Proof::Transaction(proof.map_err(missing)?))
         }
     };
-    let promise = (persistence, certificate);
     Ok(api::Transaction {
-        submitted: done(parts, name, executed, block, promise),
+        submitted: done(
+            parts,
+            client,
+            sequence,
+            executed,
+            block,
+            persistence,
+            certificate,
+        ),
         proof,
     })
 }

@@ -85,9 +85,14 @@ mod tests {
     async fn a_reader_that_gives_up_leaves_the_queue_without_running() {
         static READERS: BlockReaders = BlockReaders::new();
         let _all = READERS.0.acquire_many(READERS_MAX as u32).await;
-        let (tell, told) = oneshot::channel();
-        assert!(READERS.run(move || tell.send(())).now_or_never().is_none());
-        let told = timeout(PATIENCE, told).await;
-        assert!(told.expect("the work is dropped").is_err());
+        let (sender, receiver) = oneshot::channel();
+        assert!(
+            READERS
+                .run(move || sender.send(()))
+                .now_or_never()
+                .is_none()
+        );
+        let receiver = timeout(PATIENCE, receiver).await;
+        assert!(receiver.expect("the work is dropped").is_err());
     }
 }

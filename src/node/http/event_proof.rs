@@ -67,7 +67,7 @@ pub(super) async fn prove(handle: &Handle, mut sequences: Vec<u64>) -> Result<Ev
     let look = move |parts: &Parts| {
         build(parts, &sequences).map_err(|error| retention::missing_event(parts, first, error))
     };
-    handle.look_at_block(look).await
+    handle.read_block_in_turn(look).await
 }
 
 fn build(parts: &Parts, sequences: &[u64]) -> Result<EventProof, LookError> {

@@ -93,9 +93,9 @@ impl Tail {
                 Err(error) => Err(retention::missing_event(parts, next, error)),
             };
             let advanced = if needs_block {
-                self.handle.look_at_block(advance)
+                self.handle.read_block_in_turn(advance)
             } else {
-                self.handle.look(advance)
+                self.handle.read(advance)
             };
             match advanced.await {
                 Ok(cursor) => self.cursor = cursor,

@@ -16,12 +16,12 @@ use crate::handle::{Handle, Parts};
 impl ForgettableHost for Handle {
     fn keep(&self, key: Bytes, salt: [u8; 32], value: Bytes) -> Answer<'_, Holding<Digest>> {
         let salted = Salted { key, salt, value };
-        self.look(move |parts| told(holdings(parts)?.take(&salted), |()| salted.digest()))
+        self.read(move |parts| to_response(holdings(parts)?.take(&salted), |()| salted.digest()))
     }
 
     fn give(&self, key: Bytes, digest: Digest) -> Answer<'_, Holding<ForgettableValue>> {
-        self.look(move |parts| {
-            told(holdings(parts)?.read(&key, &digest), |salted| {
+        self.read(move |parts| {
+            to_response(holdings(parts)?.read(&key, &digest), |salted| {
                 let (value, encoding) = Encoding::write(&salted.value);
                 ForgettableValue {
                     salt: hex::encode(salted.salt),
@@ -45,7 +45,7 @@ fn holdings(parts: &Parts) -> Result<&Holdings, Refusal> {
     parts.forgettable.as_deref().ok_or_else(none)
 }
 
-fn told<T, U>(
+fn to_response<T, U>(
     found: io::Result<Found<T>>,
     shown: impl FnOnce(T) -> U,
 ) -> Result<Holding<U>, Refusal> {

@@ -16,7 +16,7 @@ use consortium_replica::Denied;
 use futures_util::TryStreamExt;
 use tokio::task::JoinError;
 
-use super::answers::{answers, is_old, proved, transaction};
+use super::answers::{answers, has_repeats, proved, transaction};
 use super::block_readers::{BlockReaders, EVENTS, PAGES, TRANSACTIONS};
 use super::readiness::{behind, ready, refuse_if_removed, status};
 use super::signed_operations::sign;
@@ -58,10 +58,10 @@ impl api::Host for Handle {
             let digest = group.digest();
             let settlement = Handle::submit(self, group, promise(wait)).await;
             let settlement = settlement.map_err(refusal)?;
-            if is_old(&settlement) {
+            if has_repeats(&settlement) {
                 let handle = self.clone();
-                let look = move |_: &Parts| Ok(proved(&handle, &digest, settlement, wait));
-                return self.look_in_turn(&TRANSACTIONS, look).await;
+                let read = move |_: &Parts| Ok(proved(&handle, &digest, settlement, wait));
+                return self.read_in_turn(&TRANSACTIONS, read).await;
             }
             Ok(proved(self, &digest, settlement, wait))
         })
@@ -80,9 +80,8 @@ impl api::Host for Handle {
                 Some(retained) => retained,
                 // Nothing is cached before the first measurement.
                 None => {
-                    let look = |parts: &Parts| retention::retained(parts);
-                    let measure = move |parts: &Parts| look(parts).map_err(|e| not_found(e.into()));
-                    self.look(measure).await?
+                    self.read(|parts| retention::retained(parts).map_err(|e| not_found(e.into())))
+                        .await?
                 }
             };
             Ok(status(&self.parts, retained))
@@ -105,11 +104,11 @@ impl api::Host for Handle {
     }
 
     fn block(&self, height: Height, page: api::Page) -> Answer<'_, api::Block> {
-        self.look_in_turn(&PAGES, move |parts| responses::block(parts, height, page))
+        self.read_in_turn(&PAGES, move |parts| responses::block(parts, height, page))
     }
 
     fn detailed_block(&self, height: Height, page: api::Page) -> Answer<'_, api::DetailedBlock> {
-        self.look_in_turn(&PAGES, move |parts| {
+        self.read_in_turn(&PAGES, move |parts| {
             responses::detailed_block(parts, height, page)
         })
     }
@@ -125,14 +124,12 @@ impl api::Host for Handle {
             let executed = recalled.ok_or_else(|| Refusal::NotFound {
                 what: format!("transaction {sequence} of {client}"),
             })?;
-            let look = move |parts: &Parts| {
-                let name = (client, sequence);
-                transaction(parts, name, &executed, with_proof)
-            };
+            let read =
+                move |parts: &Parts| transaction(parts, client, sequence, &executed, with_proof);
             if with_proof {
-                self.look_in_turn(&TRANSACTIONS, look).await
+                self.read_in_turn(&TRANSACTIONS, read).await
             } else {
-                self.look(look).await
+                self.read(read).await
             }
         })
     }
@@ -141,7 +138,7 @@ impl api::Host for Handle {
         if is_certified {
             Box::pin(certified_value(self, key))
         } else {
-            self.look(move |parts| present_value(parts, &key))
+            self.read(move |parts| present_value(parts, &key))
         }
     }
 
@@ -168,7 +165,7 @@ impl api::Host for Handle {
 
     fn chosen_events(&self, from: u64, filter: api::EventFilter) -> Answer<'_, api::ChosenEvents> {
         let parts = Arc::clone(&self.parts);
-        self.look(move |_| match retention::pruned_event(&parts, from) {
+        self.read(move |_| match retention::pruned_event(&parts, from) {
             Some(pruned) => Err(pruned),
             None => Ok(super::events::events(parts, from, filter)),
         })
@@ -188,7 +185,7 @@ impl api::Host for Handle {
     }
 
     fn signers(&self) -> Answer<'_, api::Signers> {
-        self.look(|parts| Ok(super::signers::named(parts)))
+        self.read(|parts| Ok(super::signers::named(parts)))
     }
 
     fn overlay(&self) -> Answer<'_, api::OverlayStatus> {
@@ -204,15 +201,15 @@ impl api::Host for Handle {
     }
 
     fn views(&self, from: ViewId, limit: u32) -> Answer<'_, api::Views> {
-        self.look(move |parts| responses::views(parts, from, limit).map_err(not_found))
+        self.read(move |parts| responses::views(parts, from, limit).map_err(not_found))
     }
 
     fn checkpoints(&self) -> Answer<'_, api::Checkpoints> {
-        self.look(retention::checkpoints)
+        self.read(retention::checkpoints)
     }
 
     fn checkpoint(&self, height: Height, page: api::Page) -> Answer<'_, api::Snapshot> {
-        self.look(move |parts| retention::checkpoint(parts, height, page))
+        self.read(move |parts| retention::checkpoint(parts, height, page))
     }
 
     fn faults(&self, page: api::Page) -> Answer<'_, api::Faults> {
@@ -245,33 +242,33 @@ impl api::Host for Handle {
 }
 
 impl Handle {
-    /// Like [`Handle::look`], for work that decodes a whole block to stream or prove its events.
-    pub(crate) fn look_at_block<T: Send + 'static>(
+    /// Like [`Handle::read`], for work that decodes a whole block to stream or prove its events.
+    pub(crate) fn read_block_in_turn<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,
+        read: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,
     ) -> Answer<'_, T> {
-        self.look_in_turn(&EVENTS, look)
+        self.read_in_turn(&EVENTS, read)
     }
 
-    /// Like [`Handle::look`], but waits for its turn in `queue`.
-    fn look_in_turn<T: Send + 'static>(
+    /// Like [`Handle::read`], but waits for its turn in `queue`.
+    fn read_in_turn<T: Send + 'static>(
         &self,
         queue: &'static BlockReaders,
-        look: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,
+        read: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,
     ) -> Answer<'_, T> {
         let parts = Arc::clone(&self.parts);
-        Box::pin(async move { queue.run(move || look(&parts)).await.map_err(interrupted)? })
+        Box::pin(async move { queue.run(move || read(&parts)).await.map_err(interrupted)? })
     }
 
-    /// Runs `look`, which may read from disk, on a blocking thread.
-    pub(crate) fn look<T: Send + 'static>(
+    /// Runs `read`, which may read from disk, on a blocking thread.
+    pub(crate) fn read<T: Send + 'static>(
         &self,
-        look: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,
+        read: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,
     ) -> Answer<'_, T> {
         let parts = Arc::clone(&self.parts);
         Box::pin(async move {
-            let looked = tokio::task::spawn_blocking(move || look(&parts)).await;
-            looked.map_err(interrupted)?
+            let result = tokio::task::spawn_blocking(move || read(&parts)).await;
+            result.map_err(interrupted)?
         })
     }
 }

@@ -38,7 +38,7 @@ pub(crate) fn scrape(handle: &Handle) -> String {
 }
 
 /// Returns the metrics of a member that is still starting.
-pub(crate) fn of_start(told: &Bootstrap) -> String {
+pub(crate) fn of_start(progress: &Bootstrap) -> String {
     let mut registry = Registry::with_prefix("consortium");
     bootstrapping(&mut registry, true);
     let stages = Family::<Labels, Gauge>::default();
@@ -46,7 +46,7 @@ pub(crate) fn of_start(told: &Bootstrap) -> String {
         let labels = vec![("stage", stage.name().to_owned())];
         stages
             .get_or_create(&labels)
-            .set((stage == told.stage).into());
+            .set((stage == progress.stage).into());
     }
     registry.register(
         "bootstrap_stage",
@@ -57,27 +57,27 @@ pub(crate) fn of_start(told: &Bootstrap) -> String {
         (
             "bootstrap_segments",
             "number of segments in the snapshot, or 0 if it is not known yet",
-            told.segments.into(),
+            progress.segments.into(),
         ),
         (
             "bootstrap_segments_held",
             "number of snapshot segments fetched so far",
-            told.segments_held.into(),
+            progress.segments_held.into(),
         ),
         (
             "bootstrap_bytes",
             "size of the snapshot in bytes, or 0 if none has been chosen yet",
-            told.bytes,
+            progress.bytes,
         ),
         (
             "bootstrap_bytes_held",
             "bytes of the snapshot fetched or restored so far",
-            told.bytes_held,
+            progress.bytes_held,
         ),
         (
             "bootstrap_bytes_per_second",
             "transfer rate of the snapshot in bytes per second",
-            told.bytes_per_second.unwrap_or_default(),
+            progress.bytes_per_second.unwrap_or_default(),
         ),
     ];
     for (name, help, value) in gauges {

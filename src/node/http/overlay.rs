@@ -29,10 +29,10 @@ pub(super) fn status(parts: &Parts) -> OverlayStatus {
     let own: Option<Vec<KeyId>> = keys.as_ref().map(|keys| keys.iter().map(|k| k.0).collect());
     let entry = |(id, name): (MemberId, String)| {
         if id == parts.who.me {
-            Some(member(&look, (id, name), None, own.as_deref()))
+            Some(member(&look, id, name, None, own.as_deref()))
         } else {
             let PeerRoute { route, keys } = routes.get(&id.0)?;
-            Some(member(&look, (id, name), Some(*route), keys.as_deref()))
+            Some(member(&look, id, name, Some(*route), keys.as_deref()))
         }
     };
     let key = |(id, encrypted, decrypted): (KeyId, u64, u64)| {
@@ -62,12 +62,13 @@ fn names(parts: &Parts) -> BTreeMap<MemberId, String> {
 /// Returns the status entry of one member. `route` is `None` for this member itself.
 fn member(
     look: &Look,
-    (id, name): (MemberId, String),
+    id: MemberId,
+    name: String,
     route: Option<Route>,
     keys: Option<&[KeyId]>,
 ) -> OverlayMember {
     // If the overlay does not track this member, derive its liveness from the connection.
-    let (word, liveness) = match route {
+    let (route_name, liveness) = match route {
         None => ("self", Liveness::Alive),
         Some(Route::Datagrams) => ("datagrams", Liveness::Alive),
         Some(Route::Link) => ("link", Liveness::Alive),
@@ -85,7 +86,7 @@ fn member(
     };
     let mut member = OverlayMember::new(id, name);
     member.state = peer.liveness.name().into();
-    member.route = word.into();
+    member.route = route_name.into();
     member.neighbour = look.report.neighbours.contains(&id);
     member.incarnation = peer.incarnation;
     member.round_trip_us = peer.round_trip.map(|span| span.0);
@@ -147,8 +148,11 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
             .try_send(ToReplica::UserEvent(event))
             .is_ok()
     };
-    let stamp = (Time(order.time_us), order.signature);
-    match parts.overlay.order(Clock::wall(), stamp, send) {
+    let time = Time(order.time_us);
+    match parts
+        .overlay
+        .order(Clock::wall(), time, order.signature, send)
+    {
         Order::Fresh | Order::Repeated => Ok(()),
         Order::Busy => Err(Refusal::Busy {
             retry_after_ms: 1_000,

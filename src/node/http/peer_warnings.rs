@@ -81,18 +81,18 @@ fn compare(mut others_us: Vec<i64>) -> Option<Clocks> {
 }
 
 /// Returns whether enough peers report a problem for us to believe it. The number of reporting
-/// peers (`tellers`) must exceed a third of all peers (`others`), so that at least one of them is
+/// peers (`reporters`) must exceed a third of all peers (`others`), so that at least one of them is
 /// correct.
-fn is_true(tellers: usize, others: usize) -> bool {
-    tellers * 3 > others
+fn is_credible(reporters: usize, others: usize) -> bool {
+    reporters * 3 > others
 }
 
 /// Returns the problems that enough peers report, the most serious first.
 pub(crate) fn remarks(net: &Net) -> Vec<Remark> {
     let (twins, others) = (net.twins().len(), net.stats().peers.len());
-    let twin = is_true(twins, others).then_some(Remark::Twin(twins));
-    let told: Vec<i64> = net.clocks().into_values().collect();
-    let clock = is_off(&told, others).map(Remark::Clock);
+    let twin = is_credible(twins, others).then_some(Remark::Twin(twins));
+    let offsets: Vec<i64> = net.clocks().into_values().collect();
+    let clock = is_off(&offsets, others).map(Remark::Clock);
     twin.into_iter().chain(clock).collect()
 }
 
@@ -104,29 +104,29 @@ fn is_off(others_us: &[i64], others: usize) -> Option<i64> {
     let agrees = |us: &&i64| us.saturating_neg() / 1_000 * ahead_ms.signum() >= OFF_MS;
     let agreeing = others_us.iter().filter(agrees).count();
     // With only two clocks, there is no way to tell which one is wrong.
-    let is_off = others_us.len() > 1 && ahead_ms.abs() >= OFF_MS && is_true(agreeing, others);
+    let is_off = others_us.len() > 1 && ahead_ms.abs() >= OFF_MS && is_credible(agreeing, others);
     is_off.then_some(ahead_ms)
 }
 
 /// Logs new problems until the future is dropped. `shared_status` inserts the member's directory
 /// into suggested commands.
-pub(crate) async fn tell(net: &Net, shared_status: &SharedStatus) {
-    let (mut told, mut lost) = (Vec::new(), BTreeSet::new());
+pub(crate) async fn log_changes(net: &Net, shared_status: &SharedStatus) {
+    let (mut logged, mut lost) = (Vec::new(), BTreeSet::new());
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let now = remarks(net);
         let kinds: Vec<_> = now.iter().map(std::mem::discriminant).collect();
         for (remark, kind) in now.iter().zip(&kinds) {
-            if !told.contains(kind) {
-                tracing::error!("{}", shared_status.typed(&remark.to_string()));
+            if !logged.contains(kind) {
+                tracing::error!("{}", shared_status.with_dir(&remark.to_string()));
             }
         }
-        if kinds.is_empty() && !told.is_empty() {
+        if kinds.is_empty() && !logged.is_empty() {
             tracing::info!(
                 "the other members no longer report a problem with this machine's clock or identity"
             );
         }
-        told = kinds;
+        logged = kinds;
         let unknown = net.unknown_names();
         for (address, error) in &unknown {
             if !lost.contains(address) {
@@ -147,8 +147,8 @@ mod tests {
 
     #[test]
     fn no_member_alone_has_a_clock_set_or_a_machine_stopped() {
-        assert!(!is_true(0, 3) && !is_true(1, 3) && is_true(2, 3));
-        assert!(!is_true(2, 6) && is_true(3, 6) && is_true(1, 1));
+        assert!(!is_credible(0, 3) && !is_credible(1, 3) && is_credible(2, 3));
+        assert!(!is_credible(2, 6) && is_credible(3, 6) && is_credible(1, 1));
         let hour = 3_600_000_000;
         assert_eq!(is_off(&[0, hour], 3), None);
         assert_eq!(is_off(&[hour], 3), None);

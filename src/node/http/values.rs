@@ -69,7 +69,7 @@ pub(super) async fn certified<T: Send + 'static>(
     let read = Arc::new(read);
     let prove = || {
         let read = Arc::clone(&read);
-        handle.look(move |parts| read(parts))
+        handle.read(move |parts| read(parts))
     };
     let shared_status = &handle.parts.shared_status;
     let before = shared_status.newest_certified();

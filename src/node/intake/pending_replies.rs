@@ -98,7 +98,7 @@ struct Asked {
 impl Asked {
     /// Returns the outcome to report to the client. The outcome is a conflict if the client has
     /// already used this sequence number for a different operation.
-    fn told(&self, settled: &Settled) -> Settled {
+    fn outcome_for_client(&self, settled: &Settled) -> Settled {
         match settled {
             Settled::Answered(Verdict::Executed(e) | Verdict::Repeated(e), block)
                 if e.operation != self.operation =>
@@ -313,7 +313,7 @@ impl State {
             for asked in &mut pending_reply.transactions {
                 let is_answered = matches!(asked.settled, Some(Settled::Answered(..)));
                 if asked.sequence == name.1 && !is_answered {
-                    asked.settled = Some(asked.told(settled));
+                    asked.settled = Some(asked.outcome_for_client(settled));
                 }
             }
             if pending_reply.is_settled() {

@@ -202,14 +202,14 @@ impl Checks {
                     senders.push((from, frame));
                     opened.push(one);
                 }
-                Err(error) => refused.extend(refuse(self, &frame_checker, (&from, &frame), error)),
+                Err(error) => refused.extend(refuse(self, &frame_checker, &from, &frame, error)),
             }
         }
         let mut inputs = Vec::with_capacity(opened.len() + refused.len());
         for ((from, frame), judged) in senders.into_iter().zip(self.judge(&frame_checker, opened)) {
             match judged {
                 Ok(message) => inputs.push(Input::Message { from, message }),
-                Err(error) => refused.extend(refuse(self, &frame_checker, (&from, &frame), error)),
+                Err(error) => refused.extend(refuse(self, &frame_checker, &from, &frame, error)),
             }
         }
         inputs.extend(refused.into_iter().map(Input::Command));
@@ -382,7 +382,7 @@ impl IntakeThreads {
     }
 
     /// Accepts a frame from a network thread. Blocks while the queue for its sender is full.
-    pub(crate) fn hear(&self, frame: Inbound) {
+    pub(crate) fn on_frame(&self, frame: Inbound) {
         let threads = match frame.lane {
             Lane::Votes => &self.votes,
             Lane::Bulk => &self.bulk,
@@ -452,7 +452,8 @@ fn listen(
 fn refuse(
     checks: &Checks,
     frame_checker: &FrameChecker,
-    (from, frame): (&MemberId, &[u8]),
+    from: &MemberId,
+    frame: &[u8],
     error: HearError,
 ) -> Option<Command> {
     tracing::debug!(%from, %error, "a frame was dropped");

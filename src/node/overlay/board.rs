@@ -146,7 +146,8 @@ impl Board {
     pub(crate) fn order(
         &self,
         now: Time,
-        (time, signature): (Time, Signature),
+        time: Time,
+        signature: Signature,
         carry_out: impl FnOnce() -> bool,
     ) -> Order {
         let (earliest, orders) = &mut *lock(&self.orders);
@@ -181,6 +182,7 @@ mod tests {
     fn an_order_is_carried_out_once_and_only_near_its_time() {
         let second = |count: u64| Time(count * 1_000_000);
         let board = Board::new(Look::default(), second(100));
+        let signature = Signature([0; 64]);
         for (now, time, has_room, judged) in [
             (101, 99, true, Order::Untimely),
             (101, 162, true, Order::Untimely),
@@ -190,12 +192,15 @@ mod tests {
             (162, 101, true, Order::Untimely),
             (101, 101, true, Order::Untimely),
         ] {
-            let order = (second(time), Signature([0; 64]));
-            assert_eq!(board.order(second(now), order, || has_room), judged);
+            assert_eq!(
+                board.order(second(now), second(time), signature, || has_room),
+                judged
+            );
         }
-        let order = |number| (Time(second(200).0 + number), Signature([0; 64]));
-        let taken =
-            |number: &u64| board.order(second(200), order(*number), || true) == Order::Fresh;
+        let time = |number| Time(second(200).0 + number);
+        let taken = |number: &u64| {
+            board.order(second(200), time(*number), signature, || true) == Order::Fresh
+        };
         assert_eq!((0..1_100).filter(taken).count(), ORDERS_MAX);
     }
 

@@ -32,7 +32,7 @@ pub(crate) struct Keeper {
     /// The errors from the last poll, which are not logged again.
     complaints: Vec<String>,
     /// The interval between lines of statistics, or zero for none.
-    tells_every: Duration,
+    statistics_every: Duration,
 }
 
 impl Keeper {
@@ -43,7 +43,7 @@ impl Keeper {
             keyring,
             tags,
             complaints: Vec::new(),
-            tells_every: Duration::from_secs(settings.statistics_seconds.into()),
+            statistics_every: Duration::from_secs(settings.statistics_seconds.into()),
         }
     }
 
@@ -51,10 +51,11 @@ impl Keeper {
     pub(crate) fn run(
         mut self,
         kept: &Receiver<Bytes>,
-        (net, board): (&Net, &Board),
+        net: &Net,
+        board: &Board,
         to_replica: &WakingSender<ToReplica>,
     ) {
-        let mut told = Instant::now();
+        let mut logged_at = Instant::now();
         loop {
             match kept
                 .recv_timeout(READ_EVERY)
@@ -74,8 +75,8 @@ impl Keeper {
                 tracing::warn!("{new}; this member keeps using the file's previous contents");
             }
             self.complaints = complaints;
-            if !self.tells_every.is_zero() && told.elapsed() >= self.tells_every {
-                told = Instant::now();
+            if !self.statistics_every.is_zero() && logged_at.elapsed() >= self.statistics_every {
+                logged_at = Instant::now();
                 tracing::info!("{}", statistics(&board.look(), net.datagram_stats()));
             }
         }

@@ -25,8 +25,8 @@ use crate::intake::pending_replies::PendingReplies;
 use crate::intake::verifier::{Checks, DroppedFrames, IntakeThreads};
 use crate::member_files::{MemberFiles, Options};
 use crate::messages::{
-    APPLICATION_WORK_MAX, BLOCK_REQUESTS_MAX, CHECKPOINT_WORK_MAX, INBOX_MAX, JOBS_MAX, KEPT_MAX,
-    KEY_WORK_MAX, NEWS_MAX, TABLE_NOTES_MAX, TO_REPLICA_MAX, ToReplica,
+    APPLICATION_WORK_MAX, BLOCK_REQUESTS_MAX, CHECKPOINT_WORK_MAX, INBOX_MAX, JOBS_MAX,
+    KEY_WORK_MAX, NEWS_MAX, OVERLAY_STATES_MAX, TABLE_NOTES_MAX, TO_REPLICA_MAX, ToReplica,
 };
 use crate::overlay::board::{Board, Look};
 use crate::peers::Peers;
@@ -74,14 +74,14 @@ pub(super) fn start(
     // The queues. Each sender is named after the thread that receives from it.
     let wakeup = Arc::<Wakeup>::default();
     let (inbox, inputs) = waking_queue(&wakeup, INBOX_MAX);
-    let (to_replica, told) = waking_queue(&wakeup, TO_REPLICA_MAX);
+    let (to_replica, from_threads) = waking_queue(&wakeup, TO_REPLICA_MAX);
     let (to_executor, application_work) = sync_channel(APPLICATION_WORK_MAX);
     let (to_engine, jobs) = sync_channel::<Job>(JOBS_MAX);
     let (to_notifier, news) = sync_channel(NEWS_MAX);
     let (to_write_behind, notes) = sync_channel(TABLE_NOTES_MAX);
     let (to_checkpointer, checkpoint_work) = sync_channel(CHECKPOINT_WORK_MAX);
     let (to_keys, key_work) = sync_channel(KEY_WORK_MAX);
-    let (to_keeper, kept) = sync_channel(KEPT_MAX);
+    let (to_keeper, kept) = sync_channel(OVERLAY_STATES_MAX);
     let (says_farewell, farewell) = sync_channel(0);
     let missed = Missed::default();
     let (to_sync_members, member_requests) = sync_queue(Arc::clone(&missed.members));
@@ -125,14 +125,20 @@ pub(super) fn start(
     let verifier = IntakeThreads::start(&checks, &pending_replies, &inbox, config.verify_threads());
     let verifier = Arc::new(verifier.map_err(no_thread)?);
     let submission_queue = verifier.submissions();
-    let hearers = Hearers {
+    let router = FrameRouter {
         mailbox: Arc::clone(&mailbox),
         holdings: holdings.clone(),
         shared_status: Arc::clone(&shared_status),
         verifier,
     };
-    let options = (options, prepared.network);
-    let net = Arc::new(network(&files, options, &peers, hearers, &to_replica)?);
+    let net = Arc::new(network(
+        &files,
+        options,
+        prepared.network,
+        &peers,
+        router,
+        &to_replica,
+    )?);
     let membership = Membership {
         net: Arc::clone(&net),
         shared_status: Arc::clone(&shared_status),
@@ -163,7 +169,7 @@ pub(super) fn start(
         clock,
         last: None,
     };
-    threads.start_below("checkpointer", move || checkpointer.run(&checkpoint_work))?;
+    threads.start_background("checkpointer", move || checkpointer.run(&checkpoint_work))?;
 
     let sync_server = |quota: QuotaOptions| SyncServer {
         index: Arc::clone(&index),
@@ -178,7 +184,7 @@ pub(super) fn start(
     let members = sync_server(QuotaOptions::default());
     threads.start("sync-members", move || members.run(member_requests))?;
     let newcomers = sync_server(quota(&config.resources));
-    threads.start_below("sync-newcomer", move || newcomers.run(newcomer_requests))?;
+    threads.start_background("sync-newcomer", move || newcomers.run(newcomer_requests))?;
 
     if let Some(holdings) = &holdings {
         let worker = forgettable::Worker {
@@ -197,7 +203,7 @@ pub(super) fn start(
             let (net, board, to_replica) =
                 (Arc::clone(&net), Arc::clone(&board), to_replica.clone());
             threads.start("overlay", move || {
-                keeper.run(&kept, (&net, &board), &to_replica)
+                keeper.run(&kept, &net, &board, &to_replica)
             })?;
         }
         None => drop(kept),
@@ -282,7 +288,7 @@ pub(super) fn start(
     let driver = Driver::new(replica, observers, ports, Arc::clone(&shared_status), clock);
     let sources = Sources {
         inbox: inputs,
-        to_replica: told,
+        to_replica: from_threads,
         wakeup,
     };
     let status = Arc::clone(&shared_status);
@@ -322,16 +328,16 @@ pub(super) fn start(
     })
 }
 
-/// The receivers of incoming frames.
-struct Hearers {
+/// Passes each incoming frame to the component that handles it.
+struct FrameRouter {
     mailbox: Arc<Mailbox>,
     holdings: Option<Arc<Holdings>>,
     shared_status: Arc<SharedStatus>,
     verifier: Arc<IntakeThreads>,
 }
 
-impl Hearers {
-    fn hear(&self, frame: net::Inbound) {
+impl FrameRouter {
+    fn route(&self, frame: net::Inbound) {
         if self.mailbox.intercept(MemberId(frame.from), &frame.payload) {
             return;
         }
@@ -341,20 +347,21 @@ impl Hearers {
             // A removed member must not send erasable (forgettable) values to other members. It no
             // longer receives new blocks, so it cannot know whether a value has since been erased.
             let is_removed = self.shared_status.removal().is_some();
-            if is_removed || holdings.inbox.hear(frame.from, &frame.payload) {
+            if is_removed || holdings.inbox.on_frame(frame.from, &frame.payload) {
                 return;
             }
         }
-        self.verifier.hear(frame);
+        self.verifier.on_frame(frame);
     }
 }
 
-/// Starts the network. Frames go to `hearers`, and connection events go to the replica.
+/// Starts the network. Frames go to `router`, and connection events go to the replica.
 fn network(
     files: &MemberFiles,
-    (options, overlay): (Options, net::OverlayOptions),
+    options: Options,
+    overlay: net::OverlayOptions,
     peers: &Peers,
-    hearers: Hearers,
+    router: FrameRouter,
     to_replica: &WakingSender<ToReplica>,
 ) -> Result<Net, NodeError> {
     let Config { listen_p2p, .. } = options.config;
@@ -373,7 +380,7 @@ fn network(
         seed: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
     };
     let to_replica = to_replica.clone();
-    let notice = move |event| {
+    let on_event = move |event| {
         let command = match event {
             net::Event::Up(peer) => Command::Connected(MemberId(peer)),
             net::Event::Down(peer) => Command::Disconnected(MemberId(peer)),
@@ -381,6 +388,10 @@ fn network(
         // The replica may already have stopped during shutdown.
         to_replica.send(ToReplica::Command(command)).ok();
     };
-    let hear = move |frame| hearers.hear(frame);
-    Ok(Net::start_for(overlay, options, hear, notice)?)
+    Ok(Net::start_for(
+        overlay,
+        options,
+        move |frame| router.route(frame),
+        on_event,
+    )?)
 }

@@ -40,7 +40,7 @@ const STUCK: Duration = Duration::from_secs(10);
 const FRESH_MAX: usize = 1024;
 
 /// This member's position in the ledger.
-pub(crate) struct Place<'a> {
+pub(crate) struct OwnPosition<'a> {
     /// This member's id.
     pub(crate) me: MemberId,
     /// The current view.
@@ -78,8 +78,9 @@ struct State {
     beat: Instant,
     /// When the process last resumed after a suspension.
     woken: Option<Instant>,
-    /// The last applied height, and when it was applied.
-    applied: (Height, Instant),
+    /// The last applied height.
+    applied: Height,
+    applied_at: Instant,
 }
 
 impl Lag {
@@ -95,7 +96,8 @@ impl Lag {
             is_settled: false,
             beat: now,
             woken: None,
-            applied: (Height(0), now),
+            applied: Height(0),
+            applied_at: now,
         }))
     }
 
@@ -107,8 +109,9 @@ impl Lag {
             state.is_settled = false;
         }
         state.beat = now;
-        if applied != state.applied.0 {
-            state.applied = (applied, now);
+        if applied != state.applied {
+            state.applied = applied;
+            state.applied_at = now;
         }
     }
 
@@ -140,7 +143,7 @@ impl Lag {
     }
 
     /// Returns why a read from this member could be stale, or `None` if the member is up to date.
-    pub(crate) fn behind(&self, now: Instant, place: &Place<'_>) -> Option<String> {
+    pub(crate) fn behind(&self, now: Instant, position: &OwnPosition<'_>) -> Option<String> {
         let mut state = self.state();
         let is_still = now.duration_since(state.beat) >= STILL;
         let listens = |woken: Instant| now.duration_since(woken) < LISTEN;
@@ -149,27 +152,27 @@ impl Lag {
                 "it was suspended, and is checking how far the other members have got".into(),
             );
         }
-        if let Some(why) = state.elsewhere(now, place) {
+        if let Some(why) = state.elsewhere(now, position) {
             return Some(why);
         }
-        state.count(now, place.view.sizes().f);
-        let is_stuck = !place.is_live && now.duration_since(state.applied.1) >= STUCK;
-        if state.due > place.applied && !is_stuck {
-            let (top, applied) = (state.top, place.applied);
+        state.count(now, position.view.sizes().f);
+        let is_stuck = !position.is_live && now.duration_since(state.applied_at) >= STUCK;
+        if state.due > position.applied && !is_stuck {
+            let (top, applied) = (state.top, position.applied);
             let distance = top.0 - applied.0;
             return Some(format!(
                 "{distance} blocks behind the others, at height {applied} of {top}"
             ));
         }
-        if !state.is_settled && place.is_live {
-            let (heard, needed) = state.heard(now, place);
+        if !state.is_settled && position.is_live {
+            let (heard, needed) = state.heard(now, position);
             if heard < needed {
                 let why = format!(
                     "only {heard} of the {needed} required members have reported their height"
                 );
                 return Some(why);
             }
-            state.is_settled = state.due <= place.applied;
+            state.is_settled = state.due <= position.applied;
         }
         None
     }
@@ -185,7 +188,7 @@ impl State {
         if height <= self.top {
             return;
         }
-        let known = self.top.max(self.applied.0);
+        let known = self.top.max(self.applied);
         let is_old = !self.is_settled || height.0 > known.0.saturating_add(NEAR);
         self.top = height;
         if is_old {
@@ -219,8 +222,8 @@ impl State {
     }
 
     /// Returns the reason for rejecting reads if more than f peers are in a later view.
-    fn elsewhere(&mut self, now: Instant, place: &Place<'_>) -> Option<String> {
-        let view = place.view.id();
+    fn elsewhere(&mut self, now: Instant, position: &OwnPosition<'_>) -> Option<String> {
+        let view = position.view.id();
         self.later.retain(|_, (theirs, _)| *theirs > view);
         let grace = if self.is_settled {
             GRACE
@@ -231,10 +234,11 @@ impl State {
         // Count peers outside the committee only if too few committee members are reachable. Those
         // peers are less trustworthy: any number of them may be faulty, whereas at most f committee
         // members are.
-        let counts = |member: &MemberId| !place.is_live || place.view.seat_of(member).is_some();
+        let counts =
+            |member: &MemberId| !position.is_live || position.view.seat_of(member).is_some();
         let later = self.later.iter();
         let later = later.filter(|(member, (_, since))| counts(member) && is_old(since));
-        let is_behind = later.count() > place.view.sizes().f;
+        let is_behind = later.count() > position.view.sizes().f;
         is_behind.then(|| format!("the other members have moved on to a view after view {view}"))
     }
 
@@ -242,8 +246,8 @@ impl State {
     /// before we serve reads. Those members must form a quorum together with us. Any two quorums
     /// share a correct member, so at least one member of that quorum then knows of every certified
     /// block.
-    fn heard(&self, now: Instant, place: &Place<'_>) -> (usize, usize) {
-        let (seats, me) = (place.view.seats(), place.me);
+    fn heard(&self, now: Instant, position: &OwnPosition<'_>) -> (usize, usize) {
+        let (seats, me) = (position.view.seats(), position.me);
         let is_silent = |since: &Instant| now.duration_since(*since) >= SILENCE;
         let is_known = |member: &MemberId| {
             self.said.contains_key(member) || self.linked.get(member).is_some_and(is_silent)
@@ -253,7 +257,7 @@ impl State {
         let heard = others
             .iter()
             .filter(|member| **member != me && is_known(member));
-        let needed = place.view.sizes().q - usize::from(is_seated);
+        let needed = position.view.sizes().q - usize::from(is_seated);
         (heard.count(), needed)
     }
 }

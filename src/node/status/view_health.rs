@@ -22,27 +22,27 @@ pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct ViewHealth {
     /// The time since which fewer than a quorum of committee members have been reachable.
-    starved: Option<Instant>,
+    no_quorum_since: Option<Instant>,
     /// The number of committee members that have been proved faulty by evidence from this view.
     convicted: usize,
     /// The condition that was last logged.
-    told: Condition,
+    logged: Condition,
 }
 
 impl ViewHealth {
     /// Processes a periodic report from the replica, and logs any change of the condition.
-    pub(crate) fn beat(&mut self, overview: &Overview, view: &View) {
+    pub(crate) fn update(&mut self, overview: &Overview, view: &View) {
         let (sizes, now) = (view.sizes(), Instant::now());
         if overview.losses.reachable >= sizes.q {
-            self.starved = None;
+            self.no_quorum_since = None;
         } else {
-            self.starved.get_or_insert(now);
+            self.no_quorum_since.get_or_insert(now);
         }
         let (condition, reason) = self.judge(overview, view);
-        if condition == self.told {
+        if condition == self.logged {
             return;
         }
-        self.told = condition;
+        self.logged = condition;
         let reason = reason.unwrap_or_default();
         match condition {
             Condition::Live => tracing::info!("a quorum is reachable again"),
@@ -84,8 +84,8 @@ impl ViewHealth {
             );
             return (Condition::Dead, Some(why));
         }
-        let starved = self.starved.map(|since| since.elapsed());
-        match starved.filter(|long| *long >= STALLED_AFTER) {
+        let no_quorum_since = self.no_quorum_since.map(|since| since.elapsed());
+        match no_quorum_since.filter(|long| *long >= STALLED_AFTER) {
             None => (Condition::Live, None),
             Some(long) => {
                 let (k, seconds) = (losses.reachable, long.as_secs());

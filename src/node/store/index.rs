@@ -525,15 +525,15 @@ impl Index {
 
 impl Archive for Index {
     fn block(&self, height: Height) -> Option<Block> {
-        told(self.block_at(height))
+        or_log_error(self.block_at(height))
     }
 
     fn certificate_at_or_after(&self, height: Height) -> Option<Certificate> {
-        told(self.certificate_from(height))
+        or_log_error(self.certificate_from(height))
     }
 
     fn batch(&self, digest: &Digest) -> Option<Bytes> {
-        told(self.batch_of(digest))
+        or_log_error(self.batch_of(digest))
     }
 
     fn first(&self) -> Height {
@@ -541,7 +541,7 @@ impl Archive for Index {
             .snapshot_store
             .newest()
             .map_or(Height(0), |held| held.taken.height);
-        let first = told(self.first_block().map(|first| first.or(Some(base.next()))));
+        let first = or_log_error(self.first_block().map(|first| first.or(Some(base.next()))));
         first.unwrap_or(Height(1))
     }
 
@@ -551,12 +551,12 @@ impl Archive for Index {
         // The first log files are smaller, so convert the position to a number of full-size files.
         let count = |place: Position| self.files.bytes_below(place.file) / file_bytes;
         let file = |height| Ok(self.block_place(height)?.map(count));
-        told(serve::shorter(from, &taken, file_bytes, file))
+        or_log_error(serve::shorter(from, &taken, file_bytes, file))
     }
 }
 
 /// Logs a storage error, and treats the item as missing.
-fn told<T>(found: Result<Option<T>, IndexError>) -> Option<T> {
+fn or_log_error<T>(found: Result<Option<T>, IndexError>) -> Option<T> {
     found.unwrap_or_else(|error| {
         tracing::error!(%error, "cannot read stored blocks");
         None

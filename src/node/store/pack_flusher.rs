@@ -16,7 +16,7 @@ pub(crate) struct PackFlusher<'scope> {
     /// The number of bytes stored since the last sync was requested.
     bytes: u64,
     /// The sync requests. One pending request is enough, because a sync covers all earlier writes.
-    words: SyncSender<()>,
+    requests: SyncSender<()>,
     thread: ScopedJoinHandle<'scope, Result<(), PackError>>,
 }
 
@@ -26,11 +26,11 @@ impl<'scope> PackFlusher<'scope> {
         scope: &'scope Scope<'scope, 'env>,
         packs: &'env Packs,
     ) -> PackFlusher<'scope> {
-        let (words, received) = sync_channel(1);
+        let (requests, received) = sync_channel(1);
         let thread = scope.spawn(move || run(packs, &received));
         PackFlusher {
             bytes: 0,
-            words,
+            requests,
             thread,
         }
     }
@@ -43,19 +43,22 @@ impl<'scope> PackFlusher<'scope> {
             return true;
         }
         self.bytes = 0;
-        !matches!(self.words.try_send(()), Err(TrySendError::Disconnected(())))
+        !matches!(
+            self.requests.try_send(()),
+            Err(TrySendError::Disconnected(()))
+        )
     }
 
     /// Waits for the thread to finish, and returns its error if it failed.
     pub(crate) fn settle(self) -> Result<(), PackError> {
-        drop(self.words);
+        drop(self.requests);
         let ended = self.thread.join();
         ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     }
 }
 
-fn run(packs: &Packs, words: &Receiver<()>) -> Result<(), PackError> {
-    while words.recv().is_ok() {
+fn run(packs: &Packs, requests: &Receiver<()>) -> Result<(), PackError> {
+    while requests.recv().is_ok() {
         packs.sync_aside()?;
     }
     Ok(())

@@ -90,7 +90,8 @@ pub(crate) fn whole_result(index: &Index, executed: &Executed) -> Result<Outcome
 pub(crate) fn transaction(
     index: &Index,
     certified: &Certified,
-    (client, sequence): (PublicKey, u64),
+    client: PublicKey,
+    sequence: u64,
     executed: &Executed,
 ) -> Result<TransactionProof, LookError> {
     if certified.header.height < executed.height {

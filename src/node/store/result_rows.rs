@@ -167,7 +167,8 @@ fn is_next(now: &Executed, last: &Executed, height: Height) -> bool {
     is_behind && last.index.checked_add(1) == Some(now.index) && now.height == height
 }
 
-fn next_in_group((group, index): (Digest, u32)) -> Option<(Digest, u32)> {
+fn next_in_group(place: (Digest, u32)) -> Option<(Digest, u32)> {
+    let (group, index) = place;
     Some((group, index.checked_add(1)?))
 }
 
@@ -179,7 +180,7 @@ pub(crate) fn expiry(row: &[u8]) -> Option<Height> {
 }
 
 /// Converts a row from the old format to the current one. An unreadable row is left unchanged.
-pub fn renew((key, row): &mut Row) {
+pub fn renew(key: &[u8], row: &mut Vec<u8>) {
     if let Some(height) = key.first_chunk()
         && expiry(row).is_none()
         && let Ok(kept) = decode_results(row)

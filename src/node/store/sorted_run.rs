@@ -83,7 +83,7 @@ impl RunWriter {
 
     /// Appends an entry, whose key must be greater than all earlier ones. Full rows are added to
     /// `batch`.
-    pub(crate) fn add(&mut self, (key, value): Entry<'_>, batch: &mut Batch) {
+    pub(crate) fn add(&mut self, key: &[u8], value: Option<&[u8]>, batch: &mut Batch) {
         let length = |bytes: &[u8]| {
             let length = u32::try_from(bytes.len()).ok();
             length.expect("an application's key or value must be under 4 GiB")

@@ -254,7 +254,7 @@ impl StateRuns {
         let mut rest = changes.iter().peekable();
         while let Some((key, value)) = rest.next() {
             if rest.peek().is_none_or(|(next, _)| next != key) {
-                writer.add((key, value.as_deref()), batch);
+                writer.add(key, value.as_deref(), batch);
             }
         }
         self.named.runs.extend(finished(writer, batch));
@@ -294,7 +294,7 @@ impl StateRuns {
         } else if self.has_unused_rows {
             self.has_unused_rows = self.remove_old_rows(tables, &mut batch)?;
         } else if let Some(merge) = self.merge.take() {
-            self.go_on(merge, tables, &mut batch)?;
+            self.continue_merge(merge, tables, &mut batch)?;
         } else if let Some(wanted) = self.due(u64::MAX) {
             self.begin(wanted, tables, &mut batch)?;
         }
@@ -392,7 +392,7 @@ impl StateRuns {
         Ok(next.is_some())
     }
 
-    fn go_on(
+    fn continue_merge(
         &mut self,
         mut merge: Merge,
         tables: &dyn Tables,
@@ -403,7 +403,7 @@ impl StateRuns {
         while let Some((key, value)) = merge.entries.next(tables)? {
             // A tombstone can be dropped if no older source could contain its key.
             if first > 0 || value.is_some() {
-                merge.writer.add((key, value), batch);
+                merge.writer.add(key, value, batch);
             }
             if merge.entries.passed_bytes() >= end {
                 self.merge = Some(merge);

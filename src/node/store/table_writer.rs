@@ -145,9 +145,9 @@ pub struct Files {
     pub pruned: (Height, u64),
     /// The highest expiry height among the executed transactions that have not expired yet, or
     /// `None` if it is unknown.
-    pub(crate) expiry: Option<Height>,
+    pub expiry: Option<Height>,
     /// The number of bytes of application entries that startup read.
-    pub(crate) state_bytes: u64,
+    pub state_bytes: u64,
 }
 
 /// The only writer of the local database while the member runs.

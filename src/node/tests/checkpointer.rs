@@ -193,7 +193,8 @@ impl Ground {
         let overview = overview(&[], 1);
         Arc::new(SharedStatus::new(
             tip,
-            (register, view),
+            register,
+            view,
             Some(certified),
             overview,
         ))

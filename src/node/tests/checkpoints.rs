@@ -173,7 +173,7 @@ async fn told_of_divergence(handle: &Handle, height: Height) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_checkpoint_prunes_and_a_member_starts_behind_it() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), (1, 0), parameters()).0.pop();
+    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
     let dir = member_dir(folder.path(), 0);
     let nodes = [start(folder.path(), 0, socket).expect("it starts")];
     let last = fill(&nodes, std::slice::from_ref(&dir), 1).await;
@@ -210,7 +210,7 @@ async fn a_checkpoint_prunes_and_a_member_starts_behind_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn four_members_take_the_same_checkpoints_and_a_flipped_bit_in_one_is_named() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (sockets, _) = prepare_as(folder.path(), (4, 0), parameters());
+    let (sockets, _) = prepare_as(folder.path(), 4, 0, parameters());
     let started = sockets.into_iter().enumerate();
     let nodes: Vec<Node> = started
         .map(|(number, socket)| start(folder.path(), number, Some(socket)).expect("it starts"))
@@ -299,7 +299,7 @@ async fn follows(node: &Node, count: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn newcomers_and_who_was_away_for_long_start_from_a_checkpoint() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (sockets, mut watching) = prepare_as(folder.path(), (4, 1), parameters());
+    let (sockets, mut watching) = prepare_as(folder.path(), 4, 1, parameters());
     let started = sockets.into_iter().enumerate();
     let mut nodes: Vec<Node> = started
         .map(|(number, socket)| start(folder.path(), number, Some(socket)).expect("it starts"))
@@ -341,7 +341,7 @@ async fn newcomers_and_who_was_away_for_long_start_from_a_checkpoint() {
 /// Three members that keep all blocks, of which there are many more bytes than in the state, and a
 /// fourth that was away meanwhile; and the last sequence.
 async fn far_behind(folder: &Path, keeps: usize) -> (Vec<Node>, u64) {
-    let (sockets, _) = prepare_as(folder, (4, 0), parameters());
+    let (sockets, _) = prepare_as(folder, 4, 0, parameters());
     for number in 0..keeps {
         let dir = member_dir(folder, number);
         let mut config = Config::load(&dir).expect("settings");
@@ -416,7 +416,7 @@ fn start_awaiting(folder: &Path, link: Link) -> Result<Node, String> {
 async fn the_block_that_a_quorum_named_is_compared_in_a_later_life_too() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let dir = folder.path();
-    let socket = prepare_as(dir, (1, 0), Parameters::default()).0.pop();
+    let socket = prepare_as(dir, 1, 0, Parameters::default()).0.pop();
     let node = start(dir, 0, socket).expect("it starts");
     put_bytes(&node, 1, b"early", Promise::Durable).await;
     let block = node.handle().block(Height(1)).expect("a disk that reads");
@@ -493,7 +493,7 @@ fn tiles_in(dir: &Path) -> Vec<u64> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn receipts_below_a_checkpoint_go_and_those_above_are_proved_as_before() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), (1, 0), parameters()).0.pop();
+    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
     let dir = member_dir(folder.path(), 0);
     let node = start(folder.path(), 0, socket).expect("it starts");
     let handle = node.handle();
@@ -562,7 +562,7 @@ async fn the_certificate_that_opened_the_view_outlives_its_block_and_is_no_damag
         },
         ..parameters()
     };
-    prepare_as(folder.path(), (1, 0), parameters);
+    prepare_as(folder.path(), 1, 0, parameters);
     let dir = member_dir(folder.path(), 0);
     let mut node = start(folder.path(), 0, None).expect("it starts");
     // One change of view and no other, so that pruning passes its block however late it comes.

@@ -39,13 +39,14 @@ fn prepare_with_observers(
     count: usize,
     observers: usize,
 ) -> (Vec<TcpListener>, Vec<TcpListener>) {
-    prepare_as(dir, (count, observers), Parameters::default())
+    prepare_as(dir, count, observers, Parameters::default())
 }
 
 /// Directories of so many members and observers, and a bound socket for each.
 pub(super) fn prepare_as(
     dir: &Path,
-    (count, observers): (usize, usize),
+    count: usize,
+    observers: usize,
     parameters: Parameters,
 ) -> (Vec<TcpListener>, Vec<TcpListener>) {
     let sockets: Vec<_> = (0..count).map(|_| free()).collect();

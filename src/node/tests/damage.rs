@@ -54,7 +54,7 @@ async fn tables_with_a_changed_byte_are_made_anew_and_nothing_is_missing() {
     let engines = ["redb", "sled"].into_iter();
     for engine in engines.filter(|engine| consortium_storage::engines().contains(engine)) {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let socket = prepare_as(folder.path(), (1, 0), Parameters::default())
+        let socket = prepare_as(folder.path(), 1, 0, Parameters::default())
             .0
             .pop();
         let dir = member_dir(folder.path(), 0);
@@ -96,7 +96,7 @@ async fn tables_with_a_changed_byte_are_made_anew_and_nothing_is_missing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn without_pruning_damaged_tables_are_rebuilt_with_the_whole_history() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), (1, 0), parameters()).0.pop();
+    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
     let dir = member_dir(folder.path(), 0);
     set(&dir, "prune", "false");
     let node = start(folder.path(), 0, socket).expect("it starts");
@@ -120,7 +120,7 @@ async fn without_pruning_damaged_tables_are_rebuilt_with_the_whole_history() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_log_that_was_once_pruned_is_rebuilt_from_the_snapshot_even_without_pruning() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), (1, 0), parameters()).0.pop();
+    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
     let dir = member_dir(folder.path(), 0);
     let nodes = [start(folder.path(), 0, socket).expect("it starts")];
     let last = fill(&nodes, std::slice::from_ref(&dir), 1).await;
@@ -156,7 +156,7 @@ fn spoil(dir: &Path, table: &str, number: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn damage_that_a_read_meets_ends_this_life_and_the_next_one_is_whole() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), (1, 0), Parameters::default())
+    let socket = prepare_as(folder.path(), 1, 0, Parameters::default())
         .0
         .pop();
     let dir = member_dir(folder.path(), 0);
@@ -203,7 +203,7 @@ async fn damage_that_a_read_meets_ends_this_life_and_the_next_one_is_whole() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn damage_that_a_start_meets_behind_the_opening_is_mended_by_that_start() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), (1, 0), Parameters::default())
+    let socket = prepare_as(folder.path(), 1, 0, Parameters::default())
         .0
         .pop();
     let dir = member_dir(folder.path(), 0);
@@ -224,7 +224,7 @@ async fn damage_that_a_start_meets_behind_the_opening_is_mended_by_that_start() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_program_that_runs_a_member_is_told_to_start_it_again() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), (1, 0), Parameters::default())
+    let socket = prepare_as(folder.path(), 1, 0, Parameters::default())
         .0
         .pop();
     let dir = member_dir(folder.path(), 0);
@@ -239,8 +239,8 @@ async fn a_program_that_runs_a_member_is_told_to_start_it_again() {
     let running = tokio::spawn(run(options, |_, api| {
         tell.send(api).expect("it is awaited")
     }));
-    let door = told.await.expect("it starts");
-    let events = reqwest::get(format!("http://{door}/v1/events?from=0")).await;
+    let server = told.await.expect("it starts");
+    let events = reqwest::get(format!("http://{server}/v1/events?from=0")).await;
     let events = events.expect("it answers").text().await;
     assert!(!events.expect("text").contains("id: 0"), "it is not found");
     let ended = tokio::time::timeout(PATIENCE, running).await;

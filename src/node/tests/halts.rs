@@ -29,7 +29,7 @@ async fn certify(node: &Node, count: usize) -> u64 {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_snapshot_that_was_found_to_differ_hinders_each_start_though_others_followed() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), (1, 0), parameters()).0.pop();
+    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
     let node = start(folder.path(), 0, socket).expect("it starts");
     certify(&node, 2).await;
     node.shutdown().expect("a clean end");
@@ -71,7 +71,7 @@ async fn a_snapshot_that_was_found_to_differ_hinders_each_start_though_others_fo
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_block_that_the_others_contradict_is_told_with_its_height_root_and_repair() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), (1, 0), parameters()).0.pop();
+    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
     let node = start(folder.path(), 0, socket).expect("it starts");
     put(&node, 1, 7, Promise::Durable).await;
     let handle = node.handle();

@@ -119,7 +119,7 @@ async fn run_member(dir: &Path, socket: Option<std::net::TcpListener>) {
 /// Creates a ledger of one member that has executed the group.
 async fn ledger() -> tempfile::TempDir {
     let dir = tempfile::tempdir().expect("a directory");
-    let (mut sockets, _) = prepare_as(dir.path(), (1, 0), Parameters::default());
+    let (mut sockets, _) = prepare_as(dir.path(), 1, 0, Parameters::default());
     run_member(dir.path(), sockets.pop()).await;
     dir
 }

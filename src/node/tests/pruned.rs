@@ -134,7 +134,7 @@ pub(super) async fn many(node: &Node) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn rows_of_tiles_and_batches_are_compared_behind_what_was_pruned() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), (1, 0), parameters()).0.pop();
+    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
     let dir = member_dir(folder.path(), 0);
     let nodes = [start(folder.path(), 0, socket).expect("it starts")];
     many(&nodes[0]).await;

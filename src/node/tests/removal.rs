@@ -55,7 +55,7 @@ impl Ledger {
         overlay: &'static str,
     ) -> (Self, Node) {
         let folder = tempfile::tempdir().expect("a temporary directory");
-        let (sockets, _) = prepare_as(folder.path(), (founders, 0), parameters);
+        let (sockets, _) = prepare_as(folder.path(), founders, 0, parameters);
         let mut ledger = Self {
             folder,
             overlay,

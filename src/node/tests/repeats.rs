@@ -35,7 +35,7 @@ async fn ask_again(node: &Node, first: &Settlement) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn what_executed_is_answered_at_every_promise_without_a_block_and_after_a_restart_too() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), (1, 0), Parameters::default())
+    let socket = prepare_as(folder.path(), 1, 0, Parameters::default())
         .0
         .pop();
     let node = start(folder.path(), 0, socket).expect("it starts");

@@ -44,7 +44,7 @@ async fn a_sample_of_the_members_is_drawn_by_a_beacon_for_each_view() {
         views,
         ..Parameters::default()
     };
-    let (sockets, _) = prepare_as(folder.path(), (5, 0), parameters);
+    let (sockets, _) = prepare_as(folder.path(), 5, 0, parameters);
     let started = sockets.into_iter().enumerate();
     let nodes: Vec<Node> = started
         .map(|(number, socket)| start(folder.path(), number, Some(socket)).expect("it starts"))

@@ -147,7 +147,7 @@ fn a_self_test_knocks_at_the_members_that_answer() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let open = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let closed = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let addresses = [&open, &closed].map(|door| door.local_addr().expect("bound").to_string());
+    let addresses = [&open, &closed].map(|server| server.local_addr().expect("bound").to_string());
     drop(closed);
     let found = measure(folder.path(), &addresses, 2).expect("measured");
     assert_eq!(
@@ -161,8 +161,8 @@ fn a_self_test_knocks_at_the_members_that_answer() {
 fn a_member_answers_at_whichever_of_its_addresses_leads_to_it() {
     let bind = || TcpListener::bind("127.0.0.1:0").expect("loopback has free ports");
     let nobody = bind().local_addr().expect("it was bound");
-    let door = bind();
-    let there = door.local_addr().expect("it is bound");
+    let server = bind();
+    let there = server.local_addr().expect("it is bound");
     assert!(!time_connects_to([nobody, there].into_iter()).is_empty());
     assert!(time_connects_to([nobody].into_iter()).is_empty());
 }

@@ -34,7 +34,7 @@ fn history_in_views(folder: &Path, rotation_blocks: u32) -> std::path::PathBuf {
         },
         ..Parameters::default()
     };
-    prepare_as(folder, (1, 0), parameters);
+    prepare_as(folder, 1, 0, parameters);
     let dir = member_dir(folder, 0);
     let options = Options::load(&dir).expect("settings");
     let ordered = order_alone(&options, Height(BLOCKS), |height| {

@@ -26,7 +26,7 @@ async fn certified(handle: &Handle) -> api::Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_ledger_to_which_nobody_wrote_answers_certified_reads() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (mut sockets, _) = prepare_as(folder.path(), (1, 0), Parameters::default());
+    let (mut sockets, _) = prepare_as(folder.path(), 1, 0, Parameters::default());
     let node = start(folder.path(), 0, sockets.pop()).expect("it starts");
     assert_eq!(node.handle().tip().header.height, Height(0));
     let handle = node.handle();

@@ -74,7 +74,7 @@ async fn put_until(nodes: &[Node], view: ViewId, sequence: &mut u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn committees_rotate_under_load_and_their_old_secrets_are_in_no_file() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (sockets, _) = prepare_as(folder.path(), (4, 0), rotating());
+    let (sockets, _) = prepare_as(folder.path(), 4, 0, rotating());
     let dirs: Vec<_> = (0..4)
         .map(|number| member_dir(folder.path(), number))
         .collect();
@@ -115,7 +115,7 @@ async fn committees_rotate_under_load_and_their_old_secrets_are_in_no_file() {
 }
 
 /// The member of `number` starts under `pin`; told of by `progress`.
-async fn start_under(
+async fn start_with_progress(
     folder: &Path,
     number: usize,
     pin: Pin,
@@ -124,7 +124,8 @@ async fn start_under(
     let mut options = Options::load(&member_dir(folder, number)).expect("settings");
     options.config.pin = Some(pin);
     let progress = Arc::clone(progress);
-    let starting = tokio::task::spawn_blocking(move || Node::start_under(options, &progress));
+    let starting =
+        tokio::task::spawn_blocking(move || Node::start_with_progress(options, &progress));
     let started = tokio::time::timeout(PATIENCE, starting);
     started.await.expect("in time").expect("no panic")
 }
@@ -132,7 +133,7 @@ async fn start_under(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pin_binds_a_member_without_a_log_one_with_a_log_and_one_that_runs() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (sockets, _) = prepare_as(folder.path(), (4, 0), rotating());
+    let (sockets, _) = prepare_as(folder.path(), 4, 0, rotating());
     let nodes: Vec<Node> = (0..3)
         .zip(sockets)
         .map(|(number, socket)| start(folder.path(), number, Some(socket)).expect("it starts"))
@@ -150,7 +151,7 @@ async fn a_pin_binds_a_member_without_a_log_one_with_a_log_and_one_that_runs() {
 
     // Without a log it comes by the view chain, or not at all.
     let progress = Arc::new(Progress::default());
-    let starting = start_under(folder.path(), 3, other(view), &progress);
+    let starting = start_with_progress(folder.path(), 3, other(view), &progress);
     let puts = async {
         while progress.look().stage != BootstrapStage::Walk {
             sequence += 1;
@@ -166,7 +167,7 @@ async fn a_pin_binds_a_member_without_a_log_one_with_a_log_and_one_that_runs() {
     let begin = |pin| {
         let progress = Arc::new(Progress::default());
         let folder = folder.path().to_owned();
-        async move { start_under(&folder, 3, pin, &progress).await }
+        async move { start_with_progress(&folder, 3, pin, &progress).await }
     };
     let node = begin(right).await.expect("it starts");
     assert!(held() as u64 >= view.0, "it has come by the view chain");

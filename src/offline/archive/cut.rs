@@ -12,7 +12,7 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 
 use bytes::Bytes;
 use consortium_blocks::codec;
-use consortium_blocks::{BatchRef, Body, Header};
+use consortium_blocks::{BatchRef, Body, Header, Link};
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::{Digest, Domain};
 use consortium_replica::{Block, Record};
@@ -69,7 +69,8 @@ impl Source {
 struct Planned {
     header: Header,
     digest: Digest,
-    encoded: (Vec<u8>, Vec<u8>),
+    encoded_header: Vec<u8>,
+    encoded_body: Vec<u8>,
     batches: Vec<(Digest, Source)>,
 }
 
@@ -86,9 +87,9 @@ pub(super) struct Cutter {
     chain: Digest,
     cut: Cut,
     /// The height and digest of the block up to which the archive is complete.
-    archived: (Height, Digest),
+    archived: Link,
     /// The last block that was processed or skipped as already archived. It is initially genesis.
-    last: (Height, Digest),
+    last: Link,
     /// The range of blocks that is still being filled.
     growing: Stretch,
     /// The complete ranges of blocks that no certificate covers yet.
@@ -160,7 +161,7 @@ impl Stretch {
         };
         let mut writer = Writer::new(&opening, self.bytes);
         for block in blocks {
-            let (header, body) = &block.encoded;
+            let (header, body) = (&block.encoded_header, &block.encoded_body);
             writer.block(header, body, block.batches.len());
             for (digest, source) in &block.batches {
                 let bytes = match source {
@@ -181,13 +182,16 @@ impl Stretch {
 impl Cutter {
     /// Creates a cutter for the chain that starts with `genesis`. `archived` is the last block that
     /// the archive already contains, or the genesis block if the archive is empty.
-    pub(super) fn new(genesis: &Header, cut: Cut, archived: (Height, Digest)) -> Self {
+    pub(super) fn new(genesis: &Header, cut: Cut, archived: Link) -> Self {
         let digest = genesis.digest();
         Self {
             chain: genesis.chain,
             cut,
             archived,
-            last: (Height(0), digest),
+            last: Link {
+                height: Height(0),
+                digest,
+            },
             growing: Stretch::behind(digest),
             waiting: VecDeque::new(),
             batches: HashMap::new(),
@@ -197,15 +201,18 @@ impl Cutter {
 
     /// Returns the height of the last block seen in the log.
     pub(super) fn height(&self) -> Height {
-        self.last.0
+        self.last.height
     }
 
     /// Records that `stretch` has been archived, and forgets its batches so that memory use does
     /// not grow with the log.
     pub(super) fn archived(&mut self, stretch: &Stretch) {
         let (_, height) = stretch.heights();
-        if height > self.archived.0 {
-            self.archived = (height, stretch.digest());
+        if height > self.archived.height {
+            self.archived = Link {
+                height,
+                digest: stretch.digest(),
+            };
         }
         for batch in &stretch.named {
             self.batches.remove(batch);
@@ -216,8 +223,8 @@ impl Cutter {
     /// has not seen. The caller must supply these batches before it supplies the block.
     pub(super) fn lacking(&self, block: &Block) -> Vec<Digest> {
         let (height, growing) = (block.header.height, &self.growing);
-        let is_passed = growing.is_asleep() || height != self.last.0.next();
-        if height <= self.last.0 || is_passed && height <= self.archived.0 {
+        let is_passed = growing.is_asleep() || height != self.last.height.next();
+        if height <= self.last.height || is_passed && height <= self.archived.height {
             return Vec::new();
         }
         let named = block.body.batches().filter_map(|batch| match batch {
@@ -260,11 +267,18 @@ impl Cutter {
             let chain = block.header.chain;
             return Err(ArchiveError::OtherChain { height, chain });
         }
-        let (last, before) = self.last;
+        let Link {
+            height: last,
+            digest: before,
+        } = self.last;
         if height <= last {
             return Ok(());
         }
-        let (is_next, (end, archived)) = (height == last.next(), self.archived);
+        let is_next = height == last.next();
+        let Link {
+            height: end,
+            digest: archived,
+        } = self.archived;
         if !is_next && height > end.next() {
             return Err(ArchiveError::Gap {
                 first: end.next(),
@@ -286,7 +300,7 @@ impl Cutter {
                 self.growing.fall_asleep();
             }
         }
-        self.last = (height, digest);
+        self.last = Link { height, digest };
         if self.growing.is_asleep() {
             for batch in block.body.batches() {
                 self.batches.remove(&batch.digest());
@@ -314,13 +328,16 @@ impl Cutter {
             };
             batches.push((named, source));
         }
-        let encoded = (codec::encode(&header), codec::encode(&extent::named(&body)));
+        let encoded_header = codec::encode(&header);
+        let encoded_body = codec::encode(&extent::named(&body));
         let lengths = batches.iter().map(|(_, source)| source.bytes());
-        self.growing.bytes += extent::block_bytes(encoded.0.len(), encoded.1.len(), lengths);
+        self.growing.bytes +=
+            extent::block_bytes(encoded_header.len(), encoded_body.len(), lengths);
         self.growing.blocks.push(Planned {
             header,
             digest,
-            encoded,
+            encoded_header,
+            encoded_body,
             batches,
         });
         let (blocks, bytes) = (self.growing.blocks.len(), self.growing.bytes);
@@ -362,7 +379,7 @@ impl Cutter {
         while let Some(front) = self.waiting.front() {
             let (_, last) = front.heights();
             let view = front.blocks[0].header.view;
-            if last <= self.archived.0 && view < ballot.view {
+            if last <= self.archived.height && view < ballot.view {
                 self.waiting.pop_front();
                 continue;
             }

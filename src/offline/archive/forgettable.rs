@@ -56,12 +56,12 @@ impl Mirror {
                 let ours = self.files.names(&place);
                 let ours = ours.map_err(|source| self.unreadable(source))?;
                 let began = Instant::now();
-                note(self.mirror((objects, chain), &place, (&ours, &theirs)));
+                note(self.mirror(objects, chain, &place, &ours, &theirs));
                 writing += began.elapsed();
             }
         }
         for (place, theirs) in &held {
-            note(self.mirror((objects, chain), place, (&[], theirs)));
+            note(self.mirror(objects, chain, place, &[], theirs));
         }
         self.rests_until = Instant::now() + start.elapsed().saturating_sub(writing) * REST_FACTOR;
         failure.map_or(Ok(bytes), Err)
@@ -71,9 +71,11 @@ impl Mirror {
     /// archive's objects, which must be sorted.
     fn mirror(
         &self,
-        (objects, chain): (&Objects, &Digest),
+        objects: &Objects,
+        chain: &Digest,
         place: &Place,
-        (ours, theirs): (&[Name], &[Name]),
+        ours: &[Name],
+        theirs: &[Name],
     ) -> Result<u64, ArchiveError> {
         let floor = Name::floor(ours.iter().chain(theirs));
         if floor > Name::floor(theirs) {
@@ -87,7 +89,7 @@ impl Mirror {
             if let Name::Value(number, digest) = *name
                 && theirs.binary_search(name).is_err()
             {
-                let bytes = match self.files.read(place, (number, digest)) {
+                let bytes = match self.files.read(place, number, digest) {
                     Ok(Some(salted)) => salted.to_bytes(),
                     Ok(None) => continue,
                     // Skip a damaged file. Failing here would keep this round from deleting erased
@@ -142,7 +144,8 @@ pub(crate) fn fetch(
     objects: &Objects,
     chain: &Digest,
     place: &Place,
-    (number, digest): (u64, Digest),
+    number: u64,
+    digest: Digest,
 ) -> Result<Result<Option<Salted>, &'static str>, ObjectsError> {
     let name = object(chain, place, Name::Value(number, digest));
     let found = match objects.get(&name, FILE_BYTES_MAX as u64) {

@@ -26,21 +26,21 @@ const SHORT: Cut = Cut {
     bytes: u64::MAX,
 };
 
-fn open(dir: &Path, world: &World, objects: Objects) -> Result<Archiver, ArchiveError> {
+fn open(dir: &Path, world: &World, store: Objects) -> Result<Archiver, ArchiveError> {
     let config = Config::load(dir).expect("its settings");
-    Archiver::with((dir, &config), &world.genesis, objects, SHORT)
+    Archiver::with(dir, &config, &world.genesis, store, SHORT)
 }
 
-fn archive(dir: &Path, world: &World, objects: Objects) -> Result<Round, ArchiveError> {
+fn archive(dir: &Path, world: &World, store: Objects) -> Result<Round, ArchiveError> {
     let mut progress = |done, total| assert!(done <= total, "progress has an end");
-    open(dir, world, objects)?.round(&mut progress)
+    open(dir, world, store)?.round(&mut progress)
 }
 
 /// Every object, by name.
-fn objects(door: &Objects) -> Vec<(String, Bytes)> {
-    let listed = door.list("").expect("it lists");
+fn objects(store: &Objects) -> Vec<(String, Bytes)> {
+    let listed = store.list("").expect("it lists");
     let read = listed.into_iter().map(|object| {
-        let bytes = door.get(&object.name, 1 << 30).expect("it is there");
+        let bytes = store.get(&object.name, 1 << 30).expect("it is there");
         (object.name, bytes)
     });
     read.collect()
@@ -347,10 +347,10 @@ fn members_with_different_certificates_write_equal_extents() {
     });
     let other = world.observe(&kept.cloned().collect::<Vec<_>>());
     let (ours, theirs) = (Objects::in_memory(2), Objects::in_memory(2));
-    let [door, look] = <[Objects; 2]>::try_from(ours).ok().expect("two");
-    let [other_door, other_look] = <[Objects; 2]>::try_from(theirs).ok().expect("two");
-    let round = archive(&world.member(), &world, door).expect("archived");
-    let same = archive(&other, &world, other_door).expect("archived");
+    let [store, look] = <[Objects; 2]>::try_from(ours).ok().expect("two");
+    let [other_store, other_look] = <[Objects; 2]>::try_from(theirs).ok().expect("two");
+    let round = archive(&world.member(), &world, store).expect("archived");
+    let same = archive(&other, &world, other_store).expect("archived");
     assert!(round.written >= 5, "{round:?}");
     assert_eq!(round.height, Height(40));
     assert_eq!((round.written, round.height), (same.written, same.height));
@@ -375,20 +375,20 @@ fn many_archivers_at_once_leave_every_extent_once() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let address = folder.path().to_str().expect("text").to_owned();
     let local = || Objects::open(&address, consortium_storage::Access::Write).expect("a folder");
-    for mut doors in [Objects::in_memory(7), (0..7).map(|_| local()).collect()] {
-        let look = doors.pop().expect("seven");
+    for mut stores in [Objects::in_memory(7), (0..7).map(|_| local()).collect()] {
+        let look = stores.pop().expect("seven");
         let rounds: Vec<Round> = thread::scope(|scope| {
             let (member, other, world) = (world.member(), &other, &world);
-            let archivers: Vec<_> = { doors }
+            let archivers: Vec<_> = { stores }
                 .into_iter()
                 .enumerate()
-                .map(|(number, door)| {
+                .map(|(number, store)| {
                     let dir = if number % 2 == 0 {
                         member.clone()
                     } else {
                         other.clone()
                     };
-                    scope.spawn(move || archive(&dir, world, door).expect("archived"))
+                    scope.spawn(move || archive(&dir, world, store).expect("archived"))
                 })
                 .collect();
             let joined = archivers.into_iter();
@@ -422,20 +422,20 @@ fn an_archiver_goes_on_where_another_one_ended() {
         |record| matches!(record, Record::Certificate(held) if held.ballot.height.0 == 20),
     );
     let other = world.observe(&story[..=half.expect("it is in the story")]);
-    let mut doors = Objects::in_memory(4);
-    let round = archive(&other, &world, doors.pop().expect("a door")).expect("archived");
+    let mut stores = Objects::in_memory(4);
+    let round = archive(&other, &world, stores.pop().expect("a store")).expect("archived");
     assert_eq!(round.height, Height(20));
     assert!(round.tail.is_some_and(|tail| tail.written));
     world.write_log(&story);
     let first = round.written;
-    let round = archive(&world.member(), &world, doors.pop().expect("a door")).expect("archived");
+    let round = archive(&world.member(), &world, stores.pop().expect("a store")).expect("archived");
     assert_eq!((round.height, round.present), (Height(40), first));
     // Who is behind changes nothing.
-    let before = objects(&doors[0]);
-    let round = archive(&other, &world, doors.pop().expect("a door")).expect("archived");
+    let before = objects(&stores[0]);
+    let round = archive(&other, &world, stores.pop().expect("a store")).expect("archived");
     assert_eq!((round.height, round.bytes), (Height(40), 0));
     assert_eq!(round.member_height, Height(20));
-    assert_eq!(objects(&doors[0]), before);
+    assert_eq!(objects(&stores[0]), before);
 }
 
 #[test]
@@ -448,10 +448,10 @@ fn a_follower_writes_what_is_new_and_the_tail_goes_forward() {
         );
         found.expect("it is in the story") + 1
     };
-    let mut doors = Objects::in_memory(2);
+    let mut stores = Objects::in_memory(2);
     world.write_log(&story[..at(12)]);
-    let door = doors.pop().expect("a door");
-    let mut archiver = open(&world.member(), &world, door).expect("opened");
+    let store = stores.pop().expect("a store");
+    let mut archiver = open(&world.member(), &world, store).expect("opened");
     let mut round = || archiver.round(&mut |_, _| {}).expect("archived");
     let told = |round: &Round| (round.written, round.extents_height.0, round.height.0);
     assert_eq!(told(&round()), (1, 7, 12));
@@ -475,7 +475,7 @@ fn a_slow_archiver_does_not_lower_the_tail_of_one_that_is_done() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let address = folder.path().to_str().expect("text").to_owned();
     let local = || Objects::open(&address, consortium_storage::Access::Write).expect("a folder");
-    for mut doors in [Objects::in_memory(3), (0..3).map(|_| local()).collect()] {
+    for mut stores in [Objects::in_memory(3), (0..3).map(|_| local()).collect()] {
         let world = World::new();
         let story = world.story(40);
         let name = tail(&world.genesis.chain());
@@ -484,21 +484,21 @@ fn a_slow_archiver_does_not_lower_the_tail_of_one_that_is_done() {
         let mut aside = Objects::in_memory(2);
         archive(&world.member(), &world, aside.pop().expect("two")).expect("archived");
         let theirs = aside[0].get(&name, 1 << 30).expect("a tail");
-        let (other, mut door) = (doors.pop().expect("three"), doors.pop().expect("two"));
+        let (other, mut store) = (stores.pop().expect("three"), stores.pop().expect("two"));
         let (tail_name, longer) = (name.clone(), theirs.clone());
-        door.tell_before(move |act, name| {
+        store.tell_before(move |act, name| {
             if act == "write" && name == tail_name {
                 other.replace(name, longer.clone()).expect("replaced");
             }
         });
         let slow = world.observe(&story[..up_to(&story, 36)]);
-        let round = archive(&slow, &world, door).expect("archived");
+        let round = archive(&slow, &world, store).expect("archived");
         assert_eq!(
             (round.extents_height, round.height),
             (Height(35), Height(40))
         );
         assert!(round.tail.is_some_and(|tail| !tail.written), "{round:?}");
-        assert_eq!(doors[0].get(&name, 1 << 30).expect("a tail"), theirs);
+        assert_eq!(stores[0].get(&name, 1 << 30).expect("a tail"), theirs);
     }
 }
 
@@ -508,19 +508,19 @@ fn a_tail_that_only_says_that_it_is_long_is_replaced() {
     let story = world.story(40);
     let name = tail(&world.genesis.chain());
     world.write_log(&story);
-    let mut doors = Objects::in_memory(4);
-    archive(&world.member(), &world, doors.pop().expect("four")).expect("archived");
-    let held = doors[0].get(&name, 1 << 30).expect("a tail");
+    let mut stores = Objects::in_memory(4);
+    archive(&world.member(), &world, stores.pop().expect("four")).expect("archived");
+    let held = stores[0].get(&name, 1 << 30).expect("a tail");
     // Its last height, and the chain, in the opening of the extent in it.
     for (at, bytes) in [(94, 1_000_000_000_000u64.to_le_bytes()), (46, [0xEE; 8])] {
         let mut changed = held.to_vec();
         changed[at..at + 8].copy_from_slice(&bytes);
-        doors[0].replace(&name, changed.into()).expect("replaced");
-        let door = doors.pop().expect("two more");
-        let round = archive(&world.member(), &world, door).expect("archived");
+        stores[0].replace(&name, changed.into()).expect("replaced");
+        let store = stores.pop().expect("two more");
+        let round = archive(&world.member(), &world, store).expect("archived");
         assert_eq!(round.height, Height(40));
         assert!(round.tail.is_some_and(|tail| tail.written), "{round:?}");
-        assert_eq!(doors[0].get(&name, 1 << 30).expect("a tail"), held);
+        assert_eq!(stores[0].get(&name, 1 << 30).expect("a tail"), held);
     }
 }
 
@@ -536,14 +536,14 @@ fn a_log_that_begins_later_goes_on_with_an_archive_and_else_names_the_gap() {
     };
     let pruned: Vec<Record> = story.iter().filter(|r| !is_cut(r)).cloned().collect();
     let pruned = world.observe(&pruned);
-    let mut doors = Objects::in_memory(3);
-    let gap = archive(&pruned, &world, doors.pop().expect("a door")).expect_err("a gap");
+    let mut stores = Objects::in_memory(3);
+    let gap = archive(&pruned, &world, stores.pop().expect("a store")).expect_err("a gap");
     let told = "heights 1 to 15 are neither in the archive nor in this member's log";
     assert_eq!(gap.to_string(), told);
-    assert_eq!(objects(&doors[0]), [], "nothing was written");
-    let whole = archive(&world.member(), &world, doors.pop().expect("a door")).expect("archived");
+    assert_eq!(objects(&stores[0]), [], "nothing was written");
+    let whole = archive(&world.member(), &world, stores.pop().expect("a store")).expect("archived");
     assert!(whole.extents_height > Height(15));
-    let round = archive(&pruned, &world, doors.pop().expect("a door")).expect("archived");
+    let round = archive(&pruned, &world, stores.pop().expect("a store")).expect("archived");
     assert_eq!((round.written, round.height), (0, Height(40)));
 }
 
@@ -552,9 +552,9 @@ fn an_archive_of_another_history_is_refused_and_left_alone() {
     let world = World::new();
     let story = world.story(40);
     world.write_log(&story);
-    let mut doors = Objects::in_memory(3);
-    archive(&world.member(), &world, doors.pop().expect("a door")).expect("archived");
-    let look = doors.pop().expect("a door");
+    let mut stores = Objects::in_memory(3);
+    archive(&world.member(), &world, stores.pop().expect("a store")).expect("archived");
+    let look = stores.pop().expect("a store");
     // The newest extent has another last block.
     let all = objects(&look);
     let (name, bytes) = all
@@ -580,7 +580,7 @@ fn an_archive_of_another_history_is_refused_and_left_alone() {
     }
     look.replace(name, writer.finish()).expect("replaced");
     let before = objects(&look);
-    let refused = archive(&world.member(), &world, doors.pop().expect("a door"));
+    let refused = archive(&world.member(), &world, stores.pop().expect("a store"));
     let told = refused.expect_err("another chain").to_string();
     let height = read.opening.last;
     assert_eq!(

@@ -14,7 +14,7 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use consortium_blocks::Genesis;
+use consortium_blocks::{Genesis, Link};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain};
 use consortium_node::forgettable::files::{FOLDER, Files};
@@ -42,8 +42,8 @@ pub struct Archiver {
     objects: Objects,
     chain: Digest,
     listing: Listing,
-    /// The log's directory and store id.
-    place: (PathBuf, StoreId),
+    log_dir: PathBuf,
+    store: StoreId,
     follower: Follower,
     log: LogReader,
     cutter: Cutter,
@@ -104,13 +104,14 @@ impl Archiver {
     pub fn open(dir: &Path, objects: Objects) -> Result<Self, ArchiveError> {
         let config = Config::load(dir)?;
         let genesis = read_genesis(dir, &config)?;
-        Self::with((dir, &config), &genesis, objects, Cut::FORMAT)
+        Self::with(dir, &config, &genesis, objects, Cut::FORMAT)
     }
 
     /// Like [`Archiver::open`], but with different limits on how many blocks and bytes go into one
     /// object.
     pub(crate) fn with(
-        (dir, config): (&Path, &Config),
+        dir: &Path,
+        config: &Config,
         genesis: &Genesis,
         objects: Objects,
         cut: Cut,
@@ -121,8 +122,14 @@ impl Archiver {
         let listing = Listing::of(&chain, &objects.list(&names::folder(&chain))?);
         let most = extent_bytes_max(&genesis.parameters.bounds());
         let archived = match listing.end() {
-            None => (Height(0), header.digest()),
-            Some((first, last)) => (last, newest((&objects, &chain), (first, last), most)?),
+            None => Link {
+                height: Height(0),
+                digest: header.digest(),
+            },
+            Some((first, last)) => Link {
+                height: last,
+                digest: newest(&objects, &chain, first, last, most)?,
+            },
         };
         Ok(Self {
             objects,
@@ -130,9 +137,10 @@ impl Archiver {
             listing,
             follower: Follower::read_only(&folder, store),
             log: LogReader::read_only(&folder, store),
-            place: (folder, store),
+            log_dir: folder,
+            store,
             cutter: Cutter::new(&header, cut, archived),
-            height: archived.0,
+            height: archived.height,
             mirror: Mirror::new(Files(data.join(FOLDER))),
             reading: TailReading {
                 bytes_max: most,
@@ -162,10 +170,9 @@ impl Archiver {
         let mut ready = Vec::new();
         loop {
             let (mut failed, mut bytes) = (None, 0);
-            let (cutter, place) = (&mut self.cutter, &self.place);
             self.follower.advance(&mut |record: Record<'_>| {
                 bytes += record.payload.len() as u64;
-                match take(cutter, place, &record) {
+                match take(&mut self.cutter, &self.log_dir, self.store, &record) {
                     Ok(given) => ready.extend(given),
                     Err(error) => failed = Some(error),
                 }
@@ -202,7 +209,7 @@ impl Archiver {
     ) -> Result<(), ArchiveError> {
         let (first, last) = stretch.heights();
         let of_object = |kind| names::name(&self.chain, kind, first, last);
-        let (extent, cover) = (of_object(Kind::Extent), of_object(Kind::Proof));
+        let (extent, proof_name) = (of_object(Kind::Extent), of_object(Kind::Proof));
         let differs = |name: &str, what: String| ArchiveError::Object {
             name: name.into(),
             first,
@@ -225,14 +232,14 @@ impl Archiver {
             return Err(differs(&extent, format!("{held} bytes instead of {want}")));
         }
         if held.is_none() || !known.is_some_and(|known| known.has_proof) {
-            self.cover(&cover, proof, stretch, round)
-                .map_err(|error| error.unwrap_or_else(|what| differs(&cover, what)))?;
+            self.write_proof(&proof_name, proof, stretch, round)
+                .map_err(|error| error.unwrap_or_else(|what| differs(&proof_name, what)))?;
         }
         let is_new = match held {
             Some(_) => false,
             None => {
                 let bytes = stretch.encode(self.chain, last, &self.log)?;
-                self.content(&extent, bytes, round)
+                self.write_extent(&extent, bytes, round)
                     .map_err(|error| error.unwrap_or_else(|what| differs(&extent, what)))?
             }
         };
@@ -250,7 +257,7 @@ impl Archiver {
 
     /// Writes the object for a range of blocks, and returns whether it was new. If a different
     /// object already has this name, the inner error describes the difference.
-    fn content(
+    fn write_extent(
         &self,
         name: &str,
         bytes: Bytes,
@@ -269,7 +276,7 @@ impl Archiver {
 
     /// Writes the proof for the range of blocks `stretch`. If the archive already has a proof with
     /// this name, checks that the existing proof is for the same blocks.
-    fn cover(
+    fn write_proof(
         &self,
         name: &str,
         proof: &Proof,
@@ -317,7 +324,7 @@ impl Archiver {
         let ours = self.cutter.tail();
         let ours = ours.filter(|(stretch, _)| stretch.heights().0 == next);
         let end = ours.as_ref().map(|(_, it)| it.ballot.height);
-        let mut held = self.reading.held((objects, chain), end)?;
+        let mut held = self.reading.heights(objects, chain, end)?;
         if let Some((stretch, certificate)) = ours
             && held.is_none_or(|(_, held)| held < certificate.ballot.height)
         {
@@ -331,7 +338,7 @@ impl Archiver {
             let bytes = proof::encode_tail(&extent, &proof);
             let reading = &mut self.reading;
             let is_written = objects.advance(&names::tail(chain), &bytes, || {
-                held = reading.held((objects, chain), end)?;
+                held = reading.heights(objects, chain, end)?;
                 Ok(held.is_none_or(|(_, held)| held < last))
             })?;
             if is_written {
@@ -361,9 +368,10 @@ impl TailReading {
     /// `ours` is the last height that we would write. A tail that claims to end below it is not
     /// checked further, because we will replace it. Signatures are checked only by the `verify`
     /// command.
-    fn held(
+    fn heights(
         &mut self,
-        (objects, chain): (&Objects, &Digest),
+        objects: &Objects,
+        chain: &Digest,
         ours: Option<Height>,
     ) -> Result<Option<(Height, Height)>, ObjectsError> {
         let name = names::tail(chain);
@@ -400,7 +408,8 @@ impl TailReading {
 
 fn take(
     cutter: &mut Cutter,
-    place: &(PathBuf, StoreId),
+    log_dir: &Path,
+    store: StoreId,
     record: &Record<'_>,
 ) -> Result<Vec<(Stretch, Proof)>, ArchiveError> {
     if !log_records::is_of_the_chain(record.kind) {
@@ -415,7 +424,7 @@ fn take(
     })?;
     if let Logged::Block(block) = &decoded {
         for batch in cutter.lacking(block) {
-            take_again(cutter, place, batch)?;
+            take_again(cutter, log_dir, store, batch)?;
         }
     }
     cutter.take(decoded, record.position)
@@ -426,11 +435,12 @@ fn take(
 /// in the rare case that a later block uses the same batch.
 fn take_again(
     cutter: &mut Cutter,
-    (folder, store): &(PathBuf, StoreId),
+    log_dir: &Path,
+    store: StoreId,
     batch: Digest,
 ) -> Result<(), ArchiveError> {
     let mut found = None;
-    Follower::read_only(folder, *store).advance(&mut |record: Record<'_>| {
+    Follower::read_only(log_dir, store).advance(&mut |record: Record<'_>| {
         if log_records::is_of_the_chain(record.kind)
             && let Ok(Logged::Batch(bytes)) = log_records::decode(record.kind, record.payload)
             && Digest::of(Domain::Batch, &bytes) == batch
@@ -447,8 +457,10 @@ fn take_again(
 
 /// Returns the digest of the last header in the archived range of blocks with these heights.
 fn newest(
-    (objects, chain): (&Objects, &Digest),
-    (first, last): (Height, Height),
+    objects: &Objects,
+    chain: &Digest,
+    first: Height,
+    last: Height,
     most: u64,
 ) -> Result<Digest, ArchiveError> {
     let name = names::name(chain, Kind::Extent, first, last);

@@ -11,9 +11,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use consortium_application::Registry;
-use consortium_blocks::{BatchRef, Body, CheckedBatch, Genesis, Group, Header};
+use consortium_blocks::{BatchRef, Body, CheckedBatch, Genesis, Group};
 use consortium_committee::{Ballot, Height, Opening, View};
 use consortium_crypto::Digest;
+use consortium_node::Tip;
 use consortium_replica::Block;
 use consortium_storage::{Objects, ObjectsError, Position};
 
@@ -95,8 +96,7 @@ pub(super) fn look(options: VerifyArchive<'_>, cut: Cut) -> Result<(Verdict, Wal
         genesis,
     };
     let mut findings = Findings::default();
-    let source = (objects, listing);
-    let walked = walk(&context, source, cut, &mut findings, progress)?;
+    let walked = walk(&context, objects, listing, cut, &mut findings, progress)?;
     let mut verdict = settle(&context, &walked, findings, Path::new(""));
     verdict.seconds = started.elapsed().as_secs_f64();
     Ok((verdict, walked))
@@ -104,7 +104,8 @@ pub(super) fn look(options: VerifyArchive<'_>, cut: Cut) -> Result<(Verdict, Wal
 
 fn walk(
     context: &Context,
-    (objects, mut listing): (&Objects, Listing),
+    objects: &Objects,
+    mut listing: Listing,
     cut: Cut,
     findings: &mut Findings,
     progress: &mut dyn FnMut(u64, u64),
@@ -114,13 +115,13 @@ fn walk(
     let most = extent_bytes_max(&context.bounds);
     let (walked, names, wrong) = thread::scope(|scope| {
         let (checker, workers) = Checker::start(scope);
-        let mut walk = Walk::new(context, (objects, cut), findings, checker);
+        let mut walk = Walk::new(context, objects, cut, findings, checker);
         let mut read = || {
             let mut seen = BTreeSet::new();
             let tail = loop {
-                for (heights, known) in &listing.extents {
-                    if let Some(bytes) = known.extent.filter(|_| seen.insert(*heights)) {
-                        walk.object(*heights)?;
+                for (&(first, last), known) in &listing.extents {
+                    if let Some(bytes) = known.extent.filter(|_| seen.insert((first, last))) {
+                        walk.object(first, last)?;
                         done += bytes;
                         progress(done, total);
                     }
@@ -142,7 +143,7 @@ fn walk(
                 .extents
                 .iter()
                 .filter(|(_, known)| known.extent.is_none());
-            lone.for_each(|(heights, _)| walk.lone(*heights));
+            lone.for_each(|(&(first, last), _)| walk.proof_without_extent(first, last));
             walk.tail(tail, listing.tail.is_some())
         };
         let read = read();
@@ -150,26 +151,18 @@ fn walk(
         read.map(|()| (walked, names, workers.join()))
     })?;
     progress(total, total);
-    super::forgettable::objects((objects, &chain), &listing.forgettable, findings)?;
+    super::forgettable::objects(objects, &chain, &listing.forgettable, findings)?;
     for name in &listing.foreign {
         let what = "unexpected object in the archive. Remove it or move it elsewhere";
         findings.add(name.clone(), Place::Tip, what);
     }
     for subject in wrong {
-        let (place, position, what) = match subject {
-            Subject::Batch(_, position) => {
-                (Place::Tip, position, "a client's signature is invalid")
-            }
-            Subject::Inline(height, position) => {
-                let what = "a client's signature is invalid";
-                (Place::Height(height), position, what)
-            }
-            Subject::Votes(height, position) => {
-                let what = "a member's signature is invalid";
-                (Place::Height(height), position, what)
-            }
+        let place = match subject {
+            Subject::Batch(..) => Place::Tip,
+            Subject::Inline(height, _) | Subject::Votes(height, _) => Place::Height(height),
         };
-        findings.add(names[position.file as usize].clone(), place, what);
+        let name = &names[subject.position().file as usize];
+        findings.add(name.clone(), place, subject.fault());
     }
     Ok(walked)
 }
@@ -183,8 +176,8 @@ struct Walk<'a> {
     checker: Checker,
     views: Views,
     replay: Replay,
-    /// The last block read, with its header's digest.
-    last: (Header, Digest),
+    /// The last block read.
+    last: Tip,
     /// A block that we have not reached yet, but whose certificate we have already seen in a proof.
     /// The pair contains the block's height and digest, and the name of that proof.
     ahead: Option<(Ballot, String)>,
@@ -201,7 +194,8 @@ struct Walk<'a> {
 impl<'a> Walk<'a> {
     fn new(
         context: &'a Context,
-        (objects, cut): (&'a Objects, Cut),
+        objects: &'a Objects,
+        cut: Cut,
         findings: &'a mut Findings,
         checker: Checker,
     ) -> Self {
@@ -215,7 +209,7 @@ impl<'a> Walk<'a> {
             checker,
             views: Views::of(context),
             replay: Replay::new(context),
-            last: (header, digest),
+            last: Tip { header, digest },
             ahead: None,
             names: Vec::new(),
             blocks: 0,
@@ -277,9 +271,9 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn object(&mut self, (first, last): (Height, Height)) -> Result<(), ObjectsError> {
+    fn object(&mut self, first: Height, last: Height) -> Result<(), ObjectsError> {
         let of_object = |kind| archive::name(self.chain(), kind, first, last);
-        let (name, cover) = (of_object(Kind::Extent), of_object(Kind::Proof));
+        let (name, proof_name) = (of_object(Kind::Extent), of_object(Kind::Proof));
         self.follows(&name, first);
         let Some(bytes) = self.read(&name, first, extent_bytes_max(&self.context.bounds))? else {
             self.stop();
@@ -308,29 +302,29 @@ impl<'a> Walk<'a> {
         self.ends(&name, &extent);
         self.take(&name, &extent);
         // Without the proof, these blocks are unproved, but we can still follow the chain.
-        let Some(bytes) = self.read(&cover, last, PROOF_BYTES_MAX)? else {
+        let Some(bytes) = self.read(&proof_name, last, PROOF_BYTES_MAX)? else {
             return Ok(());
         };
         match Proof::decode(&bytes) {
-            Err(what) => self.wrong(&cover, last, what),
-            Ok(proof) => self.proof(&cover, &extent, &proof),
+            Err(what) => self.wrong(&proof_name, last, what),
+            Ok(proof) => self.proof(&proof_name, &extent, &proof),
         }
         Ok(())
     }
 
     /// Handles a proof whose blocks are not in the archive. Either its writer was interrupted, or
     /// the object with the blocks has been lost.
-    fn lone(&mut self, (first, last): (Height, Height)) {
-        let cover = &archive::name(self.chain(), Kind::Proof, first, last);
-        if first == self.last.0.height.next() {
+    fn proof_without_extent(&mut self, first: Height, last: Height) {
+        let proof_name = &archive::name(self.chain(), Kind::Proof, first, last);
+        if first == self.last.header.height.next() {
             let what = format!(
-                "{cover}: this proof exists, but the archive object with blocks {first} to \
+                "{proof_name}: this proof exists, but the archive object with blocks {first} to \
                  {last} has not been written yet"
             );
             self.findings.note(what);
         } else {
             self.wrong(
-                cover,
+                proof_name,
                 first,
                 "the extent (file of blocks) that it proves is missing",
             );
@@ -341,7 +335,7 @@ impl<'a> Walk<'a> {
     /// the tail object. The tail object holds the archive's newest blocks.
     fn is_ahead(&self, tail: &Result<Bytes, ObjectsError>) -> bool {
         let opening = tail.as_ref().ok().and_then(archive::tail_opening);
-        opening.is_some_and(|opening| opening.first > self.last.0.height.next())
+        opening.is_some_and(|opening| opening.first > self.last.header.height.next())
     }
 
     /// Verifies the tail object, which holds the newest blocks. Its absence is a fault only if the
@@ -355,7 +349,7 @@ impl<'a> Walk<'a> {
             return Ok(());
         }
         let name = archive::tail(self.chain());
-        let end = self.last.0.height;
+        let end = self.last.header.height;
         let Some(bytes) = self.got(&name, end.next(), got)? else {
             return Ok(());
         };
@@ -382,7 +376,7 @@ impl<'a> Walk<'a> {
 
     /// Checks that an object starts directly after the last block.
     fn follows(&mut self, name: &str, first: Height) {
-        let want = self.last.0.height.next();
+        let want = self.last.header.height.next();
         if first > want {
             let to = first.minus(1);
             let what =
@@ -399,7 +393,7 @@ impl<'a> Walk<'a> {
 
     /// Continues after an object that could not be read.
     fn skip(&mut self, last: Height) {
-        self.last.0.height = self.last.0.height.max(last);
+        self.last.header.height = self.last.header.height.max(last);
     }
 
     /// Checks that an archive object ends at the right block. The archive format fixes where each
@@ -440,7 +434,10 @@ impl<'a> Walk<'a> {
             {
                 self.breaks(name, height, what);
             }
-            self.last = (block.header.clone(), *digest);
+            self.last = Tip {
+                header: block.header.clone(),
+                digest: *digest,
+            };
             self.awaited(name, height, *digest);
             let mut groups: Vec<Group> = Vec::new();
             for batch in block.body.batches().map(BatchRef::digest) {
@@ -464,7 +461,10 @@ impl<'a> Walk<'a> {
     }
 
     fn links(&self, block: &Block) -> Result<(), String> {
-        let (tip, tip_digest) = &self.last;
+        let Tip {
+            header: tip,
+            digest: tip_digest,
+        } = &self.last;
         let linked = block.header.follows(tip, tip_digest);
         linked.map_err(|error| error.to_string())?;
         let (got, present) = (block.header.view, self.views.present().id());
@@ -500,10 +500,10 @@ impl<'a> Walk<'a> {
             .ahead
             .as_ref()
             .is_some_and(|(ballot, _)| ballot.height == height)
-            && let Some((ballot, cover)) = self.ahead.take()
+            && let Some((ballot, proof_name)) = self.ahead.take()
             && ballot.digest != digest
         {
-            let what = format!("block {height} is not the one that {cover} certifies");
+            let what = format!("block {height} is not the one that {proof_name} certifies");
             self.breaks(name, height, what);
         }
     }

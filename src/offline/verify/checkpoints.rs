@@ -21,7 +21,7 @@ use super::walk::Context;
 
 /// The verified contents of the snapshot store.
 #[derive(Default)]
-pub(super) struct Kept {
+pub(super) struct VerifiedSnapshots {
     /// `None` if the store does not exist or cannot be opened.
     pub(super) snapshot_store: Option<SnapshotStore>,
     /// The valid prefix of the stored view chain.
@@ -32,7 +32,7 @@ pub(super) struct Kept {
     pub(super) signatures: u64,
 }
 
-impl Kept {
+impl VerifiedSnapshots {
     /// Verifies the snapshot store in `data`. If the member is running, missing or damaged segments
     /// are not reported here, because the member may be deleting them.
     pub(super) fn look(

@@ -54,7 +54,8 @@ pub(super) enum Opened {
 /// Checks the database's files, and opens a copy of them. Fails only if they cannot be read or
 /// copied.
 pub(super) fn open(
-    (dir, has_snapshot): (&Path, bool),
+    dir: &Path,
+    has_snapshot: bool,
     scratch: &Scratch,
     findings: &mut Findings,
 ) -> Result<Opened, VerifyError> {
@@ -220,8 +221,8 @@ impl Compare {
     pub(super) fn rebase(&mut self, replay: &Replay, findings: &mut Findings) {
         let tip = replay.ledger().tip();
         self.skip(tip.height, tip.receipts.size);
-        self.stand(tip.height, replay, findings);
-        self.tell(tip.height, findings);
+        self.compare_state(tip.height, replay, findings);
+        self.report(tip.height, findings);
     }
 
     /// Skips the rows that result from executing the blocks up to `height`. `receipts` is the
@@ -255,8 +256,8 @@ impl Compare {
         match name {
             Name::Block(height) => {
                 let key = height.0.to_be_bytes();
-                let row = (&key[..], &value[..]);
-                self.blocks.expect(&*self.tables, row, &mut self.found);
+                self.blocks
+                    .expect(&*self.tables, &key, &value, &mut self.found);
             }
             // A certificate may be copied to a newer log file before pruning, and the database
             // points to the last copy.
@@ -282,21 +283,21 @@ impl Compare {
             }
         }
         for (key, value) in result_rows(height, &self.long_results.note(&*self.tables, applied)) {
-            let row = (&key[..], &value[..]);
-            self.results.expect(&*self.tables, row, &mut self.found);
+            self.results
+                .expect(&*self.tables, &key, &value, &mut self.found);
         }
         if let Some(first) = applied.receipts.first() {
             let (key, value) = (first.sequence.to_be_bytes(), height.0.to_be_bytes());
-            let row = (&key[..], &value[..]);
-            self.sequences.expect(&*self.tables, row, &mut self.found);
+            self.sequences
+                .expect(&*self.tables, &key, &value, &mut self.found);
         }
-        self.stand(height, replay, findings);
-        self.tell(height, findings);
+        self.compare_state(height, replay, findings);
+        self.report(height, findings);
     }
 
     /// Compares the database's state with the replayed state, if the replay's `height` equals the
     /// database's height.
-    fn stand(&mut self, height: Height, replay: &Replay, findings: &mut Findings) {
+    fn compare_state(&mut self, height: Height, replay: &Replay, findings: &mut Findings) {
         if height != self.height {
             return;
         }
@@ -334,8 +335,7 @@ impl Compare {
         let entries: BTreeMap<_, _> = replay.application().entries().collect();
         let mut cursor = Cursor::over(RUNS, found);
         for (key, value) in &entries {
-            let row = (&key[..], &value[..]);
-            cursor.expect(&*self.tables, row, &mut self.found);
+            cursor.expect(&*self.tables, key, value, &mut self.found);
         }
         cursor.finish(&*self.tables, &mut self.found);
     }
@@ -409,7 +409,7 @@ impl Compare {
     }
 
     /// Reports the differences found so far, at `height` unless a row's key gives its own height.
-    fn tell(&mut self, height: Height, findings: &mut Findings) {
+    fn report(&mut self, height: Height, findings: &mut Findings) {
         for difference in self.found.drain(..) {
             let named = match (difference.table, &difference.key) {
                 (BLOCKS | CERTIFICATES | RESULTS, Some(key)) => key.first_chunk(),
@@ -423,7 +423,7 @@ impl Compare {
     /// Checks the database's metadata: the snapshot that it was restored from, the pruning
     /// boundary, and the first log file that startup reads. `newest` is the height of the newest
     /// trusted snapshot.
-    fn beginnings(&self, newest: Height, findings: &mut Findings) {
+    fn check_boundaries(&self, newest: Height, findings: &mut Findings) {
         let (base, receipts) = self.standing.as_ref().map_or((Height(0), 0), |s| s.base);
         if base > newest || (base == Height(0) && receipts != 0) {
             let what = format!(
@@ -462,12 +462,13 @@ impl Compare {
     pub(super) fn finish(
         mut self,
         end: Position,
-        (replay, newest): (&Replay, Height),
+        replay: &Replay,
+        newest: Height,
         findings: &mut Findings,
     ) {
         let tip = replay.good().0;
-        self.beginnings(newest, findings);
-        self.tell(tip, findings);
+        self.check_boundaries(newest, findings);
+        self.report(tip, findings);
         if self.saved > end {
             let (saved, place) = (self.saved, Place::Height(tip.next()));
             let what = format!(
@@ -494,8 +495,7 @@ impl Compare {
         let (tables, found) = (&*self.tables, &mut self.found);
         for (height, position) in &self.certified {
             let (key, value) = (height.0.to_be_bytes(), row(*position));
-            self.certificates
-                .expect(tables, (&key[..], &value[..]), found);
+            self.certificates.expect(tables, &key, &value, found);
         }
         for cursor in [
             &mut self.blocks,
@@ -527,7 +527,7 @@ impl Compare {
             ));
         }
         self.batch_rows(findings);
-        self.tell(self.height, findings);
+        self.report(self.height, findings);
     }
 
     /// Compares the stored Merkle tree of receipts with `edge`, the Merkle frontier that the replay
@@ -557,15 +557,14 @@ impl Compare {
         // genesis or was restored from a snapshot.
         if register.is_touched() || self.filled() > Height(0) {
             for (key, value) in register.to_table_rows() {
-                let row = (key, &value[..]);
-                cursor.expect(&*self.tables, row, &mut self.found);
+                cursor.expect(&*self.tables, key, &value, &mut self.found);
             }
         }
         // These rows were already checked indirectly, by comparing the data that they point to.
         for name in [REMEMBERED, NAMED] {
             match self.tables.get(META, name) {
                 Ok(None) => {}
-                Ok(Some(value)) => cursor.expect(&*self.tables, (name, &value), &mut self.found),
+                Ok(Some(value)) => cursor.expect(&*self.tables, name, &value, &mut self.found),
                 Err(error) => self.found.push(Difference::unreadable(META, &error)),
             }
         }
@@ -573,8 +572,7 @@ impl Compare {
             // The fields of this metadata row have already been compared, so here we only look for
             // extra rows.
             let value = codec::encode(standing);
-            let row = (STANDING, &value[..]);
-            cursor.expect(&*self.tables, row, &mut self.found);
+            cursor.expect(&*self.tables, STANDING, &value, &mut self.found);
         }
         cursor.finish(&*self.tables, &mut self.found);
     }
@@ -586,15 +584,14 @@ impl Compare {
         let open: BTreeSet<Digest> = open.map(|(digest, _)| *digest).collect();
         for (digest, position) in &self.batches.logged {
             let value = row(*position);
-            let row = (&digest.as_bytes()[..], &value[..]);
             // If the database was restored from a snapshot, a batch must have a row only if a
             // retained block needs it or it is still waiting for a block.
             let is_named = self.batches.needed.contains(digest) || open.contains(digest);
             let is_due = self.filled() == Height(0) || is_named;
             if position.file >= kept && is_due {
-                cursor.expect(&*self.tables, row, &mut self.found);
+                cursor.expect(&*self.tables, digest.as_bytes(), &value, &mut self.found);
             } else {
-                cursor.meets(&*self.tables, row, &mut self.found);
+                cursor.meets(&*self.tables, digest.as_bytes(), &value, &mut self.found);
             }
         }
         cursor.finish(&*self.tables, &mut self.found);

@@ -40,11 +40,11 @@ impl Folder<'_> {
         for name in ["", "log", "tables"] {
             self.names(name, findings)?;
         }
-        match self.data.join("log").is_dir() {
-            true => {}
-            false if self.is_running => findings
-                .note("the member is starting and has no log yet. Run this again in a moment"),
-            false => findings.add("log", Place::Tip, "the directory is missing"),
+        let has_log = self.data.join("log").is_dir();
+        if !has_log && self.is_running {
+            findings.note("the member is starting and has no log yet. Run this again in a moment");
+        } else if !has_log {
+            findings.add("log", Place::Tip, "the directory is missing");
         }
         let lock = self.data.join(LOCK);
         if fs::metadata(&lock).is_ok_and(|found| found.len() > 0) {

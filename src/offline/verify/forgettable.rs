@@ -51,7 +51,7 @@ fn key(files: &Files, place: &Place, findings: &mut Findings) -> io::Result<()> 
                     );
                 }
             }
-            Some(Name::Value(number, digest)) => match files.read(place, (number, digest)) {
+            Some(Name::Value(number, digest)) => match files.read(place, number, digest) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                     let next =
                         "remove the file, and the next start will fetch it from other members";
@@ -66,13 +66,14 @@ fn key(files: &Files, place: &Place, findings: &mut Findings) -> io::Result<()> 
 
 /// Checks the erasable values of `chain` in an archive. `listed` contains the archive's objects.
 pub(super) fn objects(
-    (objects, chain): (&Objects, &Digest),
+    objects: &Objects,
+    chain: &Digest,
     listed: &[(Place, Name)],
     findings: &mut Findings,
 ) -> Result<(), ObjectsError> {
     for (place, name) in listed {
         if let Name::Value(number, digest) = *name
-            && let Err(what) = fetch(objects, chain, place, (number, digest))?
+            && let Err(what) = fetch(objects, chain, place, number, digest)?
         {
             findings.add(object(chain, place, *name), Tip, what);
         }

@@ -60,7 +60,7 @@ impl Walk<'_> {
         if self.views.get(entry.view).is_none() {
             // We do not know this record's view. A new member may have written the record just
             // after fetching a snapshot, so try to continue from that snapshot.
-            self.rebase(self.last.0.height.next().next());
+            self.rebase(self.last.header.height.next().next());
         }
         let chain = engine_chain(self.context.founders.chain(), entry.view);
         let listed = participants(self.views.listed(entry.view).iter().copied());

@@ -44,7 +44,7 @@ use serde::Serialize;
 #[doc(hidden)]
 pub use self::archive::archive_group;
 pub use self::archive::{VerifyArchive, archive_legacy, verify_archive};
-use self::checkpoints::Kept;
+use self::checkpoints::VerifiedSnapshots;
 use self::compare::{Compare, Opened};
 #[doc(hidden)]
 pub use self::files::owner as process_on;
@@ -270,7 +270,7 @@ fn look(options: VerifyDir<'_>) -> Result<(Verdict, Walked), VerifyError> {
     } = options;
     let (context, name) = context(&dir, genesis)?;
     let data = dir.join(&name);
-    let look = Look {
+    let look = Verification {
         context: &context,
         dir: &dir,
         data: &data,
@@ -306,7 +306,7 @@ fn context(dir: &Path, genesis: Genesis) -> Result<(Context, PathBuf), VerifyErr
 }
 
 /// The paths and context of one verification.
-struct Look<'a> {
+struct Verification<'a> {
     context: &'a Context,
     dir: &'a Path,
     data: &'a Path,
@@ -314,7 +314,7 @@ struct Look<'a> {
     name: &'a Path,
 }
 
-impl Look<'_> {
+impl Verification<'_> {
     fn verdict(
         &self,
         is_running: bool,
@@ -341,7 +341,7 @@ impl Look<'_> {
         } else {
             self.tables(&scratch, &mut findings)?
         };
-        let kept = Kept::look(self.context, self.data, is_running, &mut findings);
+        let kept = VerifiedSnapshots::look(self.context, self.data, is_running, &mut findings);
         let mut walked = match store {
             None => Walked::nothing(self.context),
             Some(store) => {
@@ -350,8 +350,8 @@ impl Look<'_> {
                     store,
                     is_running,
                 };
-                let beside = (compare, &kept);
-                let walked = walk::walk(self.context, &log, beside, &mut findings, progress);
+                let walked =
+                    walk::walk(self.context, &log, compare, &kept, &mut findings, progress);
                 let walked = walked.map_err(|source| self.unreadable(source, is_running))?;
                 locate::places(&log, &mut findings)
                     .map_err(|source| self.unreadable(source, is_running))?;
@@ -369,8 +369,8 @@ impl Look<'_> {
         scratch: &Scratch,
         findings: &mut Findings,
     ) -> Result<Option<Compare>, VerifyError> {
-        let tables = (&*self.data.join("tables"), has_checkpoint(self.data));
-        let opened = compare::open(tables, scratch, findings)?;
+        let tables = self.data.join("tables");
+        let opened = compare::open(&tables, has_checkpoint(self.data), scratch, findings)?;
         Ok(match opened {
             Opened::Ready(compare) => Some(*compare),
             Opened::Damaged => {

@@ -52,7 +52,7 @@ pub(super) fn compare(
     found: &mut Vec<Difference>,
 ) -> Result<bool, TableError> {
     let placed = span.edge.placed();
-    let mut look = Look {
+    let mut check = TileCheck {
         tables,
         size: span.edge.size(),
         edge: placed
@@ -67,22 +67,22 @@ pub(super) fn compare(
         is_cut_short: false,
         found,
     };
-    look.pins()?;
-    let levels = (0..TILE_LEVELS).take_while(|level| look.size >> (level * TILE_LEVELS) > 0);
+    check.pins()?;
+    let levels = (0..TILE_LEVELS).take_while(|level| check.size >> (level * TILE_LEVELS) > 0);
     let levels =
         u8::try_from(levels.count()).expect("the number of tree levels must fit into a byte");
     let higher = Range::between(&[levels], &[PIN]);
-    look.scan(&higher, |look, (key, _)| {
-        look.tell(key, EXTRA);
+    check.scan(&higher, |check, (key, _)| {
+        check.report(key, EXTRA);
         Ok(())
     })?;
     for level in (0..levels).rev() {
-        look.level(level)?;
+        check.level(level)?;
     }
-    Ok(look.is_cut_short)
+    Ok(check.is_cut_short)
 }
 
-struct Look<'a> {
+struct TileCheck<'a> {
     tables: &'a dyn Tables,
     /// The total number of receipts.
     size: u64,
@@ -116,7 +116,7 @@ struct Level {
 
 impl Level {
     /// Returns the indexes of the rows that contain stored nodes.
-    fn rows(self) -> Range64 {
+    fn rows(self) -> IndexRange {
         if self.first < self.nodes {
             self.first / TILE_HASHES..(self.nodes - 1) / TILE_HASHES + 1
         } else {
@@ -125,8 +125,8 @@ impl Level {
     }
 }
 
-impl Look<'_> {
-    fn tell(&mut self, key: Vec<u8>, what: &str) {
+impl TileCheck<'_> {
+    fn report(&mut self, key: Vec<u8>, what: &str) {
         self.found.push(Difference::row(TILES, key, what));
     }
 
@@ -157,15 +157,17 @@ impl Look<'_> {
             .map(|level| (level, (base >> level) - 1))
             .map(|(level, index)| (pin_key(level, index), (level, index)))
             .collect();
-        self.scan(&Range::starting_at(&[PIN]), |look, (key, row)| {
+        self.scan(&Range::starting_at(&[PIN]), |check, (key, row)| {
             match (missing.remove(&key), <[u8; 32]>::try_from(&row[..])) {
-                (None, _) => look.tell(key, EXTRA),
-                (Some(_), Err(_)) => look.tell(key, OTHER),
-                (Some(place), Ok(node)) => drop(look.pins.insert(place, Digest(node))),
+                (None, _) => check.report(key, EXTRA),
+                (Some(_), Err(_)) => check.report(key, OTHER),
+                (Some(place), Ok(node)) => drop(check.pins.insert(place, Digest(node))),
             }
             Ok(())
         })?;
-        missing.into_keys().for_each(|key| self.tell(key, MISSING));
+        missing
+            .into_keys()
+            .for_each(|key| self.report(key, MISSING));
         Ok(())
     }
 
@@ -190,31 +192,31 @@ impl Look<'_> {
             // Check that the snapshot's nodes match the current Merkle frontier.
             let index = at.first / TILE_HASHES;
             let count = at.nodes - index * TILE_HASHES;
-            self.judge((at, index), (0..count).map(|_| None).collect())?;
+            self.check_subtree(at, index, (0..count).map(|_| None).collect())?;
         }
         let gone = match level {
             0 => self.pruned / TILE_HASHES,
             _ => 0,
         };
         let mut next = rows.start.max(gone);
-        self.scan(&Range::prefix(&[level]), |look, (key, row)| {
+        self.scan(&Range::prefix(&[level]), |check, (key, row)| {
             let index = key.get(1..).and_then(|rest| rest.try_into().ok());
             let index = index.map(u64::from_be_bytes);
             let Some(index) = index.filter(|index| rows.contains(index)) else {
-                look.tell(key, EXTRA);
+                check.report(key, EXTRA);
                 return Ok(());
             };
-            look.missing(level, next.min(index)..index);
+            check.missing(level, next.min(index)..index);
             next = next.max(index + 1);
-            look.row(at, index, &row)
+            check.row(at, index, &row)
         })?;
         self.missing(level, next..rows.end);
         Ok(())
     }
 
-    fn missing(&mut self, level: u8, rows: Range64) {
+    fn missing(&mut self, level: u8, rows: IndexRange) {
         let named = rows.clone().take(MISSING_NAMED_MAX);
-        named.for_each(|index| self.tell(key(level, index), MISSING));
+        named.for_each(|index| self.report(key(level, index), MISSING));
         if level > 0 {
             self.wrong.extend(rows.map(|index| (level, index)));
         }
@@ -230,17 +232,18 @@ impl Look<'_> {
         let is_formed = placed.all(|(place, node): (u64, _)| (place < holes) == node.is_none());
         if !is_formed || row.len() as u64 != count * 32 {
             self.wrong.insert((at.level, index));
-            self.tell(key(at.level, index), OTHER);
+            self.report(key(at.level, index), OTHER);
             return Ok(());
         }
-        self.judge((at, index), nodes)
+        self.check_subtree(at, index, nodes)
     }
 
     /// Recomputes the Merkle subtree over a row of hashes. Each node is compared with any other
     /// known copy of it: in the snapshot's frontier, the current frontier or the row above.
-    fn judge(
+    fn check_subtree(
         &mut self,
-        (at, index): (Level, u64),
+        at: Level,
+        index: u64,
         mut nodes: Vec<Option<Digest>>,
     ) -> Result<(), TableError> {
         let is_row = nodes.iter().any(Option::is_some);
@@ -270,7 +273,7 @@ impl Look<'_> {
             differing.push((bottom + TILE_LEVELS, index));
         }
         if !differing.is_empty() {
-            self.differs((at.level, index), is_row, &differing);
+            self.differs(at.level, index, is_row, &differing);
         }
         Ok(())
     }
@@ -278,7 +281,7 @@ impl Look<'_> {
     /// Reports that the hashes at the Merkle tree positions `places` do not match. If `is_row` is
     /// set, the report names the database row. The report also names every node that came from the
     /// snapshot and lies in a mismatching subtree.
-    fn differs(&mut self, (level, index): (u8, u64), is_row: bool, places: &[(u8, u64)]) {
+    fn differs(&mut self, level: u8, index: u64, is_row: bool, places: &[(u8, u64)]) {
         let is_under = |&&(at, index): &&(u8, u64)| {
             let mut places = places.iter();
             at >= level * TILE_LEVELS
@@ -292,10 +295,10 @@ impl Look<'_> {
         };
         if is_row {
             self.wrong.insert((level, index));
-            self.tell(key(level, index), what);
+            self.report(key(level, index), what);
         }
         for (level, index) in pins {
-            self.tell(pin_key(level, index), what);
+            self.report(pin_key(level, index), what);
         }
     }
 
@@ -315,7 +318,7 @@ impl Look<'_> {
     }
 }
 
-type Range64 = std::ops::Range<u64>;
+type IndexRange = std::ops::Range<u64>;
 
 #[cfg(test)]
 mod tests;

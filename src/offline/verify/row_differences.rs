@@ -77,7 +77,8 @@ impl Source {
                     range.from = [&last[..], &[0]].concat();
                 }
                 if table == RESULTS {
-                    rows.iter_mut().for_each(result_rows::renew);
+                    rows.iter_mut()
+                        .for_each(|(key, row)| result_rows::renew(key, row));
                 }
                 Ok(rows)
             }
@@ -140,10 +141,11 @@ impl Cursor {
     pub(super) fn expect(
         &mut self,
         tables: &dyn Tables,
-        (key, value): (&[u8], &[u8]),
+        key: &[u8],
+        value: &[u8],
         found: &mut Vec<Difference>,
     ) {
-        let is_there = self.meets(tables, (key, value), found);
+        let is_there = self.meets(tables, key, value, found);
         if !is_there && !self.is_broken {
             found.push(self.at(key, "the replay produces a row that is missing"));
         }
@@ -154,7 +156,8 @@ impl Cursor {
     pub(super) fn meets(
         &mut self,
         tables: &dyn Tables,
-        (key, value): (&[u8], &[u8]),
+        key: &[u8],
+        value: &[u8],
         found: &mut Vec<Difference>,
     ) -> bool {
         if *key < self.first[..] {

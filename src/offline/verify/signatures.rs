@@ -31,6 +31,22 @@ pub(super) enum Subject {
     Votes(Height, Position),
 }
 
+impl Subject {
+    pub(super) fn position(&self) -> Position {
+        let (Self::Batch(_, position) | Self::Inline(_, position) | Self::Votes(_, position)) =
+            self;
+        *position
+    }
+
+    /// Describes the fault if one of the subject's signatures is invalid.
+    pub(super) fn fault(&self) -> &'static str {
+        match self {
+            Self::Batch(..) | Self::Inline(..) => "a client's signature is invalid",
+            Self::Votes(..) => "a member's signature is invalid",
+        }
+    }
+}
+
 /// Signatures to verify together. `subjects` says where they come from. Each of its entries is a
 /// batch of transactions, a block or a vote, with the number of signatures that it contributed.
 #[derive(Default)]

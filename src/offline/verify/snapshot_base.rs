@@ -5,6 +5,7 @@
 //! snapshot's block.
 
 use consortium_committee::{Height, VoterRecord};
+use consortium_node::Tip;
 use consortium_node::store::snapshot_store::SNAPSHOTS;
 use consortium_replica::log_records::Name;
 use consortium_replica::{Block, Record};
@@ -47,7 +48,10 @@ impl Walk<'_> {
                 if let Some(compare) = &mut self.compare {
                     compare.rebase(&self.replay, self.findings);
                 }
-                self.last = (tip, held.taken.header);
+                self.last = Tip {
+                    header: tip,
+                    digest: held.taken.header,
+                };
             }
         }
         self.views.proved(&self.kept.steps, height);
@@ -75,7 +79,7 @@ impl Walk<'_> {
             Record::Payload(..) | Record::Batch(_) | Record::Block(_) => return,
             Record::Engine(..) | Record::Fault(_) => return,
         };
-        let tip = self.last.0.height;
+        let tip = self.last.header.height;
         let mut bases = self.kept.bases.iter().map(|held| held.taken.height);
         let is_base = height > tip && bases.any(|base| base == height);
         if is_base || self.views.get(view).is_none() {
@@ -97,10 +101,10 @@ impl Walk<'_> {
         {
             wrong = Some(error.to_string());
         }
-        if height == self.base && digest != self.last.1 {
+        if height == self.base && digest != self.last.digest {
             wrong = Some(format!(
                 "its digest is {digest}, but the snapshot was taken after block {}",
-                self.last.1
+                self.last.digest
             ));
         }
         if header.body != body.root() {

@@ -12,7 +12,7 @@ use consortium_node::store::snapshot_store::{Held, SNAPSHOTS, SnapshotStore, Unr
 use consortium_storage::Store;
 use serde::Serialize;
 
-use super::checkpoints::{Kept, file, names, prove};
+use super::checkpoints::{VerifiedSnapshots, file, names, prove};
 use super::files::owner;
 use super::findings::{Findings, Place};
 use super::{FAULTS_MAX, VerifyDir, VerifyError, context};
@@ -89,7 +89,7 @@ pub fn verify_snapshots(options: VerifyDir<'_>) -> Result<SnapshotsVerdict, Veri
     for _ in 0..LOOKS_MAX {
         let is_running = Store::is_owned(&data);
         let mut findings = Findings::default();
-        let mut look = Look::default();
+        let mut attempt = Attempt::default();
         if is_running {
             findings.note(format!("{} runs on this directory", owner(&data)));
         } else {
@@ -97,12 +97,12 @@ pub fn verify_snapshots(options: VerifyDir<'_>) -> Result<SnapshotsVerdict, Veri
         }
         match SnapshotStore::read_only(&data) {
             Ok(Some(snapshot_store)) => {
-                look.snapshot_store(&context, &snapshot_store, &mut findings, progress)
+                attempt.snapshot_store(&context, &snapshot_store, &mut findings, progress)
             }
             Ok(None) => findings.note("there are no snapshots"),
             Err(error) => findings.add(file(&data, &error), Place::Tip, error.to_string()),
         }
-        let found = look.verdict(&name, findings);
+        let found = attempt.verdict(&name, findings);
         let is_over = found.ok || !is_running;
         verdict = Some(found);
         if is_over {
@@ -116,13 +116,13 @@ pub fn verify_snapshots(options: VerifyDir<'_>) -> Result<SnapshotsVerdict, Veri
 
 /// The results of one attempt.
 #[derive(Default)]
-struct Look {
+struct Attempt {
     checkpoints: Vec<SnapshotVerdict>,
     signatures: u64,
     faults: Vec<SnapshotFault>,
 }
 
-impl Look {
+impl Attempt {
     fn snapshot_store(
         &mut self,
         context: &super::walk::Context,
@@ -130,7 +130,7 @@ impl Look {
         findings: &mut Findings,
         progress: &mut dyn FnMut(u64, u64),
     ) {
-        let mut kept = Kept::default();
+        let mut kept = VerifiedSnapshots::default();
         let chain = kept.views(context, snapshot_store, findings);
         self.signatures = kept.signatures;
         let held = snapshot_store.held();
@@ -139,16 +139,16 @@ impl Look {
         let mut done = 0;
         for held in held {
             let before = self.faults.len();
-            let mut tell = |bytes: u64| {
+            let mut on_bytes = |bytes: u64| {
                 done += bytes;
                 progress(done, total);
             };
-            self.segments(snapshot_store, &held, &mut tell);
+            self.segments(snapshot_store, &held, &mut on_bytes);
             self.proof(chain.as_ref(), &held);
             if self.faults.len() == before {
                 self.state(context, snapshot_store, &held);
             }
-            tell(held.taken.bytes);
+            on_bytes(held.taken.bytes);
             let taken = held.taken;
             self.checkpoints.push(SnapshotVerdict {
                 height: taken.height,
@@ -169,12 +169,17 @@ impl Look {
         }
     }
 
-    fn segments(&mut self, snapshot_store: &SnapshotStore, held: &Held, tell: &mut dyn FnMut(u64)) {
+    fn segments(
+        &mut self,
+        snapshot_store: &SnapshotStore,
+        held: &Held,
+        on_bytes: &mut dyn FnMut(u64),
+    ) {
         for (index, leaf) in (0..).zip(held.manifest.leaves()) {
             if let Err(what) = snapshot_store.segment(leaf) {
                 self.fault(held, Some(index), SNAPSHOTS.into(), what);
             }
-            tell(leaf.bytes.into());
+            on_bytes(leaf.bytes.into());
         }
     }
 

@@ -38,11 +38,11 @@ pub(super) struct Votes {
 
 /// The result of checking a record: the height that it concerns, with either the signatures to
 /// verify or a description of the fault.
-type Looked = Result<(Height, Vec<Check>), (Height, String)>;
+pub(super) type Checked = Result<(Height, Vec<Check>), (Height, String)>;
 
 impl Votes {
     /// Checks one of the member's own logged votes, locks or leader changes.
-    pub(super) fn promise(&mut self, views: &Views, id: ViewId, record: &VoterRecord) -> Looked {
+    pub(super) fn promise(&mut self, views: &Views, id: ViewId, record: &VoterRecord) -> Checked {
         let at = match record {
             VoterRecord::Installed(_) | VoterRecord::Lapsed(_) => Height(0),
             VoterRecord::Stopped(data, _) => data.base,
@@ -70,10 +70,14 @@ impl Votes {
         let view = view.map_err(|what| (at, format!("a promise {what}")))?;
         let signed = match record {
             VoterRecord::Installed(_) | VoterRecord::Lapsed(_) => Ok(Vec::new()),
-            VoterRecord::Proposed(height, lock) => self.once((*height, id), Kind::Propose, lock),
-            VoterRecord::Written(height, lock) => self.once((*height, id), Kind::Write, lock),
+            VoterRecord::Proposed(height, lock) => {
+                self.check_no_conflict(*height, id, Kind::Propose, lock)
+            }
+            VoterRecord::Written(height, lock) => {
+                self.check_no_conflict(*height, id, Kind::Write, lock)
+            }
             VoterRecord::Locked(certificate) => self.lock(view, certificate),
-            VoterRecord::Persisted(height, digest) => self.persist((*height, id), *digest),
+            VoterRecord::Persisted(height, digest) => self.persist(*height, id, *digest),
             VoterRecord::Stopped(data, _) => match data.check(view) {
                 Some(check) => Ok(vec![check]),
                 None => Err(
@@ -90,9 +94,10 @@ impl Votes {
         signed.map(|checks| (at, checks)).map_err(|what| (at, what))
     }
 
-    fn once(
+    fn check_no_conflict(
         &mut self,
-        (height, view): (Height, ViewId),
+        height: Height,
+        view: ViewId,
         kind: Kind,
         lock: &Lock,
     ) -> Result<Vec<Check>, String> {
@@ -122,13 +127,14 @@ impl Votes {
             regency: ballot.regency,
             digest: ballot.digest,
         };
-        self.once((ballot.height, ballot.view), Kind::Accept, &accepted)?;
+        self.check_no_conflict(ballot.height, ballot.view, Kind::Accept, &accepted)?;
         Ok(checks)
     }
 
     fn persist(
         &mut self,
-        (height, view): (Height, ViewId),
+        height: Height,
+        view: ViewId,
         digest: Digest,
     ) -> Result<Vec<Check>, String> {
         if height < self.floor || self.is_headless {
@@ -154,10 +160,11 @@ impl Votes {
     /// Checks a proposal for which the member voted WRITE.
     pub(super) fn payload(
         &mut self,
-        (context, views): (&Context, &Views),
+        context: &Context,
+        views: &Views,
         height: Height,
         payload: &Payload,
-    ) -> Looked {
+    ) -> Checked {
         let wrong = |what: String| (height, format!("proposal: {what}"));
         let proposal = Proposal::from_bytes(&payload.bytes);
         let proposal = proposal.map_err(|error| wrong(error.to_string()))?;
@@ -183,11 +190,14 @@ impl Votes {
     }
 
     /// Checks a decision, which is a quorum of ACCEPT votes.
-    pub(super) fn decision(&mut self, views: &Views, decision: &Certificate) -> Looked {
+    pub(super) fn decision(&mut self, views: &Views, decision: &Certificate) -> Checked {
         let ballot = decision.ballot;
         let height = ballot.height;
         if ballot.kind != Kind::Accept {
-            return Err((height, "a decision without ACCEPTs".into()));
+            return Err((
+                height,
+                "the decision record does not contain a certificate of ACCEPT votes".into(),
+            ));
         }
         let checks = views.promised(ballot.view, height).and_then(|view| {
             let checks = decision.checks(view);
@@ -249,7 +259,7 @@ impl Votes {
 }
 
 /// Checks that stored evidence proves the fault that it claims.
-pub(super) fn fault((context, views): (&Context, &Views), fault: &Fault) -> Looked {
+pub(super) fn fault(context: &Context, views: &Views, fault: &Fault) -> Checked {
     let Some(evidence) = &fault.evidence else {
         return Err((Height(0), "a fault without evidence".into()));
     };

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use consortium_application::Application;
 use consortium_blocks::{BatchRef, Body, Bounds, CheckedBatch, Genesis, Group, Header};
 use consortium_committee::{Certificate, Height, Kind, Opening, View};
-use consortium_crypto::{Check, Digest};
-use consortium_node::PredecessorState;
+use consortium_crypto::Digest;
+use consortium_node::{PredecessorState, Tip};
 use consortium_replica::log_records::{self, Name};
 use consortium_replica::{Block, Record};
 use consortium_storage::{
@@ -21,7 +21,7 @@ use consortium_storage::{
 };
 
 use super::batches::Batches;
-use super::checkpoints::Kept;
+use super::checkpoints::VerifiedSnapshots;
 use super::compare::Compare;
 use super::findings::{Findings, Place, log_file};
 use super::group::GroupSeen;
@@ -29,7 +29,7 @@ use super::locate;
 use super::replay::Replay;
 use super::signatures::{Checker, Subject};
 use super::views::Views;
-use super::votes::{self, Votes};
+use super::votes::{self, Checked, Votes};
 
 /// The number of log bytes between two progress reports.
 const PROGRESS_BYTES: u64 = 4 << 20;
@@ -99,47 +99,48 @@ impl Walked {
 pub(super) fn walk(
     context: &Context,
     log: &Log,
-    (compare, kept): (Option<Compare>, &Kept),
+    compare: Option<Compare>,
+    kept: &VerifiedSnapshots,
     findings: &mut Findings,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<Walked, LogError> {
     if !log.dir.is_dir() {
         return Ok(Walked::nothing(context));
     }
-    let mut told = Progress::new(log);
+    let mut log_files = LogFiles::new(log);
     let (walked, is_foreign, wrong, report) = thread::scope(|scope| {
         let (checker, workers) = Checker::start(scope);
-        let mut walk = Walk::new(context, log, (compare, checker, kept), findings);
-        if told.is_pruned() {
+        let mut walk = Walk::new(context, log, compare, checker, kept, findings);
+        if log_files.is_pruned() {
             walk.begin();
         }
         let report = verify_log_in_detail(&log.dir, log.store, |record| {
-            told.tell(record.position, progress);
+            log_files.report_progress(record.position, progress);
             walk.visit(record);
         });
         let (walked, is_foreign) = walk.finish();
         (walked, is_foreign, workers.join(), report)
     });
     let report = report?;
-    progress(told.total, told.total);
+    progress(log_files.total, log_files.total);
     if !is_foreign {
-        told.first(kept, findings);
-        problems(log, report, findings);
+        log_files.check_first_file(kept, findings);
+        report_damage(log, report, findings);
         wrong
             .into_iter()
-            .for_each(|subject| unsigned(subject, findings));
+            .for_each(|subject| report_signature(subject, findings));
     }
     Ok(walked)
 }
 
 /// Converts log positions to progress, using the offset of each file within the whole log.
-struct Progress {
+struct LogFiles {
     starts: BTreeMap<u64, u64>,
     total: u64,
     next: u64,
 }
 
-impl Progress {
+impl LogFiles {
     fn new(log: &Log) -> Self {
         let entries = std::fs::read_dir(&log.dir).into_iter().flatten().flatten();
         let files = entries.filter_map(|entry| {
@@ -159,7 +160,7 @@ impl Progress {
         }
     }
 
-    fn tell(&mut self, position: Position, progress: &mut dyn FnMut(u64, u64)) {
+    fn report_progress(&mut self, position: Position, progress: &mut dyn FnMut(u64, u64)) {
         let start = self.starts.get(&position.file).copied().unwrap_or(0);
         let done = start + u64::from(position.offset);
         if done >= self.next {
@@ -175,7 +176,7 @@ impl Progress {
 
     /// Reports a fault if the oldest log files are missing. They may be missing if the member has a
     /// trusted snapshot, because it is then allowed to prune them.
-    fn first(&self, kept: &Kept, findings: &mut Findings) {
+    fn check_first_file(&self, kept: &VerifiedSnapshots, findings: &mut Findings) {
         if self.is_pruned() && kept.bases.is_empty() {
             let what = "the file is missing: the log starts at a later one, and no valid snapshot \
                 covers the earlier blocks";
@@ -185,7 +186,7 @@ impl Progress {
 }
 
 /// Reports damaged frames. A torn write at the end of the log is only a note.
-fn problems(log: &Log, detailed: DetailedReport, findings: &mut Findings) {
+fn report_damage(log: &Log, detailed: DetailedReport, findings: &mut Findings) {
     for problem in detailed.report.problems {
         let file = format!("log/{}", problem.file);
         let what = format!("byte {}: {}", problem.offset, problem.what);
@@ -209,20 +210,14 @@ fn problems(log: &Log, detailed: DetailedReport, findings: &mut Findings) {
 }
 
 /// Reports an invalid signature.
-fn unsigned(subject: Subject, findings: &mut Findings) {
-    let (position, place, what) = match subject {
-        Subject::Batch(digest, position) => {
-            let what = format!("batch {digest}: a client's signature is invalid");
-            (position, Place::Batch(digest, position), what)
+fn report_signature(subject: Subject, findings: &mut Findings) {
+    let (position, mut what) = (subject.position(), subject.fault().to_owned());
+    let place = match subject {
+        Subject::Batch(digest, _) => {
+            what = format!("batch {digest}: {what}");
+            Place::Batch(digest, position)
         }
-        Subject::Inline(height, position) => {
-            let what = "a client's signature is invalid".to_owned();
-            (position, Place::Height(height), what)
-        }
-        Subject::Votes(height, position) => {
-            let what = "a member's signature is invalid".to_owned();
-            (position, Place::Height(height), what)
-        }
+        Subject::Inline(height, _) | Subject::Votes(height, _) => Place::Height(height),
     };
     let what = format!("record at byte {}: {what}", position.offset);
     findings.add(log_file(position.file), place, what);
@@ -234,7 +229,7 @@ pub(super) struct Walk<'a> {
     pub(super) findings: &'a mut Findings,
     checker: Checker,
     pub(super) compare: Option<Compare>,
-    pub(super) kept: &'a Kept,
+    pub(super) kept: &'a VerifiedSnapshots,
     /// The height of the snapshot from which the replay started. Blocks up to it are not executed.
     pub(super) base: Height,
     /// The last block that was checked without being executed.
@@ -243,8 +238,8 @@ pub(super) struct Walk<'a> {
     pub(super) views: Views,
     pub(super) votes: Votes,
     pub(super) replay: Replay,
-    /// The last block read, with its header's digest.
-    pub(super) last: (Header, Digest),
+    /// The last block read.
+    pub(super) last: Tip,
     counts: Counts,
     /// The position of the last record.
     end: Position,
@@ -265,7 +260,9 @@ impl<'a> Walk<'a> {
     fn new(
         context: &'a Context,
         log: &Log,
-        (compare, checker, kept): (Option<Compare>, Checker, &'a Kept),
+        compare: Option<Compare>,
+        checker: Checker,
+        kept: &'a VerifiedSnapshots,
         findings: &'a mut Findings,
     ) -> Self {
         let header = context.genesis.header();
@@ -282,7 +279,7 @@ impl<'a> Walk<'a> {
             views: Views::of(context),
             votes: Votes::default(),
             replay: Replay::new(context),
-            last: (header, digest),
+            last: Tip { header, digest },
             counts: Counts::default(),
             end: Position { file: 0, offset: 0 },
             is_foreign: false,
@@ -297,7 +294,7 @@ impl<'a> Walk<'a> {
         match log_records::decode(record.kind, record.payload) {
             Ok(decoded) => self.take(decoded, record.position),
             Err(error) => {
-                let height = self.last.0.height.next();
+                let height = self.last.header.height.next();
                 self.findings.at(record.position, height, error);
             }
         }
@@ -311,17 +308,18 @@ impl<'a> Walk<'a> {
             Record::Block(block) => self.block(block, position),
             Record::Certificate(certificate) => self.certificate(&certificate, position),
             Record::Voter(view, promise) => {
-                let looked = self.votes.promise(&self.views, view, &promise);
-                self.looked(looked, position);
+                let checked = self.votes.promise(&self.views, view, &promise);
+                self.on_checked(checked, position);
             }
             Record::Payload(height, payload) => {
-                let law = (self.context, &self.views);
-                let looked = self.votes.payload(law, height, &payload);
-                self.looked(looked, position);
+                let checked = self
+                    .votes
+                    .payload(self.context, &self.views, height, &payload);
+                self.on_checked(checked, position);
             }
             Record::Decision(decision) => {
-                let looked = self.votes.decision(&self.views, &decision);
-                self.looked(looked, position);
+                let checked = self.votes.decision(&self.views, &decision);
+                self.on_checked(checked, position);
             }
             Record::Engine(_, bytes) => {
                 if let Some(round) = self.finished_round(&bytes, position) {
@@ -330,18 +328,14 @@ impl<'a> Walk<'a> {
                 }
             }
             Record::Fault(fault) => {
-                let looked = votes::fault((self.context, &self.views), &fault);
-                self.looked(looked, position);
+                let checked = votes::fault(self.context, &self.views, &fault);
+                self.on_checked(checked, position);
             }
         }
     }
 
-    fn looked(
-        &mut self,
-        looked: Result<(Height, Vec<Check>), (Height, String)>,
-        position: Position,
-    ) {
-        match looked {
+    fn on_checked(&mut self, checked: Checked, position: Position) {
+        match checked {
             Ok((_, checks)) if checks.is_empty() => {}
             Ok((height, checks)) => self.checker.add(Subject::Votes(height, position), checks),
             Err((height, what)) => self.findings.at(position, height, what),
@@ -359,7 +353,7 @@ impl<'a> Walk<'a> {
         let chain = self.context.founders.chain();
         match CheckedBatch::decode(bytes.clone(), chain, &self.context.bounds) {
             Err(error) => {
-                let (height, what) = (self.last.0.height.next(), format!("batch: {error}"));
+                let (height, what) = (self.last.header.height.next(), format!("batch: {error}"));
                 self.findings.at(position, height, what);
             }
             Ok((batch, checks)) => {
@@ -385,14 +379,14 @@ impl<'a> Walk<'a> {
         }
         self.counts.blocks += 1;
         self.counts.checkpoints += u64::from(matches!(block.body, Body::Checkpoint(_)));
-        if height > self.last.0.height.next() {
+        if height > self.last.header.height.next() {
             // If there is no snapshot, the gap is reported below.
             self.rebase(height);
         }
         if height <= self.base {
             return self.pass(&block, position);
         }
-        let tip = self.last.0.height;
+        let tip = self.last.header.height;
         if height <= tip {
             let what = format!("block {height} appears after block {tip}");
             return self.findings.at(position, height, what);
@@ -401,12 +395,15 @@ impl<'a> Walk<'a> {
         let linked = self.links(&block, digest);
         // Record the committee change even if this block does not link to the previous one, because
         // later blocks are signed by the new committee.
-        let handed = self.hand_over(&block, digest, position);
-        if let Err((at, what)) = linked.and(handed) {
+        let next_view = self.record_next_view(&block, digest, position);
+        if let Err((at, what)) = linked.and(next_view) {
             self.findings.at(position, at, what);
             self.replay.stop();
         }
-        self.last = (block.header.clone(), digest);
+        self.last = Tip {
+            header: block.header.clone(),
+            digest,
+        };
         self.known(Name::Block(height), position);
         match self.groups(&block, position) {
             Err(what) => {
@@ -420,7 +417,10 @@ impl<'a> Walk<'a> {
 
     /// Checks that the block follows the previous one. The error gives the faulty height.
     fn links(&mut self, block: &Block, digest: Digest) -> Result<(), (Height, String)> {
-        let (tip, tip_digest) = &self.last;
+        let Tip {
+            header: tip,
+            digest: tip_digest,
+        } = &self.last;
         let Block { header, body } = block;
         let (height, want) = (header.height, tip.height.next());
         self.votes
@@ -451,7 +451,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Records the view that the block starts, if it is a reconfiguration block.
-    fn hand_over(
+    fn record_next_view(
         &mut self,
         block: &Block,
         digest: Digest,
@@ -518,11 +518,13 @@ impl<'a> Walk<'a> {
             let checks = certificate.checks(view);
             checks.map_err(|error| error.to_string())
         });
-        let looked = match checks {
+        let checked = match checks {
             Err(what) => Err(format!("a certificate: {what}")),
-            Ok(_) if ballot.kind != Kind::Persist => {
-                Err("found a block certificate without PERSIST votes, which it requires".into())
-            }
+            Ok(_) if ballot.kind != Kind::Persist => Err(format!(
+                "the certificate of block {height} consists of {:?} votes, but only PERSIST \
+                     votes can certify a block",
+                ballot.kind
+            )),
             Ok(checks) => match self.votes.header(height) {
                 Some((_, header)) if header == ballot.digest => Ok(checks),
                 Some((_, header)) => Err(format!(
@@ -533,12 +535,13 @@ impl<'a> Walk<'a> {
                 // certificates to newer log files, so the block itself need not appear earlier in
                 // the log.
                 None if self.views.is_opening(&ballot) => Ok(checks),
-                None => Err(
-                    "a certificate is for a block that is not stored before it in the log".into(),
-                ),
+                None => Err(format!(
+                    "the log has a certificate for block {height}, but not the block itself, \
+                     which a member always writes before its certificate"
+                )),
             },
         };
-        match looked {
+        match checked {
             Err(what) => self.findings.at(position, height, what),
             Ok(checks) => {
                 self.checker.add(Subject::Votes(height, position), checks);
@@ -553,17 +556,21 @@ impl<'a> Walk<'a> {
     /// another chain.
     fn finish(mut self) -> (Walked, bool) {
         let filled = self.compare.as_ref().map_or(Height(0), Compare::filled);
-        if filled > self.last.0.height && !self.is_foreign {
+        if filled > self.last.header.height && !self.is_foreign {
             // The log has no blocks above the snapshot yet.
             self.rebase(filled.next());
         }
         if let Some(compare) = self.compare.take() {
             let newest = self.kept.bases.last().map(|held| held.taken.height);
-            let replayed = (&self.replay, newest.unwrap_or_default());
-            compare.finish(self.end, replayed, self.findings);
+            compare.finish(
+                self.end,
+                &self.replay,
+                newest.unwrap_or_default(),
+                self.findings,
+            );
         }
         let (height, digest) = self.replay.good();
-        let last = self.last.0.height;
+        let last = self.last.header.height;
         if self.replay.is_stopped() && !self.is_foreign {
             self.findings.note(format!(
                 "blocks were executed up to height {height}, and their hash links were checked up \

@@ -21,7 +21,7 @@ fn view(id: u64, n: u8) -> View {
 }
 
 /// A member that hears others, and its clock.
-struct Hearer {
+struct Member {
     lag: Lag,
     now: Instant,
     view: View,
@@ -29,7 +29,7 @@ struct Hearer {
     is_live: bool,
 }
 
-impl Hearer {
+impl Member {
     /// Seat 0 of `n`, or an observer.
     fn new(n: u8, is_seated: bool) -> Self {
         let now = Instant::now();
@@ -85,145 +85,145 @@ impl Hearer {
     }
 
     fn behind(&self, applied: u64) -> Option<String> {
-        let place = Place {
+        let position = OwnPosition {
             me: self.me,
             view: &self.view,
             applied: Height(applied),
             is_live: self.is_live,
         };
-        self.lag.behind(self.now, &place)
+        self.lag.behind(self.now, &position)
     }
 }
 
 #[test]
 fn a_start_is_behind_until_a_quorum_was_heard_and_all_that_it_has_is_here() {
-    let hearer = Hearer::new(4, true);
-    let why = hearer.behind(10).expect("nobody was heard");
+    let tested = Member::new(4, true);
+    let why = tested.behind(10).expect("nobody was heard");
     assert!(why.contains("0 of the 2 required"), "{why}");
-    hearer.certificate(1, 522);
-    let why = hearer.behind(10).expect("it was away");
+    tested.certificate(1, 522);
+    let why = tested.behind(10).expect("it was away");
     assert!(
         why.contains("512 blocks behind") && why.contains("10 of 522"),
         "{why}"
     );
     assert!(
-        hearer.behind(521).is_some(),
+        tested.behind(521).is_some(),
         "not even one block is missing"
     );
-    assert!(hearer.behind(522).is_some(), "one voice is no quorum");
-    hearer.certificate(2, 520);
-    assert_eq!(hearer.behind(522), None);
+    assert!(tested.behind(522).is_some(), "one voice is no quorum");
+    tested.certificate(2, 520);
+    assert_eq!(tested.behind(522), None);
 }
 
 #[test]
 fn a_newcomer_does_not_take_its_silence_for_an_empty_ledger() {
-    let mut hearer = Hearer::new(4, false);
+    let mut tested = Member::new(4, false);
     for n in 0..3 {
-        hearer.command(Command::Connected(member(n)));
+        tested.command(Command::Connected(member(n)));
     }
     assert!(
-        hearer.behind(0).is_some(),
+        tested.behind(0).is_some(),
         "they may be about to say something"
     );
-    hearer.certificate(0, 3);
-    hearer.pass(1_000, 0);
-    assert!(hearer.behind(0).is_some());
-    assert_eq!(hearer.behind(3), None);
+    tested.certificate(0, 3);
+    tested.pass(1_000, 0);
+    assert!(tested.behind(0).is_some());
+    assert_eq!(tested.behind(3), None);
     // Where nobody has a certificate nobody says anything.
-    let mut hearer = Hearer::new(4, false);
+    let mut tested = Member::new(4, false);
     for n in 0..3 {
-        hearer.command(Command::Connected(member(n)));
+        tested.command(Command::Connected(member(n)));
     }
-    hearer.pass(1_000, 0);
-    assert_eq!(hearer.behind(0), None);
+    tested.pass(1_000, 0);
+    assert_eq!(tested.behind(0), None);
 }
 
 #[test]
 fn who_follows_may_lack_the_last_second_and_no_more() {
-    let mut hearer = Hearer::new(4, true);
-    (1..4).for_each(|n| hearer.status(n, 100));
-    hearer.pass(100, 100);
-    assert_eq!(hearer.behind(100), None);
-    hearer.certificate(1, 108);
-    assert_eq!(hearer.behind(100), None, "it is on its way");
-    hearer.pass(1_000, 100);
-    assert!(hearer.behind(107).is_some());
-    assert_eq!(hearer.behind(108), None);
+    let mut tested = Member::new(4, true);
+    (1..4).for_each(|n| tested.status(n, 100));
+    tested.pass(100, 100);
+    assert_eq!(tested.behind(100), None);
+    tested.certificate(1, 108);
+    assert_eq!(tested.behind(100), None, "it is on its way");
+    tested.pass(1_000, 100);
+    assert!(tested.behind(107).is_some());
+    assert_eq!(tested.behind(108), None);
     // Far ahead: the links stood, and the ledger went on without us.
-    hearer.certificate(1, 620);
-    assert!(hearer.behind(108).is_some());
+    tested.certificate(1, 620);
+    assert!(tested.behind(108).is_some());
 }
 
 #[test]
 fn one_liar_changes_nothing() {
-    let mut hearer = Hearer::new(4, true);
-    (1..4).for_each(|n| hearer.status(n, 100));
-    assert_eq!(hearer.behind(100), None);
-    hearer.status(3, u64::MAX);
-    hearer.command(Command::Elsewhere(member(3), ViewId(9)));
-    hearer.pass(5_000, 100);
-    assert_eq!(hearer.behind(100), None);
+    let mut tested = Member::new(4, true);
+    (1..4).for_each(|n| tested.status(n, 100));
+    assert_eq!(tested.behind(100), None);
+    tested.status(3, u64::MAX);
+    tested.command(Command::Elsewhere(member(3), ViewId(9)));
+    tested.pass(5_000, 100);
+    assert_eq!(tested.behind(100), None);
     // Two cannot both lie.
-    hearer.command(Command::Elsewhere(member(2), ViewId(1)));
-    assert_eq!(hearer.behind(100), None, "the next view has just begun");
-    hearer.pass(1_000, 100);
-    let why = hearer.behind(100).expect("they are past ours");
+    tested.command(Command::Elsewhere(member(2), ViewId(1)));
+    assert_eq!(tested.behind(100), None, "the next view has just begun");
+    tested.pass(1_000, 100);
+    let why = tested.behind(100).expect("they are past ours");
     assert!(why.contains("a view after view 0"), "{why}");
-    hearer.view = view(9, 4);
-    assert_eq!(hearer.behind(100), None);
+    tested.view = view(9, 4);
+    assert_eq!(tested.behind(100), None);
 }
 
 #[test]
 fn members_without_a_seat_change_nothing_however_many_lie() {
     for n in [1, 4] {
-        let mut hearer = Hearer::new(n, true);
-        (1..n).for_each(|n| hearer.status(n, 100));
-        assert_eq!(hearer.behind(100), None);
+        let mut tested = Member::new(n, true);
+        (1..n).for_each(|n| tested.status(n, 100));
+        assert_eq!(tested.behind(100), None);
         for stranger in 10..20 {
-            hearer.command(Command::Elsewhere(member(stranger), ViewId(9)));
+            tested.command(Command::Elsewhere(member(stranger), ViewId(9)));
         }
-        hearer.pass(5_000, 100);
-        assert_eq!(hearer.behind(100), None, "{n} seats");
+        tested.pass(5_000, 100);
+        assert_eq!(tested.behind(100), None, "{n} seats");
         // Where the seats are gone, nobody else is left to say it.
-        hearer.is_live = false;
-        assert!(hearer.behind(100).is_some(), "{n} seats");
+        tested.is_live = false;
+        assert!(tested.behind(100).is_some(), "{n} seats");
     }
 }
 
 #[test]
 fn a_process_that_stood_still_hears_the_others_first() {
-    let mut hearer = Hearer::new(4, true);
-    (1..4).for_each(|n| hearer.status(n, 100));
-    assert_eq!(hearer.behind(100), None);
-    hearer.now += Duration::from_secs(60);
-    assert!(hearer.behind(100).is_some(), "before its threads went on");
-    hearer.lag.beat(hearer.now, Height(100));
-    assert!(hearer.behind(100).is_some(), "before it heard anybody");
-    hearer.certificate(1, 101);
-    hearer.pass(500, 100);
+    let mut tested = Member::new(4, true);
+    (1..4).for_each(|n| tested.status(n, 100));
+    assert_eq!(tested.behind(100), None);
+    tested.now += Duration::from_secs(60);
+    assert!(tested.behind(100).is_some(), "before its threads went on");
+    tested.lag.beat(tested.now, Height(100));
+    assert!(tested.behind(100).is_some(), "before it heard anybody");
+    tested.certificate(1, 101);
+    tested.pass(500, 100);
     assert!(
-        hearer.behind(100).is_some(),
+        tested.behind(100).is_some(),
         "one block is missing since long"
     );
-    assert_eq!(hearer.behind(101), None);
+    assert_eq!(tested.behind(101), None);
 }
 
 #[test]
 fn nobody_is_locked_out_for_ever() {
-    let hearer = Hearer::new(1, true);
-    assert_eq!(hearer.behind(7), None, "it is the ledger");
+    let tested = Member::new(1, true);
+    assert_eq!(tested.behind(7), None, "it is the ledger");
     // A view that cannot order: nobody says more, and what is missing does not come.
-    let mut hearer = Hearer::new(4, true);
-    hearer.certificate(1, 50);
-    hearer.is_live = false;
-    hearer.pass(9_000, 40);
-    assert!(hearer.behind(40).is_some());
-    hearer.pass(11_000, 40);
-    assert_eq!(hearer.behind(40), None);
+    let mut tested = Member::new(4, true);
+    tested.certificate(1, 50);
+    tested.is_live = false;
+    tested.pass(9_000, 40);
+    assert!(tested.behind(40).is_some());
+    tested.pass(11_000, 40);
+    assert_eq!(tested.behind(40), None);
     // An idle ledger says nothing for hours.
-    let mut hearer = Hearer::new(4, true);
-    (1..4).for_each(|n| hearer.status(n, 100));
-    assert_eq!(hearer.behind(100), None);
-    hearer.pass(3_600_000, 100);
-    assert_eq!(hearer.behind(100), None);
+    let mut tested = Member::new(4, true);
+    (1..4).for_each(|n| tested.status(n, 100));
+    assert_eq!(tested.behind(100), None);
+    tested.pass(3_600_000, 100);
+    assert_eq!(tested.behind(100), None);
 }

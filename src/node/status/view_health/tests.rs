@@ -75,9 +75,11 @@ fn a_view_is_dead_once_its_keys_make_no_quorum() {
 fn a_view_that_nobody_reaches_has_stalled_after_a_while_and_is_not_dead() {
     let mut health = ViewHealth::default();
     let (view, two) = (view(4), overview(&[], 2));
-    health.beat(&two, &view);
+    health.update(&two, &view);
     assert_eq!(health.judge(&two, &view), (Condition::Live, None));
-    health.starved = health.starved.and_then(|at| at.checked_sub(STALLED_AFTER));
+    health.no_quorum_since = health
+        .no_quorum_since
+        .and_then(|at| at.checked_sub(STALLED_AFTER));
     let (judged, reason) = health.judge(&two, &view);
     assert_eq!(judged, Condition::Stalled);
     let reason = reason.expect("it is told why");
@@ -85,8 +87,8 @@ fn a_view_that_nobody_reaches_has_stalled_after_a_while_and_is_not_dead() {
         reason.starts_with("no quorum: 2 of 4 seats reachable, 3 needed"),
         "{reason}"
     );
-    health.beat(&overview(&[], 3), &view);
-    health.beat(&two, &view);
+    health.update(&overview(&[], 3), &view);
+    health.update(&two, &view);
     assert_eq!(
         health.judge(&two, &view).0,
         Condition::Live,

@@ -25,7 +25,7 @@ fn leaf(number: u64) -> Digest {
 }
 
 impl Log {
-    fn new((base, size, pruned): (u64, u64, u64)) -> Self {
+    fn new(base: u64, size: u64, pruned: u64) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let options = TableOptions {
             tables: vec![TILES.into()],
@@ -127,15 +127,15 @@ const LOGS: [(u64, u64, u64); 18] = [
 
 #[test]
 fn whole_rows_are_as_the_edge_says() {
-    for of in LOGS {
-        assert_eq!(Log::new(of).named(), [[0; 0]; 0], "{of:?}");
+    for of @ (base, size, pruned) in LOGS {
+        assert_eq!(Log::new(base, size, pruned).named(), [[0; 0]; 0], "{of:?}");
     }
 }
 
 #[test]
 fn a_flipped_a_lost_and_an_invented_row_is_named() {
-    for of in LOGS {
-        let log = Log::new(of);
+    for of @ (base, size, pruned) in LOGS {
+        let log = Log::new(base, size, pruned);
         for (key, row) in log.rows() {
             for at in [0, row.len() / 2, row.len() - 1] {
                 let mut other = row.clone();
@@ -181,7 +181,7 @@ fn a_flipped_a_lost_and_an_invented_row_is_named() {
 
 #[test]
 fn rows_that_a_kill_left_below_the_floor_are_no_fault_and_must_hold() {
-    let mut log = Log::new((300, 2_000, 300));
+    let mut log = Log::new(300, 2_000, 300);
     log.pruned = 1_600;
     assert_eq!(log.named(), [[0; 0]; 0]);
     let left = key(0, 4);
@@ -195,7 +195,7 @@ fn rows_that_a_kill_left_below_the_floor_are_no_fault_and_must_hold() {
 
 #[test]
 fn below_a_row_that_differs_only_forms_are_compared() {
-    let log = Log::new((0, 2_000, 0));
+    let log = Log::new(0, 2_000, 0);
     let (above, below) = (key(1, 0), key(0, 3));
     log.put(&above, &[9; 7 * 32]);
     log.put(&below, &[9; 256 * 32]);

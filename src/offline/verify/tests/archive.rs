@@ -17,21 +17,21 @@ const SHORT: Cut = Cut {
 /// A chain whose views last eight blocks, archived.
 struct Archived {
     world: World,
-    doors: Vec<Objects>,
+    stores: Vec<Objects>,
 }
 
 impl Archived {
     fn new() -> Self {
         let world = World::rotating();
         world.write_log(&world.story(BLOCKS));
-        let mut doors = Objects::in_memory(2);
-        let (dir, door) = (world.member(), doors.pop().expect("a door"));
+        let mut stores = Objects::in_memory(2);
+        let (dir, objects) = (world.member(), stores.pop().expect("a store"));
         let config = Config::load(&dir).expect("its settings");
-        let opened = Archiver::with((&dir, &config), &world.genesis, door, SHORT);
+        let opened = Archiver::with(&dir, &config, &world.genesis, objects, SHORT);
         let round = opened.expect("opened").round(&mut |_, _| {});
         let round = round.expect("archived");
         assert!(round.tail.is_some(), "{round:?}");
-        Self { world, doors }
+        Self { world, stores }
     }
 
     fn verify(&self) -> Verdict {
@@ -41,7 +41,7 @@ impl Archived {
 
     fn verify_with(&self, genesis: Genesis) -> Result<Verdict, VerifyError> {
         let options = VerifyArchive {
-            objects: &self.doors[0],
+            objects: &self.stores[0],
             genesis,
             document: Path::new("genesis.json"),
             progress: &mut |done, total| assert!(done <= total, "progress has an end"),
@@ -50,17 +50,19 @@ impl Archived {
     }
 
     fn names(&self, end: &str) -> Vec<String> {
-        let listed = self.doors[0].list("").expect("it lists").into_iter();
+        let listed = self.stores[0].list("").expect("it lists").into_iter();
         let names = listed.map(|object| object.name);
         names.filter(|name| name.ends_with(end)).collect()
     }
 
     fn read(&self, name: &str) -> Bytes {
-        self.doors[0].get(name, 1 << 30).expect("it is there")
+        self.stores[0].get(name, 1 << 30).expect("it is there")
     }
 
     fn put(&self, name: &str, bytes: impl Into<Bytes>) {
-        self.doors[0].replace(name, bytes.into()).expect("replaced");
+        self.stores[0]
+            .replace(name, bytes.into())
+            .expect("replaced");
     }
 
     /// What is found while `name` holds what `change` makes of it, or nothing.
@@ -241,9 +243,9 @@ fn what_is_written_while_it_is_verified_is_no_fault() {
                     .expect("copied");
             }
         }
-        let (mut door, other) = (copy.pop().expect("two"), copy.pop().expect("one"));
+        let (mut objects, other) = (copy.pop().expect("two"), copy.pop().expect("one"));
         let late = late.clone();
-        door.tell_before(move |act, name| {
+        objects.tell_before(move |act, name| {
             if act == "read" && name == when {
                 for (name, bytes) in &late {
                     other.replace(name, bytes.clone()).expect("written");
@@ -251,7 +253,7 @@ fn what_is_written_while_it_is_verified_is_no_fault() {
             }
         });
         let options = VerifyArchive {
-            objects: &door,
+            objects: &objects,
             genesis: archived.world.genesis.clone(),
             document: Path::new("genesis.json"),
             progress: &mut |done, total| assert!(done <= total, "progress has an end"),
@@ -268,7 +270,7 @@ fn an_extent_that_ends_elsewhere_is_found() {
     let name = &archived.names(".extent")[0];
     // Under the rule of the format the first extent would not end with its seventh block.
     let options = VerifyArchive {
-        objects: &archived.doors[0],
+        objects: &archived.stores[0],
         genesis: archived.world.genesis.clone(),
         document: Path::new("genesis.json"),
         progress: &mut |_, _| {},
