@@ -18,7 +18,7 @@ use super::message::{Message, Stop, Sync};
 use super::regency::{RegencyChange, State, Watch};
 use super::slow_leader::Step;
 use super::sync::settle;
-use super::{Event as Told, Timer};
+use super::{Event, Timer};
 
 /// How many timeout periods a complaint about censorship or a slow leader lasts. During this time
 /// we keep asking for a new leader even if blocks are being ordered. That gives the other committee
@@ -138,19 +138,20 @@ impl RegencyChange {
 
     /// Asks for a leader change because of censorship or slowness, at most once in a leader term.
     pub(super) fn complain(&mut self, context: &mut Scene<'_>) -> Outcome<State> {
-        if !self.insist(context) {
+        if !self.start_complaint(context) {
             return Handled;
         }
         self.ask(context.core.regency.next(), context);
         self.count(context, Some(State::Stopping {}))
     }
 
-    pub(super) fn insist(&mut self, context: &Scene<'_>) -> bool {
+    /// Records our first complaint in this term, and returns whether to ask for a new leader.
+    pub(super) fn start_complaint(&mut self, context: &Scene<'_>) -> bool {
         let regency = Some(context.core.regency);
         let is_first = self.complained.replace(context.core.regency) != regency;
         if is_first && context.core.seat().is_some() {
-            let stands = Span(self.pace.timeout().0.saturating_mul(COMPLAINT_TIMEOUTS));
-            self.insists_until = context.now + stands;
+            let duration = Span(self.pace.timeout().0.saturating_mul(COMPLAINT_TIMEOUTS));
+            self.complaint_until = context.now + duration;
         }
         is_first && context.core.seat().is_some()
     }
@@ -160,27 +161,27 @@ impl RegencyChange {
             context.core.asked = regency;
             self.asked_at = context.now;
         }
-        self.say_stop(context);
+        self.send_stop(context);
         context.arm_resend();
     }
 
-    pub(super) fn take_back(&mut self, context: &mut Scene<'_>) -> Outcome<State> {
+    pub(super) fn retract(&mut self, context: &mut Scene<'_>) -> Outcome<State> {
         context.core.asked = context.core.regency;
-        self.say_stop(context);
+        self.send_stop(context);
         Transition(State::Steady {})
     }
 
     /// Broadcasts STOP (a request for a leader change) for the leader term that we want, and counts
     /// it as our own vote.
-    pub(super) fn say_stop(&mut self, context: &mut Scene<'_>) {
+    pub(super) fn send_stop(&mut self, context: &mut Scene<'_>) {
         let Some(seat) = context.core.seat() else {
             return;
         };
         let regency = context.core.asked;
-        if mutants::is(Mutant::StopOnce) && self.stops.has_heard(seat, regency) {
+        if mutants::is(Mutant::StopOnce) && self.stops.has_asked(seat, regency) {
             return;
         }
-        self.stops.hear(seat, regency, context.now);
+        self.stops.record(seat, regency, context.now);
         context.send(Message::Stop(Stop {
             view: context.core.view.id(),
             regency,
@@ -188,15 +189,15 @@ impl RegencyChange {
         }));
     }
 
-    pub(super) fn say_again(&mut self, context: &mut Scene<'_>) {
-        self.say_stop(context);
-        self.say_stop_data(context);
+    pub(super) fn retransmit(&mut self, context: &mut Scene<'_>) {
+        self.send_stop(context);
+        self.send_stop_data(context);
     }
 
     /// Sends our stored report of locks and decisions (STOP-DATA) to the leader. We resend the
     /// stored report instead of building a new one, because signing two different reports for one
     /// leader term would be equivocation.
-    pub(super) fn say_stop_data(&mut self, context: &mut Scene<'_>) {
+    pub(super) fn send_stop_data(&mut self, context: &mut Scene<'_>) {
         let leader = context.core.leader();
         let own = context.core.seat().filter(|own| *own != leader);
         let held = own.and_then(|own| self.collected.message(own, context.core.regency));
@@ -270,7 +271,7 @@ impl RegencyChange {
         context.core.asked = context.core.asked.max(regency);
         self.collected.forget_below(regency);
         self.collected.keep(&data, &proofs, &context.core.view);
-        context.out.emit(Told::Regency(regency, false));
+        context.out.emit(Event::Regency(regency, false));
         self.gather(context)
     }
 
@@ -290,7 +291,7 @@ impl RegencyChange {
         if let Some((data, proofs)) = voter.and_then(Voter::stop_data) {
             self.collected.keep(data, proofs, &context.core.view);
         }
-        self.say_stop(context);
+        self.send_stop(context);
         self.gather(context)
     }
 
@@ -301,7 +302,7 @@ impl RegencyChange {
         self.arm(context);
         context.arm_resend();
         if context.core.seat() != Some(context.core.leader()) {
-            self.say_stop_data(context);
+            self.send_stop_data(context);
             return State::Awaiting {};
         }
         self.try_sync(context).unwrap_or(State::Collecting {})
@@ -349,13 +350,13 @@ impl RegencyChange {
         let has_given_up = context.core.asked > regency;
         context.core.asked = regency;
         if has_given_up {
-            self.say_stop(context);
+            self.send_stop(context);
         }
         context.arm_resend();
-        context.out.emit(Told::Regency(regency, true));
+        context.out.emit(Event::Regency(regency, true));
         let base = settled.base;
         if let Some(base) = base.filter(|b| b.ballot.height > context.core.certified()) {
-            context.out.emit(Told::Behind(base));
+            context.out.emit(Event::Behind(base));
         }
         context.propose_bound();
         Some(State::Steady {})

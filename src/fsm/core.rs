@@ -11,7 +11,9 @@
 use std::collections::BTreeMap;
 
 use consortium_blocks::evidence::Evidence;
-use consortium_committee::{Certificate, Height, Regency, Seat, View, Vote, Voter, VoterRecord};
+use consortium_committee::{
+    Certificate, Height, Promise, Regency, Seat, View, Vote, Voter, VoterRecord,
+};
 use consortium_crypto::Digest;
 use consortium_machine::mutants::{self, Mutant};
 use consortium_machine::{Outbox, Span, Time, To};
@@ -47,7 +49,7 @@ pub(super) struct Core {
     pub(super) instances: BTreeMap<Height, Instance>,
     /// The committee members that we have seen voting in a later leader term than ours. Each is
     /// mapped to the highest such term.
-    pub(super) rumours: BTreeMap<Seat, Regency>,
+    pub(super) later_terms: BTreeMap<Seat, Regency>,
     /// Limits how often we forward the message that starts a leader term (SYNC). For each committee
     /// member, this stores the term of the last SYNC that we sent it and the time of sending.
     pub(super) sync_given: BTreeMap<Seat, (Regency, Time)>,
@@ -105,7 +107,7 @@ impl Core {
             base: resumed.certificate,
             decided: resumed.applied,
             instances: BTreeMap::new(),
-            rumours: BTreeMap::new(),
+            later_terms: BTreeMap::new(),
             sync_given: BTreeMap::new(),
             last: None,
             bound: BTreeMap::new(),
@@ -160,6 +162,34 @@ impl Core {
         }
         while self.is_decided(self.decided.next()) {
             self.decided = self.decided.next();
+        }
+    }
+
+    pub(super) fn scene<'a>(&'a mut self, now: Time, out: &'a mut Outbox<Ordering>) -> Scene<'a> {
+        let core = self;
+        Scene { core, now, out }
+    }
+
+    /// Checks the invariants after an input. The decided prefix was `decided_before` before it.
+    pub(super) fn assert_invariants(&self, decided_before: Height) {
+        assert!(
+            self.decided >= decided_before || self.last == Some(self.decided),
+            "the decided prefix may shrink only to the view's last block"
+        );
+        assert!(
+            self.asked >= self.regency,
+            "we must not ask for an old term"
+        );
+        assert!(
+            self.is_synchronised || self.bound.is_empty(),
+            "only the current term's SYNC may bind a height"
+        );
+        if let Some(voter) = self
+            .voter
+            .as_ref()
+            .filter(|_| !mutants::is(Mutant::LockLowered))
+        {
+            assert_eq!(voter.installed(), self.regency, "the term must be durable");
         }
     }
 
@@ -250,8 +280,8 @@ impl Core {
     pub(super) fn is_unheard_by(&self, seat: Seat, status: &Status) -> bool {
         let next = self.instances.get(&self.decided.next());
         let is_silent = next.is_some_and(|instance| instance.votes_of(seat).next().is_none());
-        let stands_here = status.regency == self.regency && status.is_synchronised;
-        is_silent && stands_here && status.decided <= self.decided
+        let is_in_our_term = status.regency == self.regency && status.is_synchronised;
+        is_silent && is_in_our_term && status.decided <= self.decided
     }
 
     /// Returns whether we may be missing a message: a vote, a block certificate, a STOP or a SYNC.
@@ -271,17 +301,30 @@ impl Core {
         ahead.count() > self.view.sizes().f
     }
 
+    /// Returns whether the last leader change allows the payload with `digest` at `height`.
+    pub(super) fn allows(&self, height: Height, digest: &Digest) -> bool {
+        self.bound.get(&height).is_none_or(|bound| bound == digest)
+    }
+
+    /// Returns the votes that we have signed at `height`.
+    pub(super) fn promise(&self, height: Height) -> Option<&Promise> {
+        self.voter.as_ref()?.promise(height)
+    }
+
     /// Returns whether f + 1 committee members vote in a later leader term. One of them is correct,
     /// so we have missed a leader change.
     fn is_regency_over(&self) -> bool {
-        let above = self.rumours.values().filter(|heard| **heard > self.regency);
+        let above = self
+            .later_terms
+            .values()
+            .filter(|heard| **heard > self.regency);
         above.count() > self.view.sizes().f
     }
 
     /// Returns the digests whose payloads must not be evicted at `height`, because they are
     /// proposed, locked, decided or required by the last leader change.
     pub(super) fn kept(&self, height: Height) -> Vec<Digest> {
-        let promise = self.voter.as_ref().and_then(|voter| voter.promise(height));
+        let promise = self.promise(height);
         let locked = promise.and_then(|promise| Some(promise.lock.as_ref()?.ballot.digest));
         let instance = self.instances.get(&height);
         let decided = instance.and_then(|i| Some(i.decision()?.ballot.digest));
@@ -302,7 +345,7 @@ impl Core {
     /// Returns whether we have proposed at `height` in the current leader term, even before a
     /// restart.
     pub(super) fn has_proposed(&self, height: Height) -> bool {
-        let promise = self.voter.as_ref().and_then(|voter| voter.promise(height));
+        let promise = self.promise(height);
         let proposed = promise.and_then(|promise| promise.proposed);
         proposed.is_some_and(|lock| lock.regency == self.regency)
     }
@@ -318,11 +361,8 @@ impl Core {
             .min(self.certified().plus(self.options.ahead_max));
         let mut height = self.decided.next();
         while height <= most {
-            let is_decided = self
-                .instances
-                .get(&height)
-                .is_some_and(|i| i.decision().is_some());
-            if !self.has_proposed(height) && !is_decided && !self.bound.contains_key(&height) {
+            let is_taken = self.has_proposed(height) || self.is_decided(height);
+            if !is_taken && !self.bound.contains_key(&height) {
                 let is_waited_for = self.bound.keys().any(|bound| *bound > height);
                 return Some((height, is_waited_for));
             }
@@ -364,6 +404,7 @@ impl Core {
         self.instances.entry(height).or_default()
     }
 }
+
 impl Scene<'_> {
     pub(super) fn send(&mut self, message: Message) {
         self.out.send(To::Committee, message);

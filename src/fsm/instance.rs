@@ -8,7 +8,6 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use consortium_committee::{Certificate, Lock, Regency, Seat, SeatSet, View, Vote};
 use consortium_crypto::{Digest, Verified};
 use consortium_machine::Time;
@@ -21,13 +20,12 @@ use super::message::Payload;
 /// proposed, locked, decided or required by a leader change.
 pub const PAYLOADS_MAX: usize = 6;
 
-/// The result of the replica's validation of a payload.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Validity {
-    /// The replica has not confirmed that it is valid.
-    Unknown,
-    /// We may send WRITE for it.
-    Valid,
+/// A payload that is held for a height.
+#[derive(Debug)]
+struct Candidate {
+    payload: Payload,
+    /// Whether the replica has confirmed that it is valid, so that we may send WRITE for it.
+    is_valid: bool,
 }
 
 /// The result of adding a vote.
@@ -57,7 +55,7 @@ pub(super) enum Decided {
 /// The consensus state of one height.
 #[derive(Debug, Default)]
 pub(super) struct Instance {
-    payloads: Vec<(Digest, Bytes, Validity)>,
+    payloads: Vec<Candidate>,
     proposal: Option<Verified<Vote>>,
     writes: BTreeMap<Seat, Verified<Vote>>,
     accepts: BTreeMap<Seat, Verified<Vote>>,
@@ -74,57 +72,53 @@ impl Instance {
             return false;
         }
         if self.payloads.len() == PAYLOADS_MAX {
-            let is_spare = |(digest, ..): &(Digest, Bytes, Validity)| !kept.contains(digest);
+            let is_spare = |held: &Candidate| !kept.contains(&held.payload.digest);
             let Some(spare) = self.payloads.iter().position(is_spare) else {
                 return false;
             };
             self.payloads.remove(spare);
         }
-        self.payloads
-            .push((payload.digest, payload.bytes.clone(), Validity::Unknown));
+        self.payloads.push(Candidate {
+            payload: payload.clone(),
+            is_valid: false,
+        });
+        assert!(self.payloads.len() <= PAYLOADS_MAX, "too many payloads");
         true
     }
 
     /// Returns the payload with `digest`, if it is held.
     pub(super) fn payload(&self, digest: &Digest) -> Option<Payload> {
-        let (digest, bytes, _) = self.payloads.iter().find(|(held, ..)| held == digest)?;
-        Some(Payload {
-            digest: *digest,
-            bytes: bytes.clone(),
-        })
+        self.candidate(digest).map(|held| held.payload.clone())
+    }
+
+    fn candidate(&self, digest: &Digest) -> Option<&Candidate> {
+        let mut held = self.payloads.iter();
+        held.find(|held| held.payload.digest == *digest)
     }
 
     /// Returns the payloads that are valid or decided.
     pub(super) fn payloads(&self) -> impl Iterator<Item = Payload> + '_ {
         let decided = self.decision().map(|decision| decision.ballot.digest);
         let wanted = self.payloads.iter();
-        let wanted = wanted.filter(move |(digest, _, validity)| {
-            *validity == Validity::Valid || Some(*digest) == decided
-        });
-        wanted.map(|(digest, bytes, _)| Payload {
-            digest: *digest,
-            bytes: bytes.clone(),
-        })
+        let wanted = wanted.filter(move |one| one.is_valid || Some(one.payload.digest) == decided);
+        wanted.map(|one| one.payload.clone())
     }
 
     /// Returns the total size of the held payloads.
     pub(super) fn bytes(&self) -> usize {
-        self.payloads.iter().map(|(_, bytes, _)| bytes.len()).sum()
+        self.payloads.iter().map(|c| c.payload.bytes.len()).sum()
     }
 
     /// Records that the replica has validated the payload with `digest`.
     pub(super) fn mark_valid(&mut self, digest: &Digest) {
-        for (held, _, validity) in &mut self.payloads {
-            if held == digest {
-                *validity = Validity::Valid;
-            }
+        for held in &mut self.payloads {
+            held.is_valid |= held.payload.digest == *digest;
         }
     }
 
     /// Returns whether the payload with `digest` is held and has been validated.
     pub(super) fn is_valid(&self, digest: &Digest) -> bool {
-        let mut payloads = self.payloads.iter();
-        payloads.any(|(held, _, validity)| held == digest && *validity == Validity::Valid)
+        self.candidate(digest).is_some_and(|held| held.is_valid)
     }
 
     /// Records a leader's PROPOSE.

@@ -73,7 +73,7 @@ use consortium_crypto::{Digest, Verified};
 use consortium_machine::{Input, Machine, Outbox, Span, Time, To};
 use statig::blocking::{IntoStateMachineExt as _, StateMachine};
 
-use self::core::{Core, Scene};
+use self::core::Core;
 pub use self::instance::PAYLOADS_MAX;
 pub use self::message::{Heard, Held, Message, MessageError, Payload, Recall, Status, Stop, Sync};
 use self::normal::Normal;
@@ -81,6 +81,7 @@ use self::normal::Normal;
 pub use self::normal::State as NormalState;
 pub use self::progress_timeout::PaceOptions;
 use self::regency::RegencyChange;
+use self::rollback_check::Verdict;
 pub use self::view::Assembly;
 use self::view::ViewGeneration;
 
@@ -428,11 +429,7 @@ impl Ordering {
     }
 
     fn normal(&mut self, now: Time, event: &normal::Event, out: &mut Outbox<Self>) {
-        let mut scene = Scene {
-            core: &mut self.core,
-            now,
-            out,
-        };
+        let mut scene = self.core.scene(now, out);
         #[cfg(test)]
         let before = self.normal.state().name();
         self.normal.handle_with_context(event, &mut scene);
@@ -441,15 +438,11 @@ impl Ordering {
         let may_vote = self.normal_state().votes();
         if may_vote != self.core.may_vote {
             self.core.allow(may_vote, now);
-            let mut scene = Scene {
-                core: &mut self.core,
-                now,
-                out,
-            };
+            let mut scene = self.core.scene(now, out);
             if may_vote {
                 // Send our status, because peers do not count us as able to vote until they have
                 // seen it.
-                scene.say_status();
+                scene.send_status();
             }
             scene.advance_all();
         }
@@ -459,11 +452,7 @@ impl Ordering {
         if !self.core.is_led {
             return;
         }
-        let mut scene = Scene {
-            core: &mut self.core,
-            now,
-            out,
-        };
+        let mut scene = self.core.scene(now, out);
         let before = scene.core.regency;
         let was_synchronised = scene.core.is_synchronised;
         #[cfg(test)]
@@ -476,54 +465,47 @@ impl Ordering {
         }
     }
 
-    fn hear(&mut self, now: Time, from: Seat, heard: Heard, out: &mut Outbox<Self>) {
+    fn on_message(&mut self, now: Time, from: Seat, heard: Heard, out: &mut Outbox<Self>) {
         if !self.core.is_led && !matches!(*heard, Message::Status(_) | Message::Recall(_)) {
             return;
         }
-        let is_deaf = !self.normal_state().hears_stops();
+        let may_change = self.normal_state().handles_leader_changes();
         self.remember(from, &heard, out);
-        self.core.presence.heard(from, &heard, now);
+        self.core.presence.on_message(from, &heard, now);
         if from == self.core.leader() {
             self.core.leader_heard = now;
         }
         match &*heard {
-            Message::Stop(stop) if !is_deaf => {
+            Message::Stop(stop) if may_change => {
                 self.change(now, &regency::Event::Stop(from, stop.regency), out);
             }
-            Message::StopData(data, proofs) if !is_deaf => {
+            Message::StopData(data, proofs) if may_change => {
                 let event = regency::Event::StopData(data.clone(), proofs.clone());
                 self.change(now, &event, out);
             }
-            Message::Sync(sync) if !is_deaf => {
+            Message::Sync(sync) if may_change => {
                 self.change(now, &regency::Event::Sync(sync.clone()), out);
             }
             Message::Status(status) => {
                 let lags = status.regency < self.core.regency
                     || (status.regency == self.core.regency && !status.is_synchronised);
                 self.normal(now, &normal::Event::Heard(from, heard), out);
-                if lags && !is_deaf {
-                    Scene {
-                        core: &mut self.core,
-                        now,
-                        out,
-                    }
-                    .give_sync(from);
+                if lags && may_change {
+                    self.core.scene(now, out).give_sync(from);
                 }
             }
             // Our current state ignores leader changes.
             Message::Stop(_) | Message::StopData(..) | Message::Sync(_) => {}
-            Message::Propose(..) | Message::Vote(_) | Message::Decision(..) => {
+            Message::Propose(..)
+            | Message::Vote(_)
+            | Message::Decision(..)
+            | Message::Fetch(..)
+            | Message::Payload(..) => {
                 self.normal(now, &normal::Event::Heard(from, heard), out);
             }
-            Message::Fetch(..) | Message::Payload(..) => {
-                self.normal(now, &normal::Event::Heard(from, heard), out);
+            Message::Recall(Recall::Ask(number)) => {
+                self.core.scene(now, out).answer_recall(from, *number)
             }
-            Message::Recall(Recall::Ask(number)) => Scene {
-                core: &mut self.core,
-                now,
-                out,
-            }
-            .answer_recall(from, *number),
             Message::Recall(Recall::Held(number, held)) => {
                 let verdict = self.core.recalled(from, *number, held);
                 self.on_recalled(now, verdict, out);
@@ -564,19 +546,14 @@ impl Ordering {
     }
 
     /// Acts on a peer's response to our startup check for a rolled-back log.
-    fn on_recalled(
-        &mut self,
-        now: Time,
-        verdict: self::rollback_check::Verdict,
-        out: &mut Outbox<Self>,
-    ) {
+    fn on_recalled(&mut self, now: Time, verdict: Verdict, out: &mut Outbox<Self>) {
         match verdict {
-            self::rollback_check::Verdict::Same => {}
-            self::rollback_check::Verdict::Cleared => {
+            Verdict::Same => {}
+            Verdict::Cleared => {
                 self.normal(now, &normal::Event::Settle, out);
                 self.change(now, &regency::Event::Cleared, out);
             }
-            self::rollback_check::Verdict::Lapsed(lapse) => {
+            Verdict::Lapsed(lapse) => {
                 self.core.lapse(lapse, out);
                 self.core.resend_due = None;
                 out.cancel(Timer::Resend);
@@ -594,11 +571,11 @@ impl Ordering {
         tests::edges::saw(before, &|| format!("{event:?}"), self.view_state().0);
     }
 
-    /// Handles a change in the connection to the committee member `seat`. `stands` is true if the
+    /// Handles a change in the connection to the committee member `seat`. `is_up` is true if the
     /// connection is now up.
-    fn link(&mut self, now: Time, seat: Seat, stands: bool, out: &mut Outbox<Self>) {
-        self.core.presence.link(seat, stands);
-        if !stands {
+    fn on_link(&mut self, now: Time, seat: Seat, is_up: bool, out: &mut Outbox<Self>) {
+        self.core.presence.on_link(seat, is_up);
+        if !is_up {
             self.generate(&view::Event::Disconnected(seat));
             if seat == self.core.leader() {
                 self.change(now, &regency::Event::Lost, out);
@@ -614,8 +591,7 @@ impl Ordering {
             out.send(To::One(seat), message);
         }
         if is_starting {
-            let core = &mut self.core;
-            Scene { core, now, out }.ask_recall_of(seat);
+            self.core.scene(now, out).ask_recall_of(seat);
         }
     }
 
@@ -641,19 +617,14 @@ impl Ordering {
                 if self.core.last == Some(certificate.ballot.height) {
                     self.generate(&view::Event::Certified);
                 }
-                Scene {
-                    core: &mut self.core,
-                    now,
-                    out,
-                }
-                .on_certified(certificate, applied);
+                self.core.scene(now, out).on_certified(certificate, applied);
             }
             Command::Decided(height) => {
                 let core = &mut self.core;
                 (core.decided, core.moves) = (core.decided.max(height), core.moves + 1);
                 // Start the retransmission timer, because PERSIST votes for this height may get
                 // lost.
-                Scene { core, now, out }.arm_resend();
+                core.scene(now, out).arm_resend();
             }
             Command::Assembled(assembly) => {
                 self.generate(&view::Event::Assembled(assembly));
@@ -675,7 +646,7 @@ impl Ordering {
             Command::Complain(regency) => {
                 self.change(now, &regency::Event::Complain(regency), out);
             }
-            Command::Connected(seat, stands) => self.link(now, seat, stands, out),
+            Command::Connected(seat, is_up) => self.on_link(now, seat, is_up, out),
             Command::Change(role) => self.normal(now, &normal::Event::Change(role), out),
         }
     }
@@ -694,8 +665,9 @@ impl Machine for Ordering {
         if self.normal_state() == (NormalState::Failed {}) {
             return; // A failed member ignores all input.
         }
+        let decided_before = self.core.decided;
         match input {
-            Input::Message { from, message } => self.hear(now, from, message, out),
+            Input::Message { from, message } => self.on_message(now, from, message, out),
             // A member that no longer votes needs no timers.
             Input::Timer(_) if self.normal_state() == (NormalState::Wiped {}) => {}
             Input::Timer(Timer::Progress(regency)) => {
@@ -711,6 +683,16 @@ impl Machine for Ordering {
         // Any input can change whether there is outstanding work, so re-evaluate the progress
         // timer.
         self.change(now, &regency::Event::Work(self.work.is_due), out);
+        self.core.assert_invariants(decided_before);
+        assert_eq!(
+            self.core.may_vote,
+            self.normal_state().votes(),
+            "only a follower or the leader may vote"
+        );
+        assert!(
+            !(self.regency.state().is_changing() && self.core.is_synchronised),
+            "a leader change must end when its SYNC is processed"
+        );
     }
 }
 

@@ -147,7 +147,7 @@ impl Normal {
                 }
                 // We cannot vote yet, but we record the message so that its sender need not
                 // retransmit it later.
-                self.hear(*seat, heard.clone(), context);
+                self.on_message(*seat, heard.clone(), context);
                 Handled
             }
             Event::Checked(height, digest, true) => {
@@ -248,7 +248,7 @@ impl Normal {
     fn voting(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
             Event::Heard(seat, heard) => {
-                self.hear(*seat, heard.clone(), context);
+                self.on_message(*seat, heard.clone(), context);
                 Handled
             }
             Event::Checked(height, digest, true) => {
@@ -316,7 +316,7 @@ impl Normal {
     }
 
     /// Dispatches a normal-case message.
-    fn hear(&mut self, from: Seat, heard: Heard, context: &mut Scene<'_>) {
+    fn on_message(&mut self, from: Seat, heard: Heard, context: &mut Scene<'_>) {
         if let Message::Propose(vote, _) | Message::Vote(vote) = &*heard {
             context.note_regency(from, vote.ballot.regency);
         }
@@ -398,7 +398,7 @@ impl Normal {
             // decision finds out.
             self.moves_seen = 0;
             self.silent = 0;
-            context.say_status();
+            context.send_status();
             context.arm_rest();
         }
     }
@@ -416,7 +416,7 @@ impl State {
 
     /// Returns whether a member in this state processes the leader-change messages STOP, STOP-DATA
     /// and SYNC.
-    pub(super) fn hears_stops(&self) -> bool {
+    pub(super) fn handles_leader_changes(&self) -> bool {
         !matches!(
             self,
             State::Initial {} | State::Recovering {} | State::Failed {} | State::Wiped {}

@@ -37,7 +37,7 @@ impl Presence {
     }
 
     /// Updates the state of `seat` from a message that it sent.
-    pub(super) fn heard(&mut self, seat: Seat, message: &Message, now: Time) {
+    pub(super) fn on_message(&mut self, seat: Seat, message: &Message, now: Time) {
         match message {
             // The sender has just restarted, and cannot vote until it has checked that its log was
             // not rolled back.
@@ -70,9 +70,9 @@ impl Presence {
         }
     }
 
-    /// Records that the connection to the member `seat` went up (if `stands` is true) or down.
-    pub(super) fn link(&mut self, seat: Seat, stands: bool) {
-        if stands {
+    /// Records that the connection to the member `seat` went up (if `is_up` is true) or down.
+    pub(super) fn on_link(&mut self, seat: Seat, is_up: bool) {
+        if is_up {
             self.lost.remove(&seat);
         } else {
             self.lost.insert(seat);

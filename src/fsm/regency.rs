@@ -136,7 +136,7 @@ pub(super) struct RegencyChange {
     pub(super) asked_at: Time,
     /// Until this time, we do not retract our request for a leader change (STOP), even if the
     /// leader makes progress.
-    pub(super) insists_until: Time,
+    pub(super) complaint_until: Time,
     /// The number of events that did not apply in their state.
     pub(super) ignored: u64,
 }
@@ -153,7 +153,7 @@ impl RegencyChange {
             complained: None,
             questioned_at: Time(0),
             asked_at: Time(0),
-            insists_until: Time(0),
+            complaint_until: Time(0),
             ignored: 0,
         }
     }
@@ -206,13 +206,13 @@ impl RegencyChange {
         match event {
             Event::Timeout(regency) if *regency == context.core.regency => {
                 if !self.pass_half(context) && context.core.is_behind() {
-                    return self.take_back(context);
+                    return self.retract(context);
                 }
-                self.say_stop(context);
+                self.send_stop(context);
                 Handled
             }
             Event::Complain(regency) if *regency == context.core.regency => {
-                self.insist(context);
+                self.start_complaint(context);
                 Handled
             }
             // The leader has made progress, so retract our request for a new leader (STOP). Keep
@@ -220,10 +220,10 @@ impl RegencyChange {
             // slow.
             Event::Progress(ordered, oldest) => {
                 self.progress(*ordered, *oldest, context);
-                if context.now < self.insists_until {
+                if context.now < self.complaint_until {
                     return Handled;
                 }
-                self.take_back(context)
+                self.retract(context)
             }
             Event::Work(has_work) => {
                 self.on_work(*has_work, context);
@@ -232,11 +232,11 @@ impl RegencyChange {
                 let is_called_for = *has_work
                     || context.core.has_open()
                     || others > context.core.regency
-                    || context.now < self.insists_until;
+                    || context.now < self.complaint_until;
                 if is_called_for {
                     return Handled;
                 }
-                self.take_back(context)
+                self.retract(context)
             }
             _ => Super,
         }
@@ -266,14 +266,14 @@ impl RegencyChange {
             // If no SYNC arrives in time, ask for the next leader.
             Event::Timeout(regency) if *regency == context.core.regency => {
                 if self.pass_half(context) {
-                    self.say_again(context);
+                    self.retransmit(context);
                     return Handled;
                 }
                 self.ask(context.core.regency.next(), context);
                 self.count(context, None)
             }
             Event::Resend => {
-                self.say_again(context);
+                self.retransmit(context);
                 Handled
             }
             _ => Super,
@@ -290,7 +290,7 @@ impl RegencyChange {
             }
             Event::Resend => {
                 if context.core.asked > context.core.regency {
-                    self.say_stop(context);
+                    self.send_stop(context);
                 }
                 Handled
             }
@@ -302,7 +302,7 @@ impl RegencyChange {
     fn listening(&mut self, context: &mut Scene<'_>, event: &Event) -> Outcome<State> {
         match event {
             Event::Stop(seat, regency) => {
-                self.stops.hear(*seat, *regency, context.now);
+                self.stops.record(*seat, *regency, context.now);
                 let joined = context.core.is_synchronised.then(State::stopping);
                 let before = context.core.asked;
                 self.join(context);
@@ -336,6 +336,11 @@ impl RegencyChange {
 }
 
 impl State {
+    /// Returns whether we have entered a leader term and are waiting for its SYNC.
+    pub(super) fn is_changing(&self) -> bool {
+        matches!(self, State::Awaiting {} | State::Collecting {})
+    }
+
     /// Returns the name of the state.
     pub(super) fn name(&self) -> &'static str {
         match self {

@@ -191,9 +191,14 @@ impl Scene<'_> {
     /// Asks a committee member for its status if it votes in a later leader term than ours. We may
     /// have missed the message that started that term (SYNC).
     pub(super) fn note_regency(&mut self, from: Seat, regency: Regency) {
-        let heard = self.core.rumours.get(&from).copied().unwrap_or_default();
+        let heard = self
+            .core
+            .later_terms
+            .get(&from)
+            .copied()
+            .unwrap_or_default();
         if regency > self.core.regency.max(heard) {
-            self.core.rumours.insert(from, regency);
+            self.core.later_terms.insert(from, regency);
             let question = self.core.status(true);
             self.send_to(from, Message::Status(question));
         }
@@ -215,7 +220,7 @@ impl Scene<'_> {
     }
 
     /// Announces our status to all committee members.
-    pub(super) fn say_status(&mut self) {
+    pub(super) fn send_status(&mut self) {
         let status = self.core.status(false);
         self.send(Message::Status(status));
     }

@@ -15,7 +15,7 @@ const LIFE: u64 = 8;
 /// The leader term and arrival time of each committee member's latest STOP.
 #[derive(Debug)]
 pub(super) struct Stops {
-    words: BTreeMap<Seat, (Regency, Time)>,
+    latest: BTreeMap<Seat, (Regency, Time)>,
     life: Span,
 }
 
@@ -24,20 +24,20 @@ impl Stops {
     /// retransmit a STOP.
     pub(super) fn new(resend: Span) -> Self {
         Self {
-            words: BTreeMap::new(),
+            latest: BTreeMap::new(),
             life: Span(resend.0.saturating_mul(LIFE)),
         }
     }
 
     /// Records a STOP from `seat`, replacing its previous one.
-    pub(super) fn hear(&mut self, seat: Seat, regency: Regency, now: Time) {
-        self.words.insert(seat, (regency, now));
+    pub(super) fn record(&mut self, seat: Seat, regency: Regency, now: Time) {
+        self.latest.insert(seat, (regency, now));
     }
 
     /// Returns whether the latest STOP from `seat` was for `regency`.
-    pub(super) fn has_heard(&self, seat: Seat, regency: Regency) -> bool {
-        let word = self.words.get(&seat);
-        word.is_some_and(|(said, _)| *said == regency)
+    pub(super) fn has_asked(&self, seat: Seat, regency: Regency) -> bool {
+        let stop = self.latest.get(&seat);
+        stop.is_some_and(|(said, _)| *said == regency)
     }
 
     /// Returns the highest leader term that at least `count` committee members are asking for. A
@@ -45,7 +45,7 @@ impl Stops {
     /// `apart` is not counted.
     pub(super) fn wanted_by(&self, count: usize, apart: Option<Seat>, now: Time) -> Regency {
         let said = self
-            .words
+            .latest
             .iter()
             .filter(|(seat, (_, at))| Some(**seat) != apart && now - *at <= self.life);
         let mut asked: Vec<Regency> = said.map(|(_, (regency, _))| *regency).collect();

@@ -155,6 +155,8 @@ impl ViewGeneration {
         if is_asked && !is_taken {
             self.keys.entry(member).or_insert(key.proof);
         }
+        let (have, need) = self.keys();
+        assert!(have <= need, "only the next committee's keys may count");
     }
 
     fn has_all(&self) -> bool {

@@ -11,7 +11,7 @@
 //! - We send ACCEPT only after the WRITE certificate is durable as our lock.
 //! - We count votes only for heights within a bounded window ahead of the decided blocks.
 
-use consortium_committee::{Certificate, Height, Kind, Vote, VoterRecord};
+use consortium_committee::{Certificate, Height, Kind, Vote, Voter, VoterRecord};
 use consortium_crypto::{Digest, Verified};
 use consortium_machine::mutants::{self, Mutant};
 
@@ -23,6 +23,10 @@ use super::{Event, Record};
 impl Scene<'_> {
     /// Returns the instance for `height`, and records the time of its first activity.
     fn instance(&mut self, height: Height) -> &mut Instance {
+        assert!(
+            self.core.is_open(height),
+            "votes count only within the window"
+        );
         let instance = self.core.instance(height);
         instance.open(self.now);
         instance
@@ -33,12 +37,7 @@ impl Scene<'_> {
     pub(super) fn propose(&mut self, height: Height, payload: Payload) {
         let regency = self.core.regency;
         let may = self.core.may_vote && self.core.is_leading() && self.core.is_open(height);
-        let is_allowed = self
-            .core
-            .bound
-            .get(&height)
-            .is_none_or(|bound| *bound == payload.digest);
-        if !may || !is_allowed {
+        if !may || !self.core.allows(height, &payload.digest) {
             return; // The window or the leader changed while the payload was being built.
         }
         let Some(voter) = &mut self.core.voter else {
@@ -118,35 +117,28 @@ impl Scene<'_> {
         };
         // If the last leader change requires a certain payload at this height, vote only for that
         // payload.
-        let is_allowed = self
-            .core
-            .bound
-            .get(&height)
-            .is_none_or(|bound| *bound == lock.digest);
+        let is_allowed = self.core.allows(height, &lock.digest);
         let may = self.core.may_vote && is_open && is_allowed && self.core.is_synchronised;
         if !may || !instance.is_valid(&lock.digest) || instance.decision().is_some() {
             return;
         }
         let payload = instance.payload(&lock.digest);
+        let payload = payload.expect("a payload must be held before we send WRITE for it");
         let Some(voter) = &mut self.core.voter else {
             return;
         };
         let promise = voter.promise(height);
-        if promise
-            .and_then(|promise| promise.written)
-            .is_some_and(|w| w.regency >= regency)
-        {
+        let written = promise.and_then(|promise| promise.written);
+        if written.is_some_and(|written| written.regency >= regency) {
             return;
         }
-        let is_own = voter
-            .promise(height)
-            .is_some_and(|p| p.proposed == Some(lock));
+        let is_own = promise.is_some_and(|promise| promise.proposed == Some(lock));
         let Ok((records, vote)) = voter.write(regency, height, lock.digest) else {
             return;
         };
         // The payload must be durable before the WRITE vote is sent. If we are the leader, we
         // already saved the payload when we proposed it.
-        if let Some(payload) = payload.filter(|_| !is_own && !mutants::is(Mutant::LateBytes)) {
+        if !is_own && !mutants::is(Mutant::LateBytes) {
             self.out.save(Record::Payload(height, payload));
         }
         self.save_before(&vote, records);
@@ -187,15 +179,18 @@ impl Scene<'_> {
         let Some(voter) = &mut self.core.voter else {
             return;
         };
-        let held = voter
-            .promise(height)
-            .and_then(|promise| promise.lock.as_ref());
-        if held.is_some_and(|lock| lock.ballot == writes.ballot) {
+        let locked = |voter: &Voter| Some(voter.promise(height)?.lock.as_ref()?.ballot);
+        if locked(voter) == Some(writes.ballot) {
             return;
         }
         let Ok((records, vote)) = voter.accept(&writes) else {
             return;
         };
+        assert_eq!(
+            locked(voter),
+            Some(writes.ballot),
+            "ACCEPT requires the lock"
+        );
         self.save_before(&vote, records);
         self.send(Message::Vote(*vote));
         self.on_accept(vote);
@@ -230,6 +225,7 @@ impl Scene<'_> {
     /// Decides a height from a quorum of ACCEPTs, or fetches the payload if we lack it. We need not
     /// validate the payload, because the correct committee members in the WRITE quorum did.
     pub(super) fn decide(&mut self, certificate: Certificate) {
+        assert_eq!(certificate.ballot.kind, Kind::Accept, "only ACCEPTs decide");
         let (height, digest) = (certificate.ballot.height, certificate.ballot.digest);
         let instance = self.core.instance(height);
         let Some(payload) = instance.payload(&digest) else {
@@ -248,15 +244,8 @@ impl Scene<'_> {
         let took = opened.map(|opened| self.now - opened.max(short_until));
         self.core.slowest = self.core.slowest.max(took);
         self.core.moves += 1;
-        let promise = self
-            .core
-            .voter
-            .as_ref()
-            .and_then(|voter| voter.promise(height));
-        let is_saved = promise
-            .and_then(|p| p.written)
-            .is_some_and(|lock| lock.digest == digest);
-        if !is_saved {
+        let written = self.core.promise(height).and_then(|p| p.written);
+        if written.is_none_or(|lock| lock.digest != digest) {
             self.out.save(Record::Payload(height, payload.clone()));
         }
         self.out.save(Record::Decision(certificate.clone()));
@@ -323,6 +312,7 @@ impl Scene<'_> {
     /// Saves the records for `vote`. The caller sends the vote afterwards, so the driver holds the
     /// vote back until these records are durable.
     fn save_before(&mut self, vote: &Vote, records: Vec<VoterRecord>) {
+        assert!(self.core.may_vote, "we must not vote in this state");
         if mutants::is(Mutant::EagerVote) {
             self.send(Message::Vote(*vote));
         }

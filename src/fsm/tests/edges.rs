@@ -425,7 +425,7 @@ fn normal_in(state: &str, leads: bool) -> Ordering {
     };
     tells.iter().for_each(|event| tell(&mut node, event));
     if matches!(state, "follower" | "leader" | "checkpointing") {
-        hear_quorum(&mut node);
+        deliver_quorum(&mut node);
         tell(&mut node, &Settle);
     }
     if state == "checkpointing" {
@@ -440,7 +440,7 @@ fn tell(node: &mut Ordering, event: &normal::Event) {
     node.normal(Time(0), event, &mut Outbox::new());
 }
 
-fn hear_quorum(node: &mut Ordering) {
+fn deliver_quorum(node: &mut Ordering) {
     for i in 0..4 {
         let nothing = held_nothing();
         node.core.recalled(seat(i), 1, &nothing);
@@ -477,7 +477,7 @@ fn every_pair_of_the_normal_machine_has_an_outcome_and_its_picture_is_true() {
             for event in &events {
                 tell(&mut normal_in(state, leads), event);
             }
-            hear_quorum(&mut normal_in(state, leads));
+            deliver_quorum(&mut normal_in(state, leads));
         }
         // The quorum was heard while nobody led, or the leader changed.
         let mut node = normal_in("synchronising", leads);

@@ -122,11 +122,11 @@ fn a_seat_counts_from_its_first_word_as_a_voter_until_its_links_fall_or_it_start
     let stands_since = |acts: &[(u64, Option<Message>)]| {
         let mut presence = Presence::new(3);
         presence.count(seat(0), true, Time(1));
-        presence.heard(seat(1), &status(false), Time(2));
+        presence.on_message(seat(1), &status(false), Time(2));
         for (at, message) in acts {
             match message {
-                Some(message) => presence.heard(seat(2), message, Time(*at)),
-                None => presence.link(seat(2), false),
+                Some(message) => presence.on_message(seat(2), message, Time(*at)),
+                None => presence.on_link(seat(2), false),
             }
         }
         presence.short_until(Time(9))

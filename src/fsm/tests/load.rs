@@ -602,8 +602,8 @@ fn complaints_count_like_timeouts_and_one_alone_is_harmless() {
 #[test]
 fn words_of_different_times_never_add_up() {
     let mut stops = super::super::stops::Stops::new(Span::from_ms(100));
-    stops.hear(Seat(1), Regency(1), Time(0));
-    stops.hear(Seat(2), Regency(1), Time(500_000));
+    stops.record(Seat(1), Regency(1), Time(0));
+    stops.record(Seat(2), Regency(1), Time(500_000));
     let at = |ms: u64| Time(ms * 1_000);
     assert_eq!(stops.wanted_by(2, None, at(800)), Regency(1));
     assert_eq!(
@@ -611,9 +611,9 @@ fn words_of_different_times_never_add_up() {
         Regency(0),
         "the first is out of date"
     );
-    stops.hear(Seat(1), Regency(1), at(900));
+    stops.record(Seat(1), Regency(1), at(900));
     assert_eq!(stops.wanted_by(2, None, at(900)), Regency(1));
-    stops.hear(Seat(2), Regency(0), at(900));
+    stops.record(Seat(2), Regency(0), at(900));
     assert_eq!(stops.wanted_by(2, None, at(900)), Regency(0), "taken back");
     assert_eq!(stops.wanted_by(1, Some(Seat(1)), at(900)), Regency(0));
 }

@@ -170,7 +170,7 @@ impl Member {
             before.sync = held.or(Some(number));
         }
         let mut life = Life::start(world, before, syncs)?;
-        life.hear(stimulus)?;
+        life.deliver(stimulus)?;
         let mut moments = life.failures;
         moments.push(life.now);
         for moment in &mut moments {
@@ -224,7 +224,7 @@ impl<'a> Life<'a> {
         Ok(life)
     }
 
-    fn hear(&mut self, stimulus: Stimulus) -> Result<(), String> {
+    fn deliver(&mut self, stimulus: Stimulus) -> Result<(), String> {
         let world = self.world;
         let bytes_of = |ballot: Ballot| world.payload(ballot.height, &ballot.digest);
         match stimulus {
