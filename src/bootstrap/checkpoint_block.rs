@@ -111,7 +111,8 @@ impl Bootstrap {
         &mut self,
         now: Time,
         from: MemberId,
-        (header, body): (Header, Checkpoint),
+        header: Header,
+        body: Checkpoint,
         out: &mut Out,
     ) {
         let State::Checkpoint(find) = &self.state else {

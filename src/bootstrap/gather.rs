@@ -228,9 +228,9 @@ impl Bootstrap {
         let Some(assembler) = self.gathers(manifest) else {
             return;
         };
-        let said = assembler.holds(from, holding);
+        let verdict = assembler.holds(from, holding);
         self.note_bare(from, holding);
-        self.settle(now, from, said, out);
+        self.settle(now, from, verdict, out);
     }
 
     /// Records whether a committee member has no part of the snapshot. Peers outside the committee
@@ -257,12 +257,12 @@ impl Bootstrap {
         let Some(assembler) = self.gathers(manifest) else {
             return;
         };
-        let said = assembler.page(from, &page);
-        if said.is_ok() {
+        let verdict = assembler.page(from, &page);
+        if verdict.is_ok() {
             out.save(Record::Page(Box::new(page)));
             self.progressed(now, &from);
         }
-        self.settle(now, from, said, out);
+        self.settle(now, from, verdict, out);
     }
 
     /// Records that a peer sent useful data. The peer is then no longer treated as unreachable,
@@ -278,20 +278,21 @@ impl Bootstrap {
         &mut self,
         now: Time,
         from: MemberId,
-        (manifest, index): (&Digest, u32),
+        manifest: &Digest,
+        index: u32,
         bytes: Bytes,
         out: &mut Out,
     ) {
         let Some(assembler) = self.gathers(manifest) else {
             return;
         };
-        let said = assembler.segment(now, from, index, bytes);
-        if let Ok(Some(segment)) = &said {
+        let verdict = assembler.segment(now, from, index, bytes);
+        if let Ok(Some(segment)) = &verdict {
             let bytes = segment.bytes.clone();
             out.emit(Event::Segment(*manifest, segment.leaf, bytes));
             self.progressed(now, &from);
         }
-        self.settle(now, from, said, out);
+        self.settle(now, from, verdict, out);
     }
 
     pub(super) fn on_lacks(
@@ -313,8 +314,8 @@ impl Bootstrap {
     }
 
     /// Acts on the assembler's verdict on a response.
-    fn settle<T>(&mut self, now: Time, from: MemberId, said: Result<T, Refused>, out: &mut Out) {
-        match said {
+    fn settle<T>(&mut self, now: Time, from: MemberId, verdict: Result<T, Refused>, out: &mut Out) {
+        match verdict {
             Ok(_) => self.gather_on(now, out),
             Err(Refused::Lie(lie)) => self.ban(now, from, Misdeed::Segments(lie), out),
             Err(Refused::Void(error)) => {

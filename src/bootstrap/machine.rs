@@ -398,7 +398,7 @@ impl Bootstrap {
         }
     }
 
-    fn hear(&mut self, now: Time, from: MemberId, message: Message, out: &mut Out) {
+    fn on_message(&mut self, now: Time, from: MemberId, message: Message, out: &mut Out) {
         if self.banned.contains(&from) || !self.peers.contains_key(&from) {
             return;
         }
@@ -434,13 +434,16 @@ impl Bootstrap {
         match answer {
             Answer::Steps(steps) => self.on_steps(now, from, &steps, out),
             Answer::Anchor(anchor) => self.on_anchor(now, from, *anchor, out),
-            Answer::Checkpoint(block) => self.on_checkpoint(now, from, *block, out),
+            Answer::Checkpoint(block) => {
+                let (header, body) = *block;
+                self.on_checkpoint(now, from, header, body, out);
+            }
             Answer::Holding(manifest, holding) => {
                 self.on_holding(now, from, &manifest, &holding, out);
             }
             Answer::Page(manifest, page) => self.on_page(now, from, &manifest, *page, out),
             Answer::Segment(manifest, index, bytes) => {
-                self.on_segment(now, from, (&manifest, index), bytes, out);
+                self.on_segment(now, from, &manifest, index, bytes, out);
             }
             Answer::Lacks(manifest, lacking) => {
                 self.on_lacks(now, from, &manifest, &lacking, out);
@@ -481,7 +484,7 @@ impl Machine for Bootstrap {
 
     fn handle(&mut self, now: Time, input: Input<Self>, out: &mut Out) {
         match input {
-            Input::Message { from, message } => self.hear(now, from, message, out),
+            Input::Message { from, message } => self.on_message(now, from, message, out),
             Input::Timer(timer) => self.on_timer(now, timer, out),
             Input::Command(command) => self.command(now, command, out),
         }

@@ -183,7 +183,8 @@ impl Leases {
     /// Takes or renews a lease for `who`. The lease protects the local snapshot with the given
     /// height and size from pruning. Returns whether the lease is in force. A member has at most
     /// one lease, so a lease on a newer snapshot replaces its previous one.
-    pub fn hold(&mut self, now: Time, who: MemberId, (height, bytes): (Height, u64)) -> bool {
+    pub fn hold(&mut self, now: Time, who: MemberId, snapshot: (Height, u64)) -> bool {
+        let (height, bytes) = snapshot;
         // Remove only the leases that were not renewed in time. A lease that has reached
         // `LEASE_TOTAL_MAX` no longer prevents pruning, but it stays in the table as long as its
         // holder renews it.

@@ -102,12 +102,12 @@ impl Bootstrap {
             let peers = self.peers.keys();
             let until = walk.until;
             let is_agreed = peers.clone().all(|who| walk.agreed.contains(who));
-            match self.is_below_pin() {
+            if !self.is_below_pin() && (is_agreed || now >= until) {
+                self.begin_seek(now, out);
+            } else if now >= until {
                 // No connected peer has supplied the views up to the one that the operator pinned,
                 // so start over.
-                true if now >= until => self.begin_walk(now, out),
-                false if is_agreed || now >= until => self.begin_seek(now, out),
-                true | false => {}
+                self.begin_walk(now, out);
             }
             return;
         }
@@ -188,17 +188,18 @@ impl Bootstrap {
         let Some((asked, _)) = asked else {
             // These blocks are either a late response, or a response to our request for a recent
             // block.
-            self.take_steps(now, from, (self.chain.newest().view.id(), steps), out);
+            self.take_steps(now, from, self.chain.newest().view.id(), steps, out);
             return;
         };
-        self.take_steps(now, from, (asked, steps), out);
+        self.take_steps(now, from, asked, steps, out);
     }
 
     fn take_steps(
         &mut self,
         now: Time,
         from: MemberId,
-        (asked, steps): (ViewId, &[Bytes]),
+        asked: ViewId,
+        steps: &[Bytes],
         out: &mut Out,
     ) {
         match self.judge(asked, steps, out) {

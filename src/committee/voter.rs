@@ -501,7 +501,8 @@ impl Voter {
     /// Signs a report of our latest block for a bootstrapping member. The height and digest must be
     /// those of the latest durable block certificate. Signing is allowed even after the log was
     /// rolled back, because the report does not constrain later votes.
-    pub fn vouch_anchor(&self, nonce: Nonce, (height, digest): (Height, Digest)) -> AnchorVote {
+    pub fn vouch_anchor(&self, nonce: Nonce, block: (Height, Digest)) -> AnchorVote {
+        let (height, digest) = block;
         let mut vote = AnchorVote {
             view: self.view,
             nonce,

@@ -20,8 +20,8 @@
 //! - The requests and bytes outstanding at each server are bounded.
 
 mod bits;
+mod contract;
 mod server;
-mod told;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,9 +35,9 @@ use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
 pub use self::bits::Bits;
+pub use self::contract::{Holding, Lie, Refused, Segment, Tally, Want};
 pub use self::server::{ASKS_MAX, LATE_MAX, WINDOW_BYTES_MAX};
 use self::server::{Holds, Server};
-pub use self::told::{Holding, Lie, Refused, Segment, Tally, Want};
 use super::manifest::{Leaf, MANIFEST_LEAVES_MAX, Manifest, ManifestError, Page, pages};
 
 /// The maximum number of segments in one request.

@@ -131,11 +131,12 @@ impl Server {
     /// Returns how many more bytes may be requested. This is at least 1 if nothing is outstanding,
     /// so a download never stalls on a small window.
     pub(super) fn room(&self) -> u64 {
-        let is_full = self.open.len() >= ASKS_MAX;
-        match self.open.is_empty() {
-            _ if is_full => 0,
-            true => self.window.max(1),
-            false => self.window.saturating_sub(self.outstanding()),
+        if self.open.len() >= ASKS_MAX {
+            0
+        } else if self.open.is_empty() {
+            self.window.max(1)
+        } else {
+            self.window.saturating_sub(self.outstanding())
         }
     }
 
