@@ -58,7 +58,7 @@ const TARGETS: &[(&str, &str)] = &[
     ("consortium_node::sync::state_sync::files", "consortium::node::bootstrap::folder"),
     ("consortium_offline", "consortium::node"),
     ("consortium_replica", "consortium::consortium"),
-    ("consortium_replica::blocks::certify", "consortium::consortium::seal"),
+    ("consortium_replica::replica::certificates", "consortium::consortium::seal"),
     ("consortium_storage", "consortium::storage"),
 ];
 

@@ -1,5 +1,8 @@
 //! The old names of public items, which keep existing programs compiling.
 
+use consortium_blocks::CheckedBatch;
+use consortium_crypto::{Digest, Verified};
+
 /// The old name of [`crate::FrameChecker`].
 #[deprecated(note = "renamed to `FrameChecker`")]
 pub type Ears = crate::FrameChecker;
@@ -12,6 +15,20 @@ pub const DEFERRED_BYTES_MAX: usize = crate::PREFETCHED_BYTES_MAX;
 /// The old name of [`crate::LostSeats`].
 #[deprecated(note = "renamed to `LostSeats`")]
 pub type Losses = crate::LostSeats;
+
+impl crate::Pool {
+    /// The old name of [`Self::add_inline_batch`].
+    #[deprecated(note = "renamed to `add_inline_batch`")]
+    pub fn ride(&mut self, batch: Verified<CheckedBatch>) {
+        self.add_inline_batch(batch);
+    }
+
+    /// The old name of [`Self::inline_batch`].
+    #[deprecated(note = "renamed to `inline_batch`")]
+    pub fn rider(&self, digest: &Digest) -> Option<&Verified<CheckedBatch>> {
+        self.inline_batch(digest)
+    }
+}
 
 impl crate::Consortium {
     /// The old name of [`Self::frame_checker`].

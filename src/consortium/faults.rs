@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_blocks::codec::ENCODED_BYTES_MAX;
 use consortium_blocks::evidence::Evidence;
-use consortium_committee::{Height, MemberId, Seat};
+use consortium_committee::{Height, MemberId, Seat, View};
 
-use super::contract::{Change, Event, Fault, FaultKind, Record};
-use super::replica::{Consortium, Out};
+use crate::contract::{Change, Event, Fault, FaultKind, Record};
+use crate::replica::Out;
 
 /// The maximum number of faults that are kept with evidence.
 pub const FAULTS_MAX: usize = 1_000;
@@ -44,7 +44,7 @@ pub(crate) struct Faults {
     /// The member, kind and height of each kept fault.
     proved: BTreeSet<(MemberId, FaultKind, Height)>,
     /// The faults that have been reported without evidence.
-    told: BTreeSet<(MemberId, FaultKind)>,
+    reported: BTreeSet<(MemberId, FaultKind)>,
     /// The number of kept faults and the size of their evidence, per member.
     kept: BTreeMap<MemberId, (usize, usize)>,
     /// The total size of the kept evidence.
@@ -55,13 +55,13 @@ pub(crate) struct Faults {
 
 /// What to do with an observed fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kept {
+enum Action {
     /// Report the fault and save it in the log.
-    Durably,
+    Save,
     /// Report the fault but do not save it, because it has no evidence.
-    Told,
+    Report,
     /// Only count the fault, because it is a duplicate or a limit has been reached.
-    Counted,
+    Count,
 }
 
 impl Faults {
@@ -69,7 +69,7 @@ impl Faults {
     pub(crate) fn restore(faults: &[Fault]) -> Self {
         let mut restored = Self::default();
         for fault in faults {
-            restored.take(&bounded(fault.clone()));
+            restored.count(&bounded(fault.clone()));
         }
         restored
     }
@@ -84,32 +84,84 @@ impl Faults {
         &self.durable
     }
 
+    /// Records a fault, and reports and saves it if it is new.
+    pub(crate) fn report(&mut self, fault: Fault, out: &mut Out) {
+        let fault = bounded(fault);
+        let action = self.count(&fault);
+        if action == Action::Save {
+            out.save(Record::Fault(fault.clone()));
+        }
+        if action != Action::Count {
+            out.emit(Event::Changed(Change::Fault(fault)));
+        }
+    }
+
+    /// Records a fault for which there is no evidence.
+    pub(crate) fn report_unproved(&mut self, who: MemberId, kind: FaultKind, out: &mut Out) {
+        let evidence = None;
+        self.report(
+            Fault {
+                who,
+                kind,
+                evidence,
+            },
+            out,
+        );
+    }
+
+    /// Records the fault that `evidence` proves against a committee member of `view`.
+    pub(crate) fn convict(&mut self, view: &View, evidence: Evidence, out: &mut Out) {
+        self.accuse(view, evidence.accused(), Some(Box::new(evidence)), out);
+    }
+
+    /// Records a fault of the committee member with the index `seat`, with its evidence if there is
+    /// any.
+    pub(crate) fn accuse(
+        &mut self,
+        view: &View,
+        seat: Seat,
+        evidence: Option<Box<Evidence>>,
+        out: &mut Out,
+    ) {
+        if let Some(who) = view.member(seat) {
+            let kind = { evidence.as_deref() }.map_or(FaultKind::BadMessage, Evidence::kind);
+            self.report(
+                Fault {
+                    who,
+                    kind,
+                    evidence,
+                },
+                out,
+            );
+        }
+    }
+
     /// Counts `fault`, and decides whether to report and save it.
-    pub(crate) fn take(&mut self, fault: &Fault) -> Kept {
+    fn count(&mut self, fault: &Fault) -> Action {
         let count = self.counts.entry(fault.kind).or_default();
         *count = count.saturating_add(1);
         let Some(evidence) = &fault.evidence else {
-            return if self.told.insert((fault.who, fault.kind)) {
-                Kept::Told
+            return if self.reported.insert((fault.who, fault.kind)) {
+                Action::Report
             } else {
-                Kept::Counted
+                Action::Count
             };
         };
         let (height, _) = evidence.place();
         let name = (fault.who, fault.kind, height);
         if self.proved.contains(&name) {
-            return Kept::Counted;
+            return Action::Count;
         }
         let length = evidence.to_bytes().len();
         if !self.has_room(fault, length) {
-            return Kept::Counted;
+            return Action::Count;
         }
         let (count, bytes) = self.kept.entry(fault.who).or_default();
         (*count, *bytes) = (*count + 1, *bytes + length);
         self.bytes += length;
         self.proved.insert(name);
         self.durable.push(fault.clone());
-        Kept::Durably
+        Action::Save
     }
 
     /// Returns whether there is room for `fault`, whose evidence has `length` bytes.
@@ -135,35 +187,6 @@ fn bounded(mut fault: Fault) -> Fault {
     let fits = |evidence: &mut Box<Evidence>| evidence.to_bytes().len() <= PROOF_BYTES_MAX;
     fault.evidence = fault.evidence.take_if(|evidence| fits(evidence));
     fault
-}
-
-impl Consortium {
-    /// Records a fault of the committee member with the index `seat`, with its evidence if there is
-    /// any.
-    pub(crate) fn accuse(&mut self, seat: Seat, evidence: Option<Box<Evidence>>, out: &mut Out) {
-        let Some(who) = self.view.member(seat) else {
-            return;
-        };
-        let kind = { evidence.as_deref() }.map_or(FaultKind::BadMessage, Evidence::kind);
-        let fault = Fault {
-            who,
-            kind,
-            evidence,
-        };
-        self.fault(fault, out);
-    }
-
-    /// Records a fault, and reports and saves it if it is new.
-    pub(crate) fn fault(&mut self, fault: Fault, out: &mut Out) {
-        let fault = bounded(fault);
-        let kept = self.faults.take(&fault);
-        if kept == Kept::Durably {
-            out.save(Record::Fault(fault.clone()));
-        }
-        if kept != Kept::Counted {
-            out.emit(Event::Changed(Change::Fault(fault)));
-        }
-    }
 }
 
 #[cfg(test)]
@@ -200,10 +223,10 @@ mod tests {
     #[test]
     fn one_record_per_member_kind_and_height() {
         let mut faults = Faults::default();
-        assert_eq!(faults.take(&fault(1, 5)), Kept::Durably);
-        assert_eq!(faults.take(&fault(1, 5)), Kept::Counted);
-        assert_eq!(faults.take(&fault(1, 6)), Kept::Durably);
-        assert_eq!(faults.take(&fault(2, 5)), Kept::Durably);
+        assert_eq!(faults.count(&fault(1, 5)), Action::Save);
+        assert_eq!(faults.count(&fault(1, 5)), Action::Count);
+        assert_eq!(faults.count(&fault(1, 6)), Action::Save);
+        assert_eq!(faults.count(&fault(2, 5)), Action::Save);
         assert_eq!(faults.counts()[&FaultKind::Equivocation], 4);
         let again = Faults::restore(&[fault(1, 5), fault(1, 6)]);
         assert_eq!(again.counts()[&FaultKind::Equivocation], 2);
@@ -218,8 +241,8 @@ mod tests {
             kind: FaultKind::BadMessage,
             evidence: None,
         };
-        assert_eq!(faults.take(&misuse), Kept::Told);
-        assert_eq!(faults.take(&misuse), Kept::Counted);
+        assert_eq!(faults.count(&misuse), Action::Report);
+        assert_eq!(faults.count(&misuse), Action::Count);
         assert_eq!(faults.counts()[&FaultKind::BadMessage], 2);
     }
 
@@ -228,7 +251,7 @@ mod tests {
         let mut faults = Faults::default();
         let kept = |faults: &mut Faults, n: u8| {
             let heights = 1..=2 * FAULTS_PER_MEMBER_MAX as u64;
-            let kept = heights.filter(|h| faults.take(&fault(n, *h)) == Kept::Durably);
+            let kept = heights.filter(|h| faults.count(&fault(n, *h)) == Action::Save);
             kept.count()
         };
         assert_eq!(kept(&mut faults, 1), FAULTS_PER_MEMBER_MAX);
@@ -246,11 +269,11 @@ mod tests {
         let mut faults = Faults::default();
         for n in 0..20 {
             for height in 1..=FAULTS_PER_MEMBER_MAX as u64 {
-                faults.take(&fault(n, height));
+                faults.count(&fault(n, height));
             }
         }
-        assert_eq!(faults.take(&fault(20, 1)), Kept::Durably);
-        assert_eq!(faults.take(&fault(20, 2)), Kept::Counted);
+        assert_eq!(faults.count(&fault(20, 1)), Action::Save);
+        assert_eq!(faults.count(&fault(20, 2)), Action::Count);
     }
 
     /// As [`fault`], of a proposal of so many bytes.
@@ -272,7 +295,7 @@ mod tests {
         let (mut faults, length) = (Faults::default(), 300 << 10);
         for n in 0..=100 {
             for height in 1..=10 {
-                faults.take(&long(n, height, length));
+                faults.count(&long(n, height, length));
             }
             let (count, bytes) = faults.kept[&member(n)];
             assert!(count >= 1, "the first of {n} is kept");
@@ -288,7 +311,7 @@ mod tests {
         );
         let before = faults.durable().len();
         for n in 101..=255 {
-            faults.take(&long(n, 1, length));
+            faults.count(&long(n, 1, length));
         }
         assert!(faults.bytes <= EVIDENCE_ALL_BYTES_MAX + FIRST_BYTES_MAX);
         assert!(
@@ -299,7 +322,7 @@ mod tests {
         assert_eq!(
             again.durable(),
             faults.durable(),
-            "a later life keeps the same"
+            "a restart keeps the same faults"
         );
     }
 
@@ -314,14 +337,14 @@ mod tests {
         assert_eq!(read.expect("it can be read back"), saved);
         let longer = bounded(long(1, 5, PROOF_BYTES_MAX));
         assert_eq!(longer.evidence, None);
-        assert_eq!(faults.take(&longer), Kept::Told);
-        assert_eq!(faults.take(&longer), Kept::Counted);
+        assert_eq!(faults.count(&longer), Action::Report);
+        assert_eq!(faults.count(&longer), Action::Count);
         assert_eq!(faults.durable(), []);
         for n in 20..31 {
             for height in 1..=FAULTS_PER_MEMBER_MAX as u64 {
-                faults.take(&fault(n, height));
+                faults.count(&fault(n, height));
             }
         }
-        assert_eq!(faults.take(&whole), Kept::Durably);
+        assert_eq!(faults.count(&whole), Action::Save);
     }
 }

@@ -15,8 +15,7 @@ use consortium_committee::MemberId;
 use consortium_consensus::{Engine, EngineInput, EngineOutput};
 use consortium_machine::Time;
 
-use super::journal::Owner;
-use super::replica::{Consortium, Out};
+use crate::journal::Owner;
 
 /// The maximum size of one participant's queued messages. Further ones are dropped, as the network
 /// might drop them.
@@ -135,42 +134,6 @@ impl Hosted {
     }
 }
 
-impl Consortium {
-    /// Declares that the driver has a thread for slow engines, and will call
-    /// [`Consortium::take_job`] after its inputs.
-    #[doc(hidden)]
-    pub fn use_engine_thread(&mut self) {
-        self.hosted().for_each(Hosted::use_thread);
-    }
-
-    /// Returns a job to run on the driver's thread for slow engines. Pass it to
-    /// [`Consortium::finish_job`] afterwards.
-    #[doc(hidden)]
-    pub fn take_job(&mut self, now: Time) -> Option<Job> {
-        self.hosted().find_map(|hosted| hosted.take_job(now))
-    }
-
-    /// Executes the outputs of a completed job, and then does the follow-up work that comes after
-    /// every input, such as applying blocks.
-    #[doc(hidden)]
-    pub fn finish_job(&mut self, now: Time, job: Job, out: &mut Out) {
-        let before = self.ordering.normal_state();
-        if job.owner == Owner::Committee {
-            let outputs = self.leaderless().engine.finish(job);
-            self.obey_committee(now, outputs, out);
-        } else {
-            let outputs = self.gate_mut().engine.finish(job);
-            self.obey_engine(now, outputs, out);
-        }
-        self.settle(now, before, out);
-    }
-
-    fn hosted(&mut self) -> impl Iterator<Item = &mut Hosted> {
-        let group = self.gate.iter_mut().map(|gate| &mut gate.engine);
-        group.chain(self.leaderless.iter_mut().map(|one| &mut one.engine))
-    }
-}
-
 /// Whether the engine in the running job is still the current one.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Away {
@@ -180,7 +143,7 @@ enum Away {
 
 /// An engine with its inputs, which can be run on another thread.
 pub struct Job {
-    pub(crate) owner: Owner,
+    owner: Owner,
     engine: Box<dyn Engine>,
     now: Time,
     inputs: Vec<EngineInput>,
@@ -188,6 +151,10 @@ pub struct Job {
 }
 
 impl Job {
+    pub(crate) fn owner(&self) -> Owner {
+        self.owner
+    }
+
     /// Passes all inputs to the engine. This can take a long time.
     pub fn run(&mut self) {
         for input in self.inputs.drain(..) {

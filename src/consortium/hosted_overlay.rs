@@ -5,30 +5,35 @@
 //! same protocol. It therefore sends nothing to the other members, and does not suspect them of
 //! having failed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use consortium_committee::MemberId;
 use consortium_crypto::PublicKey;
 use consortium_machine::Time;
 use consortium_membership::{
-    DATAGRAM_BYTES_MAX, Notice, Offers, Overlay, OverlayChoice, OverlayInput, OverlayOutput,
-    OverlaySetup,
+    DATAGRAM_BYTES_MAX, Notice, Overlay, OverlayChoice, OverlayInput, OverlayOutput, OverlaySetup,
+    UserEvent,
 };
 
 use super::{Message, Options, PlugError};
 
+/// The maximum number of user events that wait for the driver. The oldest is dropped first.
+const USER_EVENTS_MAX: usize = 512;
+
 /// An overlay, and the members that it knows about.
 pub(crate) struct HostedOverlay {
-    pub(super) overlay: Box<dyn Overlay>,
+    overlay: Box<dyn Overlay>,
     /// The members and observers in the last list that the overlay was given, or `None` if it has
     /// not been given a list yet.
-    told: Option<BTreeSet<MemberId>>,
+    listed: Option<BTreeSet<MemberId>>,
     /// The observers from the settings. The overlay learns of a change to them when it is next
     /// given a membership list.
-    pub(super) observers: Vec<(MemberId, PublicKey)>,
+    observers: Vec<(MemberId, PublicKey)>,
     /// The members that run a different overlay. The set is bounded, because it contains only peers
     /// that are allowed to connect.
     foreign: BTreeSet<MemberId>,
+    /// Delivered user events that wait for the driver, with their senders.
+    user_events: VecDeque<(MemberId, UserEvent)>,
 }
 
 impl HostedOverlay {
@@ -44,20 +49,41 @@ impl HostedOverlay {
         let made = OverlayChoice::parse(&options.overlay).and_then(|choice| choice.make(setup));
         Ok(Self {
             overlay: made.map_err(PlugError::new)?,
-            told: None,
+            listed: None,
             observers: Vec::new(),
             foreign: BTreeSet::new(),
+            user_events: VecDeque::new(),
         })
     }
 
-    /// Returns the overlay's capabilities.
-    pub(super) fn offers(&self) -> Offers {
-        self.overlay.offers()
+    /// Returns the overlay, for read-only queries.
+    pub(super) fn get(&self) -> &dyn Overlay {
+        &*self.overlay
+    }
+
+    pub(super) fn get_mut(&mut self) -> &mut dyn Overlay {
+        &mut *self.overlay
+    }
+
+    pub(super) fn set_observers(&mut self, observers: Vec<(MemberId, PublicKey)>) {
+        self.observers = observers;
+    }
+
+    /// Queues a delivered user event for the driver.
+    pub(super) fn keep_user_event(&mut self, origin: MemberId, event: UserEvent) {
+        if self.user_events.len() == USER_EVENTS_MAX {
+            self.user_events.pop_front();
+        }
+        self.user_events.push_back((origin, event));
+    }
+
+    pub(super) fn take_user_event(&mut self) -> Option<(MemberId, UserEvent)> {
+        self.user_events.pop_front()
     }
 
     /// Returns whether the overlay has received its first membership list.
     pub(super) fn has_started(&self) -> bool {
-        self.told.is_some()
+        self.listed.is_some()
     }
 
     /// Returns whether `member` runs the same overlay, as far as we know.
@@ -84,20 +110,20 @@ impl HostedOverlay {
         connected: &BTreeSet<MemberId>,
     ) -> Vec<OverlayOutput> {
         members.retain(|(id, _)| self.shares(id));
-        let mut told: BTreeSet<MemberId> = members.iter().map(|(id, _)| *id).collect();
+        let mut listed: BTreeSet<MemberId> = members.iter().map(|(id, _)| *id).collect();
         let mut observers = self.observers.clone();
-        observers.retain(|(id, _)| self.shares(id) && told.insert(*id));
+        observers.retain(|(id, _)| self.shares(id) && listed.insert(*id));
         let mut outputs = self.notice(now, Notice::Observers(observers));
         outputs.extend(self.handle(now, OverlayInput::Members(members)));
         // Tell the overlay again about connected peers that were just added to its membership list.
         // It ignored their connections while they were not on the list.
-        let before = self.told.take().unwrap_or_default();
-        for member in connected.intersection(&told) {
+        let before = self.listed.take().unwrap_or_default();
+        for member in connected.intersection(&listed) {
             if !before.contains(member) {
                 outputs.extend(self.handle(now, OverlayInput::Reachable(*member, true)));
             }
         }
-        self.told = Some(told);
+        self.listed = Some(listed);
         outputs
     }
 

@@ -41,9 +41,6 @@ mod replica;
 mod views;
 mod wall_clock;
 
-#[cfg(test)]
-mod tests;
-
 pub use consortium_blocks::OUTCOME_BYTES_MAX;
 pub use contract::{
     Answer, Applied, Change, Command, Denied, Event, Execute, Executed, Execution, Fault,

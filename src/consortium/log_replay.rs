@@ -143,12 +143,12 @@ impl LogReplay {
     /// Returns the state from which the replica starts. Fails with the height of a reconfiguration
     /// block that is missing or invalid.
     pub fn finish(mut self, beside: Beside<'_>) -> Result<Restored, Height> {
-        let place = self.place(&beside)?;
-        let id = place.view.id();
+        let current = self.last_view(&beside)?;
+        let id = current.view.id();
         let promises = self.promises.remove(&id).unwrap_or_default();
-        let voter = (beside.secret)(&place.view).and_then(|key| Voter::new(&place.view, key));
+        let voter = (beside.secret)(&current.view).and_then(|key| Voter::new(&current.view, key));
         // Discard proposals and decisions for heights after the view's last block.
-        let last = place.ending.as_ref().map(|(opening, _)| opening.height);
+        let last = current.ending.as_ref().map(|(opening, _)| opening.height);
         let is_open = |height: Height| last.is_none_or(|last| height <= last);
         let is_ours = |payload: &fsm::Payload| {
             Proposal::from_bytes(&payload.bytes).is_ok_and(|proposal| proposal.view == id)
@@ -167,10 +167,10 @@ impl LogReplay {
         let payloads = self.payloads.into_iter();
         let decisions = self.decisions.into_iter();
         Ok(Restored {
-            opened: place.opened,
-            listed: place.listed,
+            opened: current.opened,
+            listed: current.listed,
             headers,
-            ending: place.ending.clone(),
+            ending: current.ending.clone(),
             voter: voter.map(|voter| voter.resumed(promises)),
             certificate: self.certificates.remove(&id),
             payloads: payloads
@@ -179,7 +179,7 @@ impl LogReplay {
             decisions: decisions
                 .filter(|one| one.ballot.view == id && is_open(one.ballot.height))
                 .collect(),
-            view: place.view,
+            view: current.view,
             ledger: beside.ledger,
             recent: beside.recent,
             journal: self.journal,
@@ -191,7 +191,7 @@ impl LogReplay {
 
     /// Determines the current view. Each view after the first starts with a reconfiguration block.
     /// The newest such block whose certificate is in the log defines the current view.
-    fn place(&self, beside: &Beside<'_>) -> Result<Place, Height> {
+    fn last_view(&self, beside: &Beside<'_>) -> Result<LastView, Height> {
         let parts = beside.ledger.parts();
         let (newest, link) = (parts.views.present, parts.reconfiguration);
         let certificate = |view: ViewId, height: Height| {
@@ -199,7 +199,7 @@ impl LogReplay {
             held.filter(|held| held.ballot.height == height).cloned()
         };
         let Some(before) = newest.0.checked_sub(1).map(ViewId) else {
-            return Ok(Place {
+            return Ok(LastView {
                 view: beside.founders.clone(),
                 opened: None,
                 listed: Vec::new(),
@@ -208,7 +208,7 @@ impl LogReplay {
         };
         if let Some(opened) = certificate(before, link.height) {
             let (view, body) = opened_at(beside, link)?;
-            return Ok(Place {
+            return Ok(LastView {
                 view,
                 opened: Some(opened),
                 listed: identities(&body),
@@ -231,7 +231,7 @@ impl LogReplay {
             digest: link.digest,
         };
         let earlier_view = before.0.checked_sub(1).map(ViewId);
-        Ok(Place {
+        Ok(LastView {
             view,
             listed,
             opened: earlier_view.and_then(|view| certificate(view, earlier.height)),
@@ -241,7 +241,7 @@ impl LogReplay {
 }
 
 /// The view in which the log ends. The fields are those of [`Restored`].
-struct Place {
+struct LastView {
     view: View,
     listed: Vec<PublicKey>,
     opened: Option<Certificate>,

@@ -8,9 +8,8 @@ use consortium_blocks::Parameters;
 use consortium_committee::SEATS_MAX;
 use consortium_fsm::PAYLOADS_MAX;
 
-use super::blocks::certify::AHEAD_MAX;
-use super::catchup::anchor_votes::ANCHORED_MAX;
-use super::replica::Consortium;
+use crate::blocks::seals::AHEAD_MAX;
+use crate::catchup::anchor_votes::ANCHORED_MAX;
 
 /// The number of entries in each part of the replica's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,20 +61,5 @@ impl MemoryUse {
         ];
         let over = parts.into_iter().find(|(_, have, most)| have > most);
         over.map(|(part, ..)| part)
-    }
-}
-
-impl Consortium {
-    /// Returns the current counts.
-    #[doc(hidden)]
-    pub fn memory_use(&self) -> MemoryUse {
-        MemoryUse {
-            heights: self.ordering.open_heights(),
-            seals: self.seals.heights(),
-            certificates: self.seals.kept(),
-            waiting: self.catchup.waiting().count(),
-            snapshots: self.checkpoints.kept(),
-            anchors: self.anchors.kept(),
-        }
     }
 }

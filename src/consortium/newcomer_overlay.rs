@@ -57,7 +57,7 @@ impl NewcomerOverlay {
     /// to ask.
     pub fn new(options: &Options) -> Result<Option<Self>, PlugError> {
         let hosted = HostedOverlay::make(options)?;
-        Ok((!hosted.offers().is_plain()).then(|| Self {
+        Ok((!hosted.get().offers().is_plain()).then(|| Self {
             hosted,
             members: Vec::new(),
             connected: BTreeSet::new(),
@@ -66,7 +66,7 @@ impl NewcomerOverlay {
 
     /// Returns the overlay, for read-only queries.
     pub fn overlay(&self) -> &dyn Overlay {
-        &*self.hosted.overlay
+        self.hosted.get()
     }
 
     fn command(
@@ -76,7 +76,7 @@ impl NewcomerOverlay {
         out: &mut Outbox<Self>,
     ) -> Vec<OverlayOutput> {
         match command {
-            Command::Notice(Notice::Observers(observers)) => self.hosted.observers = observers,
+            Command::Notice(Notice::Observers(observers)) => self.hosted.set_observers(observers),
             Command::Notice(notice) => return self.hosted.notice(now, notice),
             Command::Members(contacts) => {
                 let identity = |contact: &Contact| (contact.member(), contact.identity);
@@ -100,7 +100,7 @@ impl NewcomerOverlay {
                 } else {
                     self.connected.remove(&member)
                 };
-                return self.tell(now, OverlayInput::Reachable(member, is_up));
+                return self.forward(now, OverlayInput::Reachable(member, is_up));
             }
         }
         Vec::new()
@@ -111,7 +111,7 @@ impl NewcomerOverlay {
     }
 
     /// Passes an input to the overlay, or drops it if the overlay has no membership list yet.
-    fn tell(&mut self, now: Time, input: OverlayInput) -> Vec<OverlayOutput> {
+    fn forward(&mut self, now: Time, input: OverlayInput) -> Vec<OverlayOutput> {
         if self.hosted.has_started() {
             self.hosted.handle(now, input)
         } else {
@@ -134,12 +134,12 @@ impl Machine for NewcomerOverlay {
             Input::Command(command) => self.command(now, command, out),
             Input::Message { from, message } => {
                 let bytes = message;
-                self.tell(now, OverlayInput::Message { from, bytes })
+                self.forward(now, OverlayInput::Message { from, bytes })
             }
-            Input::Timer(Timer::Overlay(timer)) => self.tell(now, OverlayInput::Timer(timer)),
+            Input::Timer(Timer::Overlay(timer)) => self.forward(now, OverlayInput::Timer(timer)),
             Input::Timer(Timer::Sample) => {
                 out.arm(Timer::Sample, SAMPLE_EVERY);
-                return out.emit(Hint::Sample(self.hosted.overlay.sample(PEERS_MAX)));
+                return out.emit(Hint::Sample(self.hosted.get_mut().sample(PEERS_MAX)));
             }
         };
         for output in wanted {

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use consortium_committee::{Height, MemberId, Regency};
 use consortium_consensus::Finality;
 
-use super::ledger::Snapshots;
-use super::{Consortium, FaultKind, LostSeats};
+use crate::LostSeats;
+use crate::contract::FaultKind;
+use crate::ledger::Snapshots;
 
 /// The state of a replica, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,42 +59,4 @@ pub struct PoolOverview {
     pub transactions: usize,
     /// The total size of those transactions.
     pub bytes: usize,
-}
-
-impl Consortium {
-    /// Returns a summary of the replica's state.
-    pub fn overview(&self) -> Overview {
-        let (regency, leader) = self.ordering.regency();
-        let role = match self.view.seat_of(&self.options.me) {
-            None => "observer",
-            Some(_) if self.ordering.is_leading() => "leader",
-            Some(_) => "follower",
-        };
-        let (finality, participants) = match &self.gate {
-            Some(gate) => (gate.finality, gate.sizes().n),
-            None => (self.plugins.finality, self.options.genesis.founders.len()),
-        };
-        Overview {
-            finality,
-            participants,
-            role,
-            state: self.ordering.state(),
-            regency_state: self.ordering.regency_state(),
-            height: self.chain.ledger.height(),
-            certified: self.certified(),
-            view: self.view.id().0,
-            regency,
-            leader: self
-                .view
-                .member(leader)
-                .filter(|_| self.leaderless.is_none()),
-            view_state: self.ordering.view_state().0,
-            connected: self.ordering.view_state().1,
-            keys: self.ordering.next_keys(),
-            losses: self.vacancies.losses().clone(),
-            faults: self.faults.counts().clone(),
-            pool: self.pool.overview(),
-            snapshots: self.chain.ledger.snapshots(),
-        }
-    }
 }

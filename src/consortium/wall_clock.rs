@@ -3,11 +3,10 @@
 //! Timers never use the wall clock, so it may jump in either direction. A proposal that may already
 //! have been decided is never checked against the clock, so the clock cannot affect safety.
 
-use consortium_committee::{Height, MemberId};
+use consortium_committee::MemberId;
 use consortium_machine::{Span, Time};
 
-use super::ledger::TIMESTAMP_US_MAX;
-use super::replica::Consortium;
+use crate::ledger::TIMESTAMP_US_MAX;
 
 /// How far a leader's clock may be ahead of ours before we refuse to vote for its new proposals.
 pub const SKEW_MAX: Span = Span::from_ms(600_000);
@@ -30,40 +29,32 @@ pub(crate) struct WallClock {
     untimely: Option<Untimely>,
 }
 
-impl Consortium {
-    /// Records that the wall clock shows `wall` at the input time `now`. Until this is called, the
-    /// two clocks are assumed to be equal.
-    pub fn set_wall(&mut self, now: Time, wall: Time) {
+impl WallClock {
+    /// Records that the wall clock shows `wall` at the input time `now`.
+    pub(crate) fn set(&mut self, now: Time, wall: Time) {
         let signed = |time: Time| i64::try_from(time.0).unwrap_or(i64::MAX);
-        self.wall.ahead_us = signed(wall) - signed(now);
+        self.ahead_us = signed(wall) - signed(now);
     }
 
-    /// Returns the leader and its clock skew, if the last new proposal was rejected for its
-    /// timestamp.
-    pub fn untimely(&self) -> Option<Untimely> {
-        self.wall.untimely
+    pub(crate) fn untimely(&self) -> Option<Untimely> {
+        self.untimely
     }
 
     /// Returns the timestamp for a proposal that is made at `now`.
     pub(crate) fn timestamp(&self, now: Time) -> u64 {
-        self.wall(now).0.min(TIMESTAMP_US_MAX)
+        self.at(now).0.min(TIMESTAMP_US_MAX)
     }
 
-    /// Returns whether the timestamp of a proposal for `height` is acceptable. A proposal that may
-    /// already have been decided is always accepted.
-    pub(crate) fn is_timely(&mut self, now: Time, height: Height, timestamp_us: u64) -> bool {
-        if self.ordering.is_bound(height) {
-            return true;
-        }
-        let ahead = Time(timestamp_us) - self.wall(now);
+    /// Returns whether the timestamp of a new proposal by `leader` is acceptable.
+    pub(crate) fn accepts(&mut self, now: Time, leader: Option<MemberId>, time_us: u64) -> bool {
+        let ahead = Time(time_us) - self.at(now);
         let is_timely = ahead <= SKEW_MAX;
-        let (_, leader) = self.ordering.regency();
-        let leader = self.view.member(leader).filter(|_| !is_timely);
-        self.wall.untimely = leader.map(|leader| Untimely { leader, ahead });
+        let leader = leader.filter(|_| !is_timely);
+        self.untimely = leader.map(|leader| Untimely { leader, ahead });
         is_timely
     }
 
-    fn wall(&self, now: Time) -> Time {
-        Time(now.0.saturating_add_signed(self.wall.ahead_us))
+    fn at(&self, now: Time) -> Time {
+        Time(now.0.saturating_add_signed(self.ahead_us))
     }
 }

@@ -1,10 +1,9 @@
-//! These modules propose, execute and certify blocks, and distribute them to the members outside
-//! the committee.
+//! The parts of the replica that propose, execute and certify blocks, and distribute them to the
+//! members outside the committee.
 
-pub(super) mod apply;
-pub(super) mod certify;
-pub(super) mod overlay;
-mod parcel;
+pub(super) mod chain;
+pub(super) mod parcel;
 pub(super) mod plugins;
 pub(super) mod proposal_pacing;
+pub(super) mod seals;
 pub(super) mod spread;

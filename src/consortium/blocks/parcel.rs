@@ -33,16 +33,16 @@ const PUSHED_CHARGE_BYTES: usize = 256;
 
 /// The content of one broadcast by the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Parcel {
+pub(crate) struct Parcel {
     /// Encoded batches. The blocks that refer to them are in this broadcast or in a later one.
-    pub(super) batches: Vec<Bytes>,
+    pub(crate) batches: Vec<Bytes>,
     /// The certified blocks. They are sent only in the last broadcast, after all their batches.
-    pub(super) extent: Option<Extent>,
+    pub(crate) extent: Option<Extent>,
 }
 
 impl Parcel {
     /// Decodes a parcel. Returns `None` if `bytes` does not start with the parcel tag.
-    pub(super) fn from_bytes(bytes: &[u8]) -> Option<Result<Self, DecodeError>> {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Result<Self, DecodeError>> {
         let rest = bytes.strip_prefix(&[PARCEL])?;
         Some(codec::decode(rest, CONTENT_BYTES_MAX))
     }
@@ -134,7 +134,7 @@ fn cut(batches: Vec<Bytes>, extent: Extent) -> Vec<Bytes> {
 
 /// Batches that arrived by broadcast and that no block has needed yet. They are not verified.
 #[derive(Debug, Default)]
-pub(super) struct PushedBatches {
+pub(crate) struct PushedBatches {
     /// The arrival number, sender and bytes of each batch.
     batches: BTreeMap<Digest, (u64, MemberId, Bytes)>,
     by_arrival: BTreeMap<u64, Digest>,
@@ -144,7 +144,7 @@ pub(super) struct PushedBatches {
 
 impl PushedBatches {
     /// Buffers the batches that `from` pushed.
-    pub(super) fn keep(&mut self, from: MemberId, batches: Vec<Bytes>) {
+    pub(crate) fn keep(&mut self, from: MemberId, batches: Vec<Bytes>) {
         for batch in batches {
             let digest = Digest::of(Domain::Batch, &batch);
             self.take(&digest);
@@ -161,7 +161,7 @@ impl PushedBatches {
     }
 
     /// Removes and returns the batch with this digest, with its sender.
-    pub(super) fn take(&mut self, digest: &Digest) -> Option<(MemberId, Bytes)> {
+    pub(crate) fn take(&mut self, digest: &Digest) -> Option<(MemberId, Bytes)> {
         let (arrival, from, batch) = self.batches.remove(digest)?;
         self.by_arrival.remove(&arrival);
         self.bytes -= PUSHED_CHARGE_BYTES + batch.len();
@@ -169,7 +169,7 @@ impl PushedBatches {
     }
 
     /// Returns whether the buffer is empty.
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.batches.is_empty()
     }
 }

@@ -1,4 +1,4 @@
-//! Creates the replica's two plug-ins: the finality engine and the gossip overlay.
+//! Creates and runs a finality engine that needs no agreement among the members.
 //!
 //! The finality engine (also called the *group engine*) decides when a certified block is final.
 //! The replica submits the block's certificate, and the block becomes final when the engine outputs
@@ -9,39 +9,26 @@
 //! - No block is final before the engine has output its certificate.
 //! - A block that the engine has output stays final.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use consortium_blocks::codec;
 use consortium_committee::{Certificate, Height, MemberId};
 use consortium_consensus::{
-    Engine, EngineChoice, EngineFault, EngineFaultKind, EngineInput, EngineOutput, EngineSetup,
-    Finality, Item, Mark, Participant,
+    Engine, EngineChoice, EngineInput, EngineOutput, EngineSetup, Finality, Item, JournalRecord,
+    Mark, Participant,
 };
 use consortium_machine::Time;
-use consortium_membership::register::Register;
-use consortium_membership::{List, UserEvent};
 
-use super::spread::CERTIFICATE_BYTES_MAX;
-use crate::contract::{Fault, FaultKind, Record, Timer};
-use crate::hosted_overlay::HostedOverlay;
+use crate::contract::Record;
 use crate::journal::Entry;
-use crate::message::Message;
-use crate::replica::{Consortium, Out};
+use crate::replica::Out;
 
-/// The plug-ins that the genesis file and this member's settings select.
-pub(crate) struct Plugins {
-    /// The engine that makes blocks final. This is `None` if the engine needs agreement among the
-    /// members, because the `gate` module then owns it.
-    engine: Option<Box<dyn Engine>>,
-    /// The finality guarantee for the blocks that the engine outputs.
-    pub(crate) finality: Finality,
-    pub(crate) overlay: HostedOverlay,
-    /// Delivered user events that wait for the driver, with their senders.
-    pub(super) user_events: VecDeque<(MemberId, UserEvent)>,
+/// A finality engine that outputs each certificate at once, without a round of agreement.
+pub(crate) struct DirectEngine {
+    engine: Box<dyn Engine>,
     /// The engine's journal records that are still needed, each with the height at which it may be
     /// dropped.
-    pub(crate) journal: Vec<(u64, Bytes)>,
+    journal: Vec<(u64, Bytes)>,
+    finality: Finality,
 }
 
 /// The selected plug-ins cannot be created, because of an error in the genesis file or the
@@ -60,38 +47,24 @@ impl PlugError {
     }
 }
 
-impl Plugins {
-    pub(crate) fn make(options: &crate::Options) -> Result<Self, PlugError> {
-        let parameters = &options.genesis.parameters;
-        let committee = EngineChoice::parse(&parameters.committee_engine);
-        if !committee
-            .map_err(PlugError::new)?
-            .plugin
-            .roles
-            .orders_committee
-        {
-            let name = &parameters.committee_engine;
-            let reason = format!("engine '{name}' cannot be used as the committee engine");
-            return Err(PlugError { reason });
-        }
-        Ok(Self {
-            engine: None,
-            finality: Finality::Certificate,
-            overlay: HostedOverlay::make(options)?,
-            user_events: VecDeque::new(),
-            journal: Vec::new(),
-        })
+/// Checks that the engine that the genesis file names for the committee can order blocks.
+pub(crate) fn check_committee_engine(name: &str) -> Result<(), PlugError> {
+    let choice = EngineChoice::parse(name).map_err(PlugError::new)?;
+    if !choice.plugin.roles.orders_committee {
+        let reason = format!("engine '{name}' cannot be used as the committee engine");
+        return Err(PlugError { reason });
     }
+    Ok(())
+}
 
-    /// Creates a finality engine that outputs each certificate at once, without a round of
-    /// agreement. The engine lasts for the life of the process, and its participants are the
+impl DirectEngine {
+    /// Creates the engine. It lasts for the life of the process, and its participants are the
     /// members in the genesis file.
-    pub(crate) fn make_engine(
-        &mut self,
+    pub(crate) fn new(
         options: &crate::Options,
         certificate: Option<&Certificate>,
         mut journal: Vec<Bytes>,
-    ) -> Result<(), PlugError> {
+    ) -> Result<Self, PlugError> {
         journal.retain(|bytes| Entry::from_bytes(bytes).is_none());
         let genesis = &options.genesis;
         let (chain, genesis_digest) = (genesis.chain(), genesis.header().digest());
@@ -128,7 +101,7 @@ impl Plugins {
         // cheap, because an engine without an agreement protocol writes at most one record per
         // view.
         let kept = setup.journal.iter().map(|bytes| (u64::MAX, bytes.clone()));
-        let kept = kept.collect();
+        let journal = kept.collect();
         let choice = EngineChoice::parse(&genesis.parameters.group_engine);
         let engine = choice
             .and_then(|choice| choice.make(setup))
@@ -138,9 +111,37 @@ impl Plugins {
                 "the group engine cannot run with the members of this view",
             ));
         }
-        self.finality = engine.finality();
-        (self.engine, self.journal) = (Some(engine), kept);
-        Ok(())
+        let finality = engine.finality();
+        Ok(Self {
+            engine,
+            journal,
+            finality,
+        })
+    }
+
+    /// Returns the finality guarantee for the blocks that the engine outputs.
+    pub(crate) fn finality(&self) -> Finality {
+        self.finality
+    }
+
+    pub(crate) fn handle(&mut self, now: Time, input: EngineInput) -> Vec<EngineOutput> {
+        let mut outputs = Vec::new();
+        self.engine.handle(now, input, &mut outputs);
+        outputs
+    }
+
+    /// Saves a journal record, and forgets those that expired at or below the `applied` height.
+    pub(crate) fn save(&mut self, record: JournalRecord, applied: Height, out: &mut Out) {
+        self.journal.retain(|(place, _)| *place > applied.0);
+        self.journal.push((record.place, record.bytes.clone()));
+        out.save(Record::Engine(record.place, record.bytes));
+    }
+
+    /// Writes the journal to the log again, so that old log files can be deleted.
+    pub(crate) fn save_again(&self, out: &mut Out) {
+        for (place, bytes) in &self.journal {
+            out.save(Record::Engine(*place, bytes.clone()));
+        }
     }
 }
 
@@ -150,88 +151,5 @@ pub(crate) fn item_of(certificate: &Certificate) -> Item {
         place: certificate.ballot.height.0,
         digest: certificate.ballot.digest,
         payload: Bytes::from(codec::encode(certificate)),
-    }
-}
-
-impl Consortium {
-    /// Starts the finality protocol (the group engine) and the gossip overlay.
-    pub(crate) fn start_plugins(&mut self, now: Time, out: &mut Out) {
-        match self.gate {
-            Some(_) => self.start_gate(now, out),
-            None => self.tell_engine(now, EngineInput::Start, out),
-        }
-        self.tell_members(now, out);
-    }
-
-    /// Updates our membership list and the overlay after the block at `height` has changed the
-    /// on-chain membership state.
-    pub(crate) fn follow_register(
-        &mut self,
-        now: Time,
-        height: Height,
-        register: &Register,
-        out: &mut Out,
-    ) {
-        let list = List::of(register, height).expect("member ids must be digests of distinct keys");
-        let followed = self.roster.replace(list);
-        followed.expect("the membership list's height must increase with each update");
-        self.count_losses();
-        self.tell_members(now, out);
-    }
-
-    /// Submits a certificate that matches our header to the finality protocol (the group engine).
-    pub(crate) fn submit_to_gate(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
-        self.tell_engine(now, EngineInput::Submit(item_of(certificate)), out);
-    }
-
-    /// Passes one input to the finality engine and executes its outputs.
-    pub(crate) fn tell_engine(&mut self, now: Time, input: EngineInput, out: &mut Out) {
-        let Some(engine) = &mut self.plugins.engine else {
-            return self.drive_engine(now, input, out);
-        };
-        let mut outputs = Vec::new();
-        engine.handle(now, input, &mut outputs);
-        for output in outputs {
-            match output {
-                EngineOutput::Save(record) => {
-                    let height = self.chain.ledger.height().0;
-                    self.plugins.journal.retain(|(place, _)| *place > height);
-                    self.plugins
-                        .journal
-                        .push((record.place, record.bytes.clone()));
-                    out.save(Record::Engine(record.place, record.bytes));
-                }
-                EngineOutput::Send { to, bytes } => out.send(to, Message::Engine(bytes)),
-                EngineOutput::Arm { timer, after } => out.arm(Timer::Engine(timer), after),
-                EngineOutput::Cancel(timer) => out.cancel(Timer::Engine(timer)),
-                EngineOutput::Emit(agreed) => {
-                    let decoded = codec::decode(&agreed.item.payload, CERTIFICATE_BYTES_MAX);
-                    // This cannot fail, because the engine emits the certificate that we submitted.
-                    if let Ok(certificate) = decoded {
-                        self.certify(now, certificate, out);
-                    }
-                }
-                EngineOutput::Fault(fault) => self.on_engine_fault(now, &fault, out),
-            }
-        }
-    }
-
-    /// Handles a fault that an engine has detected.
-    pub(crate) fn on_engine_fault(&mut self, now: Time, fault: &EngineFault, out: &mut Out) {
-        let kind = match fault.what {
-            EngineFaultKind::DeadView => return self.on_dead_view(now, &fault.evidence, out),
-            EngineFaultKind::Equivocation => FaultKind::Equivocation,
-            EngineFaultKind::BadMessage => FaultKind::BadMessage,
-        };
-        if let Some(who) = fault.who {
-            self.fault(
-                Fault {
-                    who,
-                    kind,
-                    evidence: None,
-                },
-                out,
-            );
-        }
     }
 }

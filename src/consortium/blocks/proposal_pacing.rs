@@ -22,11 +22,16 @@ use std::collections::BTreeMap;
 use consortium_committee::Height;
 use consortium_machine::{Span, Time};
 
+use crate::contract::Timer;
 use crate::lap_times::LapTimes;
+use crate::replica::Out;
 
 /// The leader proposes a block without delay once this many bytes are waiting to be ordered. For a
 /// block of this size, the fixed cost per block hardly matters.
-pub(crate) const BLOCK_BYTES_GOAL: usize = 512 << 10;
+const BLOCK_BYTES_GOAL: usize = 512 << 10;
+/// The minimum size of a pipelined proposal. While an earlier proposal is undecided, the leader
+/// proposes again only if it has at least this many bytes to order.
+pub(crate) const PIPELINE_BYTES: usize = 64 << 10;
 /// The longest time that the leader delays a proposal while waiting for its previous block to
 /// complete. A block completes when it is certified. A block that gets no certificate of its own
 /// completes when it is applied. Making a block takes about a tenth of this time.
@@ -47,11 +52,14 @@ pub(crate) struct Pacing {
     /// The time at which each of our proposals was made, until its block completes. The limits on
     /// undecided heights bound the number of entries.
     open: BTreeMap<Height, Time>,
-    /// The time and the size in bytes of the last proposal.
-    made: (Time, usize),
-    /// When a block of ours last completed, and how many bytes were ready to be proposed at that
-    /// moment.
-    answered: (Time, usize),
+    /// The time of the last proposal.
+    proposed_at: Time,
+    /// The size of the last proposal.
+    proposed_bytes: usize,
+    /// When a block of ours last completed.
+    answered_at: Time,
+    /// How many bytes were ready to be proposed at that moment.
+    waiting_bytes: usize,
     laps: LapTimes,
 }
 
@@ -59,7 +67,8 @@ impl Pacing {
     /// Records that we proposed a block with `bytes` of batches.
     pub(crate) fn proposed(&mut self, height: Height, bytes: usize, now: Time) {
         self.open.insert(height, now);
-        self.made = (now, bytes);
+        self.proposed_at = now;
+        self.proposed_bytes = bytes;
     }
 
     /// Records that all blocks up to `height` have completed, so that their clients have a
@@ -69,36 +78,62 @@ impl Pacing {
         let answered = std::mem::replace(&mut self.open, later);
         if let Some((_, since)) = answered.last_key_value() {
             self.laps.note(now - *since, now);
-            self.answered = (now, ready);
+            self.answered_at = now;
+            self.waiting_bytes = ready;
         }
+    }
+
+    /// Returns whether to propose a block of transactions now. If the leader should first collect
+    /// more batches, sets a timer and returns false. `is_alone` is true if all earlier proposals
+    /// are decided, and `ready` is the size of the backlog in bytes.
+    pub(crate) fn is_time(
+        &self,
+        now: Time,
+        ready: usize,
+        is_alone: bool,
+        timeout: Span,
+        out: &mut Out,
+    ) -> bool {
+        if ready == 0 || ready >= BLOCK_BYTES_GOAL {
+            return true;
+        }
+        if !is_alone && ready < PIPELINE_BYTES {
+            return false; // We check again after the next decision.
+        }
+        // Stay well below the timeout, after which members would ask for another leader.
+        let most = Span(timeout.0 / 4);
+        let rest = self.rest(now, ready, most);
+        if rest > Span(0) {
+            out.arm(Timer::Propose, rest); // Replaces the running timer, which may be too late.
+        }
+        rest == Span(0)
     }
 
     /// Returns how much longer to wait before proposing a backlog of `ready` bytes. The result is
     /// at most `most`.
-    pub(crate) fn rest(&self, now: Time, ready: usize, most: Span) -> Span {
-        let (made, bytes) = self.made;
+    fn rest(&self, now: Time, ready: usize, most: Span) -> Span {
+        let (bytes, waited) = (self.proposed_bytes, self.waiting_bytes);
         let is_queued = self.laps.queued().0 > self.laps.last().0 / 3;
-        let (answered, waited) = self.answered;
         let is_crowded =
             self.laps.last() < QUICK && self.laps.last() > Span(0) && bytes > CROWD_BYTES;
-        let until = match self.open.is_empty() {
-            _ if !is_queued && !is_crowded => return Span(0),
-            false => made + PAUSE_MAX.min(most),
+        if !is_queued && !is_crowded {
+            return Span(0);
+        }
+        let until = if !self.open.is_empty() {
+            self.proposed_at + PAUSE_MAX.min(most)
+        } else if is_crowded && waited > 0 && ready < (bytes + waited) / 8 * 7 {
             // Two sets of clients are alternating: one set was served by the block that just
             // completed, and the other has been waiting. To serve both with one block, wait until
             // the backlog reaches 7/8 of their combined size in bytes. We do not wait for the full
             // size, because some clients will not submit again. Wait at most half of the last
             // block's latency.
-            true if is_crowded && waited > 0 && ready < (bytes + waited) / 8 * 7 => {
-                answered + Span(self.laps.last().0 / 2).min(most)
-            }
+            self.answered_at + Span(self.laps.last().0 / 2).min(most)
+        } else if is_queued && ready < bytes {
             // Wait for the backlog to reach the size of the last block, which suggests that the
             // block's clients have submitted again. Wait at most a quarter of that block's latency.
-            true if is_queued && ready < bytes => {
-                let returns = Span(self.laps.last().0 / 4);
-                answered + returns.min(RETURN_MAX).min(most)
-            }
-            true => return Span(0),
+            self.answered_at + Span(self.laps.last().0 / 4).min(RETURN_MAX).min(most)
+        } else {
+            return Span(0);
         };
         Span(until.0.saturating_sub(now.0))
     }

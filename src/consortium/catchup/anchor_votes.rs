@@ -11,12 +11,13 @@
 
 use std::collections::BTreeMap;
 
-use consortium_bootstrap::{Ask, Message};
-use consortium_committee::{MemberId, Nonce, ViewId};
+use consortium_blocks::Genesis;
+use consortium_committee::{MemberId, Nonce, View, ViewId};
+use consortium_fsm::Ordering;
 use consortium_machine::{Span, Time};
 
-use crate::contract::{Event, Standing, Wanted};
-use crate::replica::{Consortium, Out};
+use crate::contract::Standing;
+use crate::forks::block_of;
 
 /// The minimum interval between two anchors (signed statements of our newest certified block) for
 /// the same joining member.
@@ -46,50 +47,31 @@ impl AnchorVotes {
         }
         is_due
     }
-}
 
-impl Consortium {
-    /// Handles a bootstrap request. Responses are ignored, because a running replica does not
-    /// bootstrap.
-    pub(crate) fn on_newcomer(
+    /// Signs our newest certified block for the joining member `from`, unless we cannot vote or the
+    /// rate limit forbids it.
+    pub(crate) fn sign(
         &mut self,
         now: Time,
         from: MemberId,
-        message: Message,
-        out: &mut Out,
-    ) {
-        match message {
-            Message::Ask(Ask::Anchor(view, nonce)) if view == self.view.id() => {
-                self.give_anchor(now, from, nonce, out);
-            }
-            // The requester is in a later view than we are, so we cannot help it.
-            Message::Ask(Ask::Anchor(view, _)) if view > self.view.id() => {}
-            Message::Ask(ask) => out.emit(Event::Serve(from, Wanted::Bootstrap(ask))),
-            Message::Answer(_) => {}
-        }
-    }
-
-    fn give_anchor(&mut self, now: Time, from: MemberId, nonce: Nonce, out: &mut Out) {
-        let signs = self.ordering.voter().is_some() && !self.chain.has_halted;
-        if !signs || !self.anchors.is_due(now, from) {
-            return;
-        }
-        let opening = self.view.opening();
-        let newest = self.ordering.certificate().cloned();
-        let newest = newest.filter(|held| held.ballot.height > opening.height);
-        let at = match (&newest, self.view.id()) {
-            (Some(held), _) => (held.ballot.height, held.ballot.digest),
+        nonce: Nonce,
+        view: &View,
+        ordering: &Ordering,
+        genesis: &Genesis,
+    ) -> Option<Standing> {
+        let voter = ordering.voter().filter(|_| self.is_due(now, from))?;
+        let opening = view.opening();
+        let newest = ordering.certificate().cloned();
+        let certificate = newest.filter(|held| held.ballot.height > opening.height);
+        let block = match (&certificate, view.id()) {
+            (Some(held), _) => block_of(held),
             (None, ViewId(0)) => {
-                let genesis = self.options.genesis.header();
-                (genesis.height, genesis.digest())
+                let header = genesis.header();
+                (header.height, header.digest())
             }
             (None, ViewId(_)) => (opening.height, opening.digest),
         };
-        if let Some(voter) = self.ordering.voter() {
-            let vote = voter.vouch_anchor(nonce, at);
-            let certificate = newest;
-            let standing = Standing { vote, certificate };
-            out.emit(Event::Anchored(from, Box::new(standing)));
-        }
+        let vote = voter.vouch_anchor(nonce, block);
+        Some(Standing { vote, certificate })
     }
 }

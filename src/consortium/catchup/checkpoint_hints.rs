@@ -19,7 +19,7 @@ pub(crate) struct CheckpointHints {
     /// that checkpoint's height.
     known: BTreeMap<MemberId, Height>,
     /// Whether the driver has been told that fetching a checkpoint would be faster.
-    is_told: bool,
+    is_reported: bool,
     /// How many times we have asked other peers for confirmation.
     probes: usize,
 }
@@ -29,7 +29,7 @@ impl CheckpointHints {
     /// through `peers`.
     pub(crate) fn probe(&mut self, peers: &Peers) -> Option<MemberId> {
         let order = peers.order();
-        if self.is_told || self.known.is_empty() || self.probes >= 2 * order.len() {
+        if self.is_reported || self.known.is_empty() || self.probes >= 2 * order.len() {
             return None;
         }
         let turn = (self.probes..).take(order.len());
@@ -49,19 +49,19 @@ impl CheckpointHints {
         self.known.retain(|_, shorter| *shorter > height);
         if self.known.len() < before {
             // Allow a later checkpoint to be confirmed and reported.
-            self.is_told &= self.known.len() > faulty;
+            self.is_reported &= self.known.len() > faulty;
             self.probes = 0;
         }
     }
 
     /// Records a committee member's advice to fetch the checkpoint at `height`. Returns true when
     /// the number of hints first exceeds `faulty`.
-    pub(crate) fn hear(&mut self, from: MemberId, height: Height, faulty: usize) -> bool {
+    pub(crate) fn on_hint(&mut self, from: MemberId, height: Height, faulty: usize) -> bool {
         self.known.insert(from, height);
         let planted = mutants::is(Mutant::LoneHint);
         let faulty = if planted { 0 } else { faulty };
-        let is_new = !self.is_told && self.known.len() > faulty;
-        self.is_told |= is_new;
+        let is_new = !self.is_reported && self.known.len() > faulty;
+        self.is_reported |= is_new;
         is_new
     }
 }

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeSet;
 
-use consortium_committee::{Height, MemberId, Sizes};
+use consortium_committee::{Height, MemberId, Sizes, View};
 use consortium_crypto::Digest;
 use consortium_machine::Span;
 
@@ -169,6 +169,16 @@ impl CatchUp {
             is_fresh: false,
             barren: 0,
         }
+    }
+
+    /// Starts catching up in `view`. A committee member that lacks its consensus key polls for
+    /// blocks like an observer. It takes no part in consensus, so it would otherwise learn of new
+    /// blocks only if another member happened to tell it.
+    pub(crate) fn in_view(me: MemberId, view: &View, has_key: bool) -> Self {
+        let seats: Vec<MemberId> = view.seats().iter().map(|seat| seat.member).collect();
+        let mut catch_up = Self::new(me, &seats);
+        catch_up.is_observer |= !has_key;
+        catch_up
     }
 
     /// Handles one input, given the replica's current state `here`.

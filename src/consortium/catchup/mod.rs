@@ -1,11 +1,10 @@
 //! Fetches the blocks and batches that this member is missing, and serves them to others.
 //!
 //! The modules `machine` and `questions` decide what to request from which peer. They have no
-//! access to the chain or the pool, so the `adapter` module connects them to the replica. The
+//! access to the chain or the pool, so `replica::catchup` connects them to the rest. The
 //! `serve` module builds responses. If peers have pruned the blocks that this member needs, it
 //! loads a checkpoint through the `bootstrap` module instead.
 
-mod adapter;
 pub(super) mod anchor_votes;
 mod checkpoint_hints;
 pub(super) mod machine;

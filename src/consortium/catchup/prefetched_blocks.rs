@@ -18,7 +18,7 @@ use consortium_committee::{Height, MemberId};
 use consortium_crypto::{Digest, Domain, Verifier};
 use consortium_machine::{Span, Time};
 
-use crate::blocks::apply::named;
+use crate::blocks::chain::named;
 use crate::message::{Block, Extent, HearError, Message};
 use crate::serve::BATCHES_BYTES_MAX;
 

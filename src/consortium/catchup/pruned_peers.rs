@@ -34,13 +34,13 @@ pub(crate) struct PrunedPeers {
     /// the lag at that time, in blocks.
     pace: Option<(usize, u64)>,
     /// Whether the driver has been told that it must fetch a checkpoint.
-    is_told: bool,
+    is_reported: bool,
 }
 
 impl PrunedPeers {
     /// Records that the peer `from` has pruned all blocks below `first`. `is_turn` is true if the
     /// report is a response to our current request.
-    pub(crate) fn hear(&mut self, from: MemberId, first: Height, is_turn: bool) {
+    pub(crate) fn on_report(&mut self, from: MemberId, first: Height, is_turn: bool) {
         let is_again = self.pruned.insert(from, first).is_some();
         self.turns += usize::from(is_turn && is_again); // We have completed a round of peers.
     }
@@ -67,7 +67,7 @@ impl PrunedPeers {
     /// Records that a peer has supplied something that we needed.
     pub(crate) fn progressed(&mut self) {
         self.turns = 0;
-        self.is_told = false;
+        self.is_reported = false;
     }
 
     /// Records that the block at `height` was applied. Discards the pruning report of every peer
@@ -81,7 +81,7 @@ impl PrunedPeers {
     /// true only once. More than f connected peers must have reported that they pruned the blocks
     /// that we need. In addition, the remaining peers must each have been asked twice without
     /// progress, or must be supplying blocks too slowly (see [`PACE_BLOCKS`]).
-    pub(crate) fn tell(&mut self, peers: &Peers, faulty: usize, distance: u64) -> bool {
+    pub(crate) fn should_report(&mut self, peers: &Peers, faulty: usize, distance: u64) -> bool {
         let reachable = peers.reachable();
         let (pruned, others): (Vec<_>, Vec<_>) = reachable.partition(|peer| self.has_pruned(peer));
         let seats = pruned.iter().filter(|peer| peers.has_seat(peer));
@@ -95,8 +95,8 @@ impl PrunedPeers {
             .is_some_and(|(turns, _)| turns > PACE_TURNS * count);
         let is_stranded =
             is_behind && pruned.len() > faulty && (others.is_empty() || is_late || is_slow);
-        let is_news = is_stranded && !self.is_told;
-        self.is_told |= is_news;
+        let is_news = is_stranded && !self.is_reported;
+        self.is_reported |= is_news;
         is_news
     }
 }

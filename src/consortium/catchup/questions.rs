@@ -44,7 +44,7 @@ impl CatchUp {
         if here.has_halted {
             return;
         }
-        self.tell_pruned(here, out);
+        self.report_pruned(here, out);
         let doubted = self.doubted();
         let peer = self.peers.next();
         let is_fresh = std::mem::take(&mut self.is_fresh);
@@ -170,14 +170,14 @@ impl CatchUp {
             return;
         }
         let is_its_turn = self.peers.current() == Some(from) && self.awaits_blocks;
-        self.pruned_peers.hear(from, first, is_its_turn);
+        self.pruned_peers.on_report(from, first, is_its_turn);
         if is_its_turn {
             self.awaits_blocks = false;
             if self.next_giver().is_some() {
                 self.ask_blocks(here, out);
             } // Otherwise the timer retries, in case a peer has the blocks after all.
         }
-        self.tell_pruned(here, out);
+        self.report_pruned(here, out);
     }
 
     /// Advances to the next peer that has not reported pruning.
@@ -196,14 +196,18 @@ impl CatchUp {
         // Only advice from committee members counts, because any number of the peers from later
         // views may be faulty.
         let is_seat = self.peers.has_seat(&from) && self.peers.is_asked(&from);
-        if is_seat && self.checkpoint_hints.hear(from, height, self.faulty) {
+        if is_seat && self.checkpoint_hints.on_hint(from, height, self.faulty) {
             out.push(Output::Shorter);
         }
     }
 
-    fn tell_pruned(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
+    fn report_pruned(&mut self, here: &Surroundings, out: &mut Vec<Output>) {
         let distance = here.distance();
-        if !here.executes && self.pruned_peers.tell(&self.peers, self.faulty, distance) {
+        if !here.executes
+            && self
+                .pruned_peers
+                .should_report(&self.peers, self.faulty, distance)
+        {
             out.push(Output::TooFar);
         }
     }

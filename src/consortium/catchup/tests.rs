@@ -527,14 +527,14 @@ fn strands_at(given: u64) -> bool {
         .iter()
         .for_each(|peer| peers.connect(member(peer)));
     for peer in &SEATS[2..] {
-        pruned_peers.hear(member(peer), Height(20_000), true);
+        pruned_peers.on_report(member(peer), Height(20_000), true);
     }
     let mut distance = 10_000;
     (0..300).any(|_| {
         pruned_peers.progressed();
         distance = distance + 1 - given;
         pruned_peers.end_turn(1, distance);
-        pruned_peers.tell(&peers, 1, distance)
+        pruned_peers.should_report(&peers, 1, distance)
     })
 }
 

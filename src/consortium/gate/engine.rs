@@ -1,4 +1,4 @@
-//! Creates a view's finality engine and executes its outputs. With this engine (also called the
+//! Creates a view's finality engine and keeps its journal. With this engine (also called the
 //! group engine), all members agree that a block is final.
 //!
 //! Invariants:
@@ -9,22 +9,22 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use consortium_blocks::codec;
 use consortium_committee::{Certificate, Height, MemberId, View};
 use consortium_consensus::{
-    ChoiceError, EngineChoice, EngineInput, EngineOutput, EngineSetup, Item, ItemJudge, Mark,
+    ChoiceError, EngineChoice, EngineSetup, Item, ItemJudge, JournalRecord, Mark,
     PAYLOAD_BYTES_MAX, Participant,
 };
 use consortium_crypto::{Domain, Hasher, PublicKey};
-use consortium_fsm::NormalState;
-use consortium_machine::{Time, To};
+use consortium_machine::To;
 
-use super::{Gate, Say, engine_chain};
+use super::{Context, Gate, Say, engine_chain};
 use crate::blocks::plugins::item_of;
-use crate::contract::{Change, Event, Timer};
-use crate::forks::block_of;
+use crate::forks::{BlockId, block_of};
+use crate::hosted::Hosted;
 use crate::message::FrameChecker;
-use crate::replica::{Consortium, Options, Out};
+use crate::replica::{Options, Out};
 
 /// Returns the participants in a view's finality protocol, sorted by ID. `listed` contains the
 /// identity keys from the block that started the view.
@@ -56,7 +56,7 @@ impl Gate {
 
     /// Replaces the engine with a new one that starts at the last certified block. Leaves no engine
     /// if we are not a participant.
-    pub(super) fn make_engine(
+    pub(crate) fn make_engine(
         &mut self,
         options: &Options,
         view: &View,
@@ -72,6 +72,37 @@ impl Gate {
             self.engine.replace(Some(engine));
         }
         Ok(())
+    }
+
+    pub(crate) fn engine(&mut self) -> &mut Hosted {
+        &mut self.engine
+    }
+
+    /// Returns our most recently submitted certificate as an input for the engine, unless the
+    /// engine has already output a block at that height.
+    pub(crate) fn submission(&self, context: &Context<'_>) -> Option<Item> {
+        let item = context.witnessed.get(self.newest.submitted).map(item_of);
+        item.filter(|_| self.newest.submitted.0 > self.newest.emitted.0)
+    }
+
+    pub(crate) fn save(&mut self, record: JournalRecord, out: &mut Out) {
+        out.save(self.journal.append(record));
+    }
+
+    /// Sends one of the engine's messages. A broadcast goes only to the participants.
+    pub(crate) fn send(&self, to: To<MemberId>, bytes: Bytes, out: &mut Out) {
+        let message = Say::Engine(bytes).in_view(self.view);
+        match to {
+            To::One(_) | To::Committee => out.send(to, message),
+            To::Members => self.send_to_participants(&message, out),
+        }
+    }
+
+    /// Records that our engine has output `block`.
+    pub(crate) fn on_emitted(&mut self, block: BlockId) {
+        self.newest.emitted = block;
+        self.ticks.outrun = 0;
+        self.mark_dirty();
     }
 
     fn setup(&self, options: &Options, view: &View) -> EngineSetup {
@@ -101,73 +132,4 @@ fn judge(checker: FrameChecker) -> ItemJudge {
                 && checker.certificate(shown).is_ok()
         })
     })
-}
-
-impl Consortium {
-    /// Creates and starts a new engine. If that fails, this member relies on the other
-    /// participants' reports to learn which blocks are final.
-    pub(super) fn renew_engine(&mut self, now: Time, out: &mut Out) {
-        let Some(gate) = &mut self.gate else { return };
-        match gate.make_engine(&self.options, &self.view) {
-            Ok(()) => self.start_engine(now, out),
-            Err(error) => out.emit(Event::Changed(Change::EngineRefused(error.to_string()))),
-        }
-    }
-
-    pub(super) fn start_engine(&mut self, now: Time, out: &mut Out) {
-        self.drive_engine(now, EngineInput::Start, out);
-        self.submit_to_engine(now, out);
-    }
-
-    /// Passes our most recently submitted certificate to the engine, unless the engine has already
-    /// output a block at that height.
-    pub(super) fn submit_to_engine(&mut self, now: Time, out: &mut Out) {
-        let newest = self.gate().newest;
-        let item = self.witnessed.get(newest.submitted).map(item_of);
-        if let Some(item) = item.filter(|_| newest.submitted.0 > newest.emitted.0) {
-            self.drive_engine(now, EngineInput::Submit(item), out);
-        }
-    }
-
-    /// Passes one input to the engine and executes its outputs.
-    pub(crate) fn drive_engine(&mut self, now: Time, input: EngineInput, out: &mut Out) {
-        // If our log was rolled back, the engine's journal is incomplete too, so the engine must
-        // stop.
-        if self.has_left_gate() || self.ordering.normal_state() == (NormalState::Wiped {}) {
-            return self.gate_mut().engine.replace(None);
-        }
-        let outputs = self.gate_mut().engine.handle(now, input);
-        self.obey_engine(now, outputs, out);
-    }
-
-    pub(crate) fn obey_engine(&mut self, now: Time, outputs: Vec<EngineOutput>, out: &mut Out) {
-        for output in outputs {
-            match output {
-                EngineOutput::Save(record) => out.save(self.gate_mut().journal.append(record)),
-                EngineOutput::Send { to, bytes } => {
-                    let message = Say::Engine(bytes).in_view(self.view.id());
-                    match to {
-                        To::One(_) | To::Committee => out.send(to, message),
-                        To::Members => self.tell_participants(&message, out),
-                    }
-                }
-                EngineOutput::Arm { timer, after } => out.arm(Timer::Engine(timer), after),
-                EngineOutput::Cancel(timer) => out.cancel(Timer::Engine(timer)),
-                EngineOutput::Emit(agreed) => self.on_emission(now, &agreed.item, out),
-                EngineOutput::Fault(fault) => self.on_engine_fault(now, &fault, out),
-            }
-        }
-    }
-
-    fn on_emission(&mut self, now: Time, item: &Item, out: &mut Out) {
-        let block = (Height(item.place), item.digest);
-        let certificate = self.witness_payload(now, &item.payload, out);
-        if certificate.as_ref().map(block_of) != Some(block) {
-            return self.halt_at(now, block.0, None, out);
-        }
-        let gate = self.gate_mut();
-        gate.newest.emitted = block;
-        gate.ticks.outrun = 0;
-        gate.stir();
-    }
 }

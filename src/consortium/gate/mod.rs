@@ -6,7 +6,7 @@
 //! has output, and the gate collects these announcements. It releases a block once the block is
 //! final and executed. `docs/internals/gate.md` describes the protocol.
 //!
-//! Handling an input only records the new information and sets a flag. [`Consortium::pass_gate`]
+//! Handling an input only records the new information and sets a flag. `replica::gate`
 //! later sees the flag and takes all the steps that have become possible.
 //!
 //! Invariants:
@@ -15,32 +15,31 @@
 
 mod engine;
 mod finality;
-mod talk;
+mod messages;
 mod tally;
 mod wire;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use consortium_blocks::Header;
-use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
-use consortium_committee::{Certificate, Height, MemberId, Sizes, ViewId};
+use consortium_blocks::codec::ENCODED_BYTES_MAX;
+use consortium_blocks::{Header, codec};
+use consortium_committee::{Certificate, Height, MemberId, Sizes, View, ViewId};
 use consortium_consensus::{Finality, JournalRecord, Participant};
 use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
-use consortium_machine::{Time, To};
 
 pub use self::engine::participants;
 use self::finality::Fetched;
-use self::talk::Early;
+use self::messages::Early;
 pub(crate) use self::tally::HEADERS_MAX;
 use self::tally::Tally;
 use self::wire::Note;
 pub use self::wire::Say;
-use super::blocks::plugins::PlugError;
-use super::forks::{BlockId, block_of};
-use super::hosted::Hosted;
-use super::journal::{Journal, Owner};
-use super::replica::{Consortium, Options, Out, Restored};
+use crate::blocks::plugins::PlugError;
+use crate::forks::{BlockId, Witnessed, block_of};
+use crate::hosted::Hosted;
+use crate::journal::{Journal, Owner};
+use crate::replica::{Options, Out, Restored};
 
 /// After each input, the finality gate examines at most this many of the newest certificates to
 /// find a block that can advance towards finality.
@@ -58,9 +57,11 @@ pub fn engine_chain(chain: &Digest, view: ViewId) -> Digest {
 /// The state of the finality gate in one view. The gate holds back each certified block until all
 /// members have agreed that it is final.
 pub(crate) struct Gate {
+    me: MemberId,
+    view: ViewId,
     participants: Vec<Participant>,
-    pub(crate) engine: Hosted,
-    pub(crate) finality: Finality,
+    engine: Hosted,
+    finality: Finality,
     journal: Journal,
     notes: Journal,
     tally: Tally,
@@ -71,8 +72,8 @@ pub(crate) struct Gate {
     fetched: BTreeMap<MemberId, Fetched>,
     early: Early,
     ticks: Ticks,
-    /// Whether there is new information that [`Consortium::pass_gate`] has not processed.
-    is_stirred: bool,
+    /// Whether there is new information that the replica has not processed.
+    is_dirty: bool,
 }
 
 impl Gate {
@@ -88,7 +89,13 @@ impl Gate {
             ViewId(_) => (disk.view.opening().height, disk.view.opening().digest),
         };
         let base = disk.certificate.as_ref().map_or(opening, block_of);
-        let mut gate = Self::new(disk.view.id(), participants, base, &disk.journal);
+        let mut gate = Self::new(
+            options.me,
+            disk.view.id(),
+            participants,
+            base,
+            &disk.journal,
+        );
         if !gate.is_wanted(options, &disk.view) {
             return Ok(None);
         }
@@ -98,8 +105,16 @@ impl Gate {
         Ok(Some(gate))
     }
 
-    fn new(view: ViewId, participants: Vec<Participant>, base: BlockId, saved: &[Bytes]) -> Self {
+    fn new(
+        me: MemberId,
+        view: ViewId,
+        participants: Vec<Participant>,
+        base: BlockId,
+        saved: &[Bytes],
+    ) -> Self {
         Self {
+            me,
+            view,
             participants,
             engine: Hosted::new(Owner::Group),
             finality: Finality::Certificate,
@@ -117,24 +132,80 @@ impl Gate {
             fetched: BTreeMap::new(),
             early: Early::default(),
             ticks: Ticks::default(),
-            is_stirred: true,
+            is_dirty: true,
         }
     }
 
-    /// Marks that there is new information for [`Consortium::pass_gate`].
-    pub(crate) fn stir(&mut self) {
-        self.is_stirred = true;
+    /// Marks that there is new information for the replica to process.
+    pub(crate) fn mark_dirty(&mut self) {
+        self.is_dirty = true;
     }
 
-    pub(crate) fn is_stirred(&self) -> bool {
-        self.is_stirred
+    pub(crate) fn is_dirty(&self) -> bool {
+        self.is_dirty
+    }
+
+    /// Returns whether there is new information, and clears that flag.
+    pub(crate) fn take_dirty(&mut self) -> bool {
+        std::mem::take(&mut self.is_dirty)
+    }
+
+    pub(crate) fn finality(&self) -> Finality {
+        self.finality
+    }
+
+    /// Restores the gate's progress from its saved records, and returns the certificates in them.
+    pub(crate) fn resume(&mut self) -> Vec<Certificate> {
+        let mut certificates = Vec::new();
+        for note in self.noted() {
+            match note {
+                Note::Submitted(held) => {
+                    self.newest.submitted = block_of(&held);
+                    certificates.push(held);
+                }
+                Note::Agreed(held) => {
+                    self.newest.agreed = block_of(&held);
+                    certificates.push(held);
+                }
+                Note::Fork(both) => certificates.extend(both),
+            }
+        }
+        self.tally.on_agreed(self.me, self.newest.agreed);
+        certificates
+    }
+
+    /// Resets the gate for a new view, whose participants have the identity keys `listed`. Returns
+    /// the frames of that view that arrived early.
+    pub(crate) fn enter(&mut self, view: &View, listed: Vec<PublicKey>) -> Vec<(MemberId, Bytes)> {
+        let base = (view.opening().height, view.opening().digest);
+        let next = Self::new(self.me, view.id(), participants(listed), base, &[]);
+        let old = std::mem::replace(self, next);
+        self.engine = old.engine;
+        self.finality = old.finality;
+        self.ticks = old.ticks;
+        old.early.frames
+    }
+
+    /// Returns the newest certificate that may be submitted to the engine.
+    pub(crate) fn next_submission(&self, context: &Context<'_>) -> Option<Certificate> {
+        if !self.engine.is_running() || context.is_lagging {
+            return None;
+        }
+        let above = self.newest.submitted.max(self.newest.certified);
+        context.newest_above(above, |held| self.may_submit(block_of(held)))
+    }
+
+    /// Saves `certificate` as our newest submission.
+    pub(crate) fn submit(&mut self, certificate: Certificate, out: &mut Out) {
+        self.newest.submitted = block_of(&certificate);
+        self.note(&Note::Submitted(certificate), out);
     }
 
     /// Records the header of a block that we have executed.
     pub(crate) fn executed(&mut self, header: &Header) {
         let block = (header.height, header.digest());
         self.tally.link(block, [header.clone()]);
-        self.stir();
+        self.mark_dirty();
     }
 
     /// Saves the proof of a fork, so that the view stays halted after a restart.
@@ -165,7 +236,7 @@ impl Gate {
         notes.filter_map(|bytes| codec::decode(&bytes, ENCODED_BYTES_MAX).ok())
     }
 
-    fn takes_part(&self, member: &MemberId) -> bool {
+    pub(crate) fn takes_part(&self, member: &MemberId) -> bool {
         let found = self.participants.binary_search_by_key(member, |one| one.id);
         found.is_ok()
     }
@@ -188,110 +259,25 @@ impl Gate {
     }
 }
 
-impl Consortium {
-    /// Restores the finality gate's progress from its saved records, and starts the engine.
-    pub(crate) fn start_gate(&mut self, now: Time, out: &mut Out) {
-        for note in self.gate().noted() {
-            match note {
-                Note::Submitted(held) => {
-                    self.gate_mut().newest.submitted = block_of(&held);
-                    self.witness(now, &held, out);
-                }
-                Note::Agreed(held) => {
-                    self.gate_mut().newest.agreed = block_of(&held);
-                    self.witness(now, &held, out);
-                }
-                Note::Fork(both) => {
-                    both.iter().for_each(|held| self.witness(now, held, out));
-                }
-            }
-        }
-        let (me, gate) = (self.options.me, self.gate_mut());
-        gate.tally.hear_agreed(me, gate.newest.agreed);
-        self.start_engine(now, out);
-    }
+/// The replica's state that the gate reads.
+pub(crate) struct Context<'a> {
+    pub(crate) witnessed: &'a Witnessed,
+    pub(crate) connected: &'a BTreeSet<MemberId>,
+    /// The newest height that is both certified and applied.
+    pub(crate) certified: Height,
+    /// Whether the newest known certificate is far above our last applied block.
+    pub(crate) is_lagging: bool,
+}
 
-    /// Replaces the finality gate at the start of a new view. `listed` contains the identity keys
-    /// of the new view's participants.
-    pub(crate) fn enter_gate(&mut self, now: Time, listed: Vec<PublicKey>, out: &mut Out) {
-        let Some(old) = self.gate.take() else { return };
-        let base = (self.view.opening().height, self.view.opening().digest);
-        self.gate = Some(Gate {
-            engine: old.engine,
-            finality: old.finality,
-            ticks: old.ticks,
-            ..Gate::new(self.view.id(), participants(listed), base, &[])
-        });
-        self.renew_engine(now, out);
-        for (from, frame) in old.early.frames {
-            self.on_gate_frame(now, from, &frame, out);
-        }
-    }
-
-    /// Advances the finality gate as far as its new information allows: counts announcements,
-    /// certifies final blocks and submits the newest certificate to the engine.
-    pub(crate) fn pass_gate(&mut self, now: Time, out: &mut Out) {
-        while self.gate.as_ref().is_some_and(Gate::is_stirred) {
-            self.gate_mut().is_stirred = false;
-            if self.has_left_gate() {
-                return;
-            }
-            self.count_words(now, out);
-            self.release_extents(now, out);
-            self.certify_finals(now, out);
-            self.submit_newest(now, out);
-            self.arm_gate(out);
-        }
-    }
-
-    /// Returns whether consensus cannot continue until the finality protocol has made a certified
-    /// block final. If so, the leader is not to blame for the delay.
-    pub(crate) fn waits_for_gate(&self) -> bool {
-        let certified = self.certified();
-        let most = certified.plus(self.options.genesis.parameters.ahead_max.into());
-        let is_full = self.ordering.decided() >= most || self.handover.has_last();
-        self.gate.is_some() && is_full && self.witnessed.above(certified).next().is_some()
-    }
-
-    /// Returns whether we have stopped taking part in the finality protocol. A member that halted
-    /// because of a fork continues, to help the others choose a branch.
-    fn has_left_gate(&self) -> bool {
-        self.chain.has_halted && self.witnessed.fork.is_none()
-    }
-
-    fn submit_newest(&mut self, now: Time, out: &mut Out) {
-        let gate = self.gate();
-        if !gate.engine.is_running() || self.is_lagging() {
-            return;
-        }
-        let above = gate.newest.submitted.max(gate.newest.certified);
-        let newest = self.newest_above(above, |held| gate.may_submit(block_of(held)));
-        let Some(certificate) = newest else { return };
-        // Members outside the committee do not see the votes, so committee members send them the
-        // certificate.
-        let is_seat = self.view.seat_of(&self.options.me).is_some();
-        if is_seat && self.catchup.observers().next().is_some() {
-            let offer = self.offer(&certificate);
-            for member in self.catchup.observers() {
-                out.send(To::One(*member), offer.clone());
-            }
-        }
-        let gate = self.gate_mut();
-        gate.newest.submitted = block_of(&certificate);
-        gate.note(&Note::Submitted(certificate), out);
-        self.submit_to_engine(now, out);
-    }
-
-    fn gate(&self) -> &Gate {
-        self.gate
-            .as_ref()
-            .expect("this replica must run a second consensus engine to finalize blocks")
-    }
-
-    pub(crate) fn gate_mut(&mut self) -> &mut Gate {
-        self.gate
-            .as_mut()
-            .expect("this replica must run a second consensus engine to finalize blocks")
+impl Context<'_> {
+    /// Returns the newest certificate above `block` that satisfies `holds`.
+    fn newest_above(
+        &self,
+        block: BlockId,
+        holds: impl Fn(&Certificate) -> bool,
+    ) -> Option<Certificate> {
+        let mut candidates = self.witnessed.above(block.0).rev().take(CANDIDATES_MAX);
+        candidates.find(|held| holds(held)).cloned()
     }
 }
 

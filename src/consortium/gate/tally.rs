@@ -64,12 +64,12 @@ impl Tally {
         (there.0 == block.0).then_some(there == block)
     }
 
-    pub(super) fn hear_agreed(&mut self, who: MemberId, block: BlockId) {
+    pub(super) fn on_agreed(&mut self, who: MemberId, block: BlockId) {
         let held = self.agreed.entry(who).or_insert(block);
         *held = block.max(*held);
     }
 
-    pub(super) fn hear_final(&mut self, who: MemberId, block: BlockId) {
+    pub(super) fn on_final(&mut self, who: MemberId, block: BlockId) {
         let said = self.finals.entry(who).or_default();
         said.retain(|other| *other != block);
         said.push_front(block);

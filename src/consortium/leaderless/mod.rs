@@ -14,26 +14,27 @@
 mod contribution;
 
 use bytes::Bytes;
-use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
-use consortium_blocks::{Body, FORMAT_VERSION, Proposal};
+use consortium_blocks::codec::ENCODED_BYTES_MAX;
+use consortium_blocks::{Body, FORMAT_VERSION, Proposal, codec};
 use consortium_committee::{Height, MemberId, View};
 use consortium_consensus::{
-    Engine, EngineChoice, EngineInput, EngineOutput, EngineSetup, Item, MakeError, Mark,
-    Participant,
+    Engine, EngineChoice, EngineSetup, Item, JournalRecord, MakeError, Mark, Participant,
 };
-use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
-use consortium_machine::{Time, To};
+use consortium_crypto::{Digest, Domain, Hasher, PublicKey, Verifier};
+use consortium_machine::To;
 
 use self::contribution::{BATCHES_MAX, Contribution};
-use super::blocks::apply::{Source, named};
-use super::blocks::plugins::PlugError;
-use super::catchup::FETCH_BYTES;
-use super::contract::{Change, Event, Timer};
-use super::gate::participants;
-use super::hosted::Hosted;
-use super::journal::{Journal, Owner};
-use super::message::Message;
-use super::replica::{Consortium, Options, Out, Restored};
+use crate::blocks::chain::{Chain, named};
+use crate::blocks::plugins::PlugError;
+use crate::catchup::FETCH_BYTES;
+use crate::contract::{Change, Event};
+use crate::gate::participants;
+use crate::hosted::Hosted;
+use crate::journal::{Journal, Owner};
+use crate::ledger::Ledger;
+use crate::message::Message;
+use crate::pool::Pool;
+use crate::replica::{Options, Out, Restored};
 
 /// An engine that agrees on a subset of the committee members' contributions to a block.
 #[derive(Clone, Copy)]
@@ -60,8 +61,8 @@ pub(crate) struct Leaderless {
     /// of consensus keys. A consensus key may be used only by the `Voter`, which guards against
     /// double signing.
     seats: Vec<Participant>,
-    pub(crate) engine: Hosted,
-    pub(crate) journal: Journal,
+    engine: Hosted,
+    journal: Journal,
     /// The last height that the engine emitted or started from, or `None` if there is no engine.
     emitted: Option<Height>,
     /// The engine's newest output, which is kept until the previous block has executed. Older
@@ -116,6 +117,148 @@ impl Leaderless {
         (self.emitted, self.agreed, self.begun) = (None, None, Height(0));
     }
 
+    pub(crate) fn engine(&mut self) -> &mut Hosted {
+        &mut self.engine
+    }
+
+    /// Removes the engine while this member cannot vote.
+    pub(crate) fn stop(&mut self) {
+        self.emitted = None;
+        self.engine.replace(None);
+    }
+
+    /// Drops the journal up to the `certified` height, and replaces the engine if it is missing or
+    /// behind that height. Returns whether the caller must start the engine.
+    pub(crate) fn follow(
+        &mut self,
+        certified: Height,
+        options: &Options,
+        view: &View,
+        out: &mut Out,
+    ) -> bool {
+        self.journal.settle(certified);
+        if self.emitted >= Some(certified) {
+            return false;
+        }
+        self.emitted = Some(certified);
+        self.contributed = certified;
+        match self.make(options, view, certified) {
+            Ok(engine) => self.engine.replace(Some(engine)),
+            Err(error) => out.emit(Event::Changed(Change::EngineRefused(error.to_string()))),
+        }
+        true
+    }
+
+    /// Notes the height that another member's message is about, unless it is far above `certified`.
+    pub(crate) fn note_message(&mut self, bytes: &[u8], certified: Height) {
+        let height = (self.subsets.height_of)(bytes).map(Height);
+        if let Some(height) = height.filter(|height| *height <= certified.plus(2)) {
+            self.begun = self.begun.max(height);
+        }
+    }
+
+    pub(crate) fn save(&mut self, record: JournalRecord, out: &mut Out) {
+        out.save(self.journal.append(record));
+    }
+
+    /// Writes the journal to the log again, so that old log files can be deleted.
+    pub(crate) fn save_again(&self, out: &mut Out) {
+        self.journal.records().for_each(|record| out.save(record));
+    }
+
+    /// Keeps the engine's output until [`Self::decide`] can use it.
+    pub(crate) fn on_agreed(&mut self, item: Item) {
+        self.emitted = Some(Height(item.place));
+        self.agreed = Some(item);
+    }
+
+    /// Returns whether to contribute to the height after `certified`. We do so once, if another
+    /// member has started on that height or if `has_work` returns true.
+    pub(crate) fn is_due(&self, certified: Height, has_work: impl Fn() -> bool) -> bool {
+        self.contributed <= certified && (self.begun > certified || has_work())
+    }
+
+    /// Builds our contribution to `height`: the `control` block if there is one, or else batches.
+    pub(crate) fn contribute(
+        &mut self,
+        height: Height,
+        timestamp_us: u64,
+        control: Option<Body>,
+        chain: &Chain,
+        pool: &mut Pool,
+    ) -> Item {
+        let contribution = Contribution {
+            timestamp_us,
+            batches: pool.in_turn(if control.is_some() { 0 } else { BATCHES_MAX }),
+            control,
+        };
+        if height > chain.reach() {
+            // Mark the batches as proposed, so that the pool keeps them.
+            let digests: Vec<Digest> = contribution.batches.iter().map(|one| one.0).collect();
+            pool.mark_proposed(height, &digests);
+        }
+        self.contributed = height;
+        let payload = Bytes::from(codec::encode(&contribution));
+        Item {
+            place: height.0,
+            digest: Digest::of(Domain::Proposal, &payload),
+            payload,
+        }
+    }
+
+    /// Builds the next block from its agreed contributions. This waits until the previous block is
+    /// applied, because a proposed control block, such as a reconfiguration, is checked against the
+    /// ledger's state. `has_ended` says whether the view's last block is applied.
+    pub(crate) fn decide(
+        &mut self,
+        chain: &mut Chain,
+        pool: &mut Pool,
+        view: &View,
+        has_ended: bool,
+        verifier: &Verifier,
+        out: &mut Out,
+    ) {
+        let height = chain.height().next();
+        let Some(item) = self.agreed.take_if(|item| item.place <= height.0) else {
+            return;
+        };
+        if item.place < height.0 || chain.reach() >= height || has_ended {
+            return; // We have already fetched the block, or the view has ended.
+        }
+        let all: Result<Vec<(MemberId, Bytes)>, _> =
+            codec::decode(&item.payload, ENCODED_BYTES_MAX);
+        let all = all.expect("the agreed contributions must decode within the size limit");
+        let all: Vec<_> = all.iter().map(|(_, one)| Contribution::read(one)).collect();
+        // Members may have contributed different valid control blocks, such as reconfigurations.
+        // The member whose block we try first rotates with the height.
+        let in_turn = all
+            .iter()
+            .cycle()
+            .skip(height.0 as usize % all.len())
+            .take(all.len());
+        let mut controls = in_turn.filter_map(|one| one.control.as_ref());
+        let control = controls
+            .find(|body| has_effect(body, chain.ledger(), view, verifier))
+            .cloned();
+        let batches = || Body::Transactions(contribution::batches(&all, view.sizes().f));
+        let body = control.unwrap_or_else(batches);
+        pool.mark_proposed(height, &named(&body));
+        if body == Body::Transactions(Vec::new()) {
+            resend_ready_batches(pool, out);
+        }
+        let proposal = Proposal {
+            version: FORMAT_VERSION,
+            chain: *view.chain(),
+            view: view.id(),
+            height,
+            timestamp_us: contribution::timestamp_us(&all),
+            is_sealed: true,
+            body,
+            carried: None,
+        };
+        chain.queue_agreed(proposal);
+    }
+
     fn make(
         &self,
         options: &Options,
@@ -156,194 +299,25 @@ fn choice(options: &Options) -> Result<EngineChoice<'_>, PlugError> {
     EngineChoice::parse(&options.genesis.parameters.committee_engine).map_err(PlugError::new)
 }
 
-impl Consortium {
-    /// Does whatever the last input has made possible: restarts the engine if it is behind the
-    /// certified height, contributes, and applies an agreed block.
-    pub(crate) fn order_without_leader(&mut self, now: Time, out: &mut Out) {
-        let certified = self.certified();
-        let Some(leaderless) = &mut self.leaderless else {
-            return;
-        };
-        if !self.ordering.normal_state().votes() || self.handover.is_between() {
-            leaderless.emitted = None;
-            return leaderless.engine.replace(None);
-        }
-        leaderless.journal.settle(certified);
-        if leaderless.emitted < Some(certified) {
-            (leaderless.emitted, leaderless.contributed) = (Some(certified), certified);
-            match leaderless.make(&self.options, &self.view, certified) {
-                Ok(engine) => leaderless.engine.replace(Some(engine)),
-                Err(error) => out.emit(Event::Changed(Change::EngineRefused(error.to_string()))),
-            }
-            self.drive_committee(now, EngineInput::Start, out);
-        }
-        if self.is_contribution_due() {
-            self.contribute(now, certified.next(), out);
-        }
-        self.decide(out);
-        self.apply(now, out);
-    }
+/// Returns whether `body` is a valid body for a control block, such as a reconfiguration, and
+/// would take effect. Choosing one that has no effect would waste a block.
+fn has_effect(body: &Body, ledger: &Ledger, view: &View, verifier: &Verifier) -> bool {
+    let height = ledger.height().next();
+    let holds = |checks: Vec<_>| verifier.all_valid(&checks);
+    body.is_control()
+        && body.check().is_ok()
+        && Proposal::control_checks(body, view, height).is_ok_and(holds)
+        && ledger.effective(body.clone()).is_control()
+}
 
-    /// Handles a message from another committee member's engine.
-    pub(crate) fn hear_committee(
-        &mut self,
-        now: Time,
-        from: MemberId,
-        bytes: Bytes,
-        out: &mut Out,
-    ) {
-        let near = self.certified().plus(2);
-        let Some(leaderless) = &mut self.leaderless else {
-            return;
-        };
-        let height = (leaderless.subsets.height_of)(&bytes).map(Height);
-        if let Some(height) = height.filter(|height| *height <= near) {
-            leaderless.begun = leaderless.begun.max(height);
-        }
-        self.drive_committee(now, EngineInput::Message { from, bytes }, out);
-    }
-
-    /// Passes one input to the engine and executes its outputs.
-    pub(crate) fn drive_committee(&mut self, now: Time, input: EngineInput, out: &mut Out) {
-        if let Some(leaderless) = &mut self.leaderless {
-            let outputs = leaderless.engine.handle(now, input);
-            self.obey_committee(now, outputs, out);
-        }
-    }
-
-    /// Executes the engine's outputs.
-    pub(crate) fn obey_committee(&mut self, now: Time, outputs: Vec<EngineOutput>, out: &mut Out) {
-        for output in outputs {
-            match output {
-                EngineOutput::Save(record) => out.save(self.leaderless().journal.append(record)),
-                EngineOutput::Send { to, bytes } => {
-                    let to = if to == To::Members { To::Committee } else { to };
-                    out.send(to, Message::Committee(self.view.id(), bytes));
-                }
-                EngineOutput::Arm { timer, after } => out.arm(Timer::Committee(timer), after),
-                EngineOutput::Cancel(timer) => out.cancel(Timer::Committee(timer)),
-                EngineOutput::Emit(agreed) => {
-                    self.leaderless().emitted = Some(Height(agreed.item.place));
-                    self.leaderless().agreed = Some(agreed.item);
-                    self.decide(out);
-                }
-                EngineOutput::Fault(fault) => self.on_engine_fault(now, &fault, out),
-            }
-        }
-    }
-
-    pub(crate) fn leaderless(&mut self) -> &mut Leaderless {
-        self.leaderless
-            .as_mut()
-            .expect("this method must only be called if the committee is leaderless")
-    }
-
-    fn is_contribution_due(&mut self) -> bool {
-        let certified = self.certified();
-        let Leaderless {
-            contributed, begun, ..
-        } = *self.leaderless();
-        if contributed > certified {
-            return false;
-        }
-        let is_next = self.chain.reach() == certified;
-        let has_work = self.pool.has_ready() || self.needs_successor() || self.may_pass();
-        begun > certified || is_next && (has_work || self.control_due().is_some())
-    }
-
-    fn contribute(&mut self, now: Time, height: Height, out: &mut Out) {
-        let control = self.control_due();
-        let contribution = Contribution {
-            timestamp_us: self.timestamp(now),
-            batches: self
-                .pool
-                .in_turn(if control.is_some() { 0 } else { BATCHES_MAX }),
-            control,
-        };
-        if height > self.chain.reach() {
-            // Mark the batches as proposed, so that the pool keeps them.
-            let digests: Vec<Digest> = contribution.batches.iter().map(|one| one.0).collect();
-            self.pool.mark_proposed(height, &digests);
-        }
-        self.on_proposed(height, false, false);
-        self.leaderless().contributed = height;
-        let payload = Bytes::from(codec::encode(&contribution));
-        let item = Item {
-            place: height.0,
-            digest: Digest::of(Domain::Proposal, &payload),
-            payload,
-        };
-        self.drive_committee(now, EngineInput::Submit(item), out);
-    }
-
-    /// Builds the next block from its agreed contributions. This waits until the previous block is
-    /// applied, because a proposed control block, such as a reconfiguration, is checked against the
-    /// ledger's state.
-    fn decide(&mut self, out: &mut Out) {
-        let height = self.chain.ledger.height().next();
-        let Some(item) = self
-            .leaderless()
-            .agreed
-            .take_if(|item| item.place <= height.0)
-        else {
-            return;
-        };
-        if item.place < height.0 || self.chain.reach() >= height || self.handover.has_last() {
-            return; // We have already fetched the block, or the view has ended.
-        }
-        let all: Result<Vec<(MemberId, Bytes)>, _> =
-            codec::decode(&item.payload, ENCODED_BYTES_MAX);
-        let all = all.expect("the agreed contributions must decode within the size limit");
-        let all: Vec<_> = all.iter().map(|(_, one)| Contribution::read(one)).collect();
-        // Members may have contributed different valid control blocks, such as reconfigurations.
-        // The member whose block we try first rotates with the height.
-        let in_turn = all
-            .iter()
-            .cycle()
-            .skip(height.0 as usize % all.len())
-            .take(all.len());
-        let mut controls = in_turn.filter_map(|one| one.control.as_ref());
-        let control = controls.find(|body| self.has_effect(body, height)).cloned();
-        let batches = || Body::Transactions(contribution::batches(&all, self.view.sizes().f));
-        let body = control.unwrap_or_else(batches);
-        self.pool.mark_proposed(height, &named(&body));
-        if body == Body::Transactions(Vec::new()) {
-            self.spread_passed(out);
-        }
-        let proposal = Proposal {
-            version: FORMAT_VERSION,
-            chain: *self.view.chain(),
-            view: self.view.id(),
-            height,
-            timestamp_us: contribution::timestamp_us(&all),
-            is_sealed: true,
-            body,
-            carried: None,
-        };
-        self.chain
-            .pending
-            .insert(height, Source::Decided(Box::new(proposal)));
-    }
-
-    /// Returns whether `body` is a valid body for a control block, such as a reconfiguration, and
-    /// would take effect. Choosing one that has no effect would waste a block.
-    fn has_effect(&self, body: &Body, height: Height) -> bool {
-        let holds = |checks: Vec<_>| self.options.verifier.all_valid(&checks);
-        body.is_control()
-            && body.check().is_ok()
-            && Proposal::control_checks(body, &self.view, height).is_ok_and(holds)
-            && self.chain.ledger.effective(body.clone()).is_control()
-    }
-
-    /// After an empty block, retransmits the batches that a quorum has acknowledged. This is needed
-    /// because faulty members may have acknowledged a batch without storing it. Without the
-    /// retransmission, too few members might propose that batch for it to be included, and every
-    /// later block would be empty too.
-    fn spread_passed(&self, out: &mut Out) {
-        for digest in named(&Body::Transactions(self.pool.pick(FETCH_BYTES, usize::MAX))) {
-            if let Some(batch) = self.pool.get(&digest) {
-                out.send(To::Committee, Message::Batch(batch.bytes.clone()));
-            }
+/// After an empty block, retransmits the batches that a quorum has acknowledged. This is needed
+/// because faulty members may have acknowledged a batch without storing it. Without the
+/// retransmission, too few members might propose that batch for it to be included, and every
+/// later block would be empty too.
+fn resend_ready_batches(pool: &Pool, out: &mut Out) {
+    for digest in named(&Body::Transactions(pool.pick(FETCH_BYTES, usize::MAX))) {
+        if let Some(batch) = pool.get(&digest) {
+            out.send(To::Committee, Message::Batch(batch.bytes.clone()));
         }
     }
 }

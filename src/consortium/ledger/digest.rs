@@ -44,7 +44,8 @@ pub(crate) fn hash_base(parts: &Parts, register: &Register, hasher: &mut Hasher)
 }
 
 /// Hashes one remembered transaction.
-pub(crate) fn hash_entry((client, sequence): &Name, executed: &Executed, hasher: &mut Hasher) {
+pub(crate) fn hash_entry(name: &Name, executed: &Executed, hasher: &mut Hasher) {
+    let (client, sequence) = name;
     hasher.update(client.as_bytes());
     for number in [
         *sequence,

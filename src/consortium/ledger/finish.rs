@@ -61,6 +61,11 @@ impl Ledger {
             return Err(FinishError::Outcomes { have, need });
         }
 
+        assert_eq!(
+            block.height,
+            self.height().next(),
+            "only `finish` may move the tip"
+        );
         let before = Arc::clone(&self.register);
         if let Some(drafted) = block.own.drafted.take() {
             Arc::make_mut(&mut self.register).install(drafted);
@@ -159,6 +164,10 @@ impl Ledger {
                 let before = all.last().filter(|before| before.outcome == outcome);
                 before.map_or_else(|| outcome.digest(), |before| before.outcome_digest)
             };
+            assert!(
+                fresh.expiry >= block.height || mutants::is(Mutant::ExpiryIgnored),
+                "an expired transaction must not execute"
+            );
             let receipt = Receipt {
                 sequence: self.parts.frontier.size(),
                 height: block.height.0,
@@ -218,6 +227,11 @@ impl Ledger {
     /// makes the block the tip.
     fn extend_chain(&mut self, block: UnderWay, state: Option<Digest>) -> (Block, Option<Effect>) {
         let parts = &mut self.parts;
+        assert_eq!(
+            parts.frontier.size(),
+            parts.tip.receipts.size + block.judgement.fresh.len() as u64,
+            "each executed transaction must add exactly one receipt"
+        );
         let header = Header {
             version: FORMAT_VERSION,
             chain: parts.tip.chain,

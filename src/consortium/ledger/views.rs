@@ -239,6 +239,8 @@ impl Views {
                 Some(Effect::Assembled)
             }
             Body::Reconfiguration(body) => {
+                assert!(self.announced.is_some(), "the committee must be announced");
+                assert_eq!(body.next, self.present.next(), "no view may be skipped");
                 *self = Self {
                     present: body.next,
                     ..Self::genesis(link)

@@ -124,7 +124,8 @@ impl BatchStore {
     /// Adds a batch, which must not be in the store yet.
     pub(super) fn insert(
         &mut self,
-        (origin, care): (MemberId, Care),
+        origin: MemberId,
+        care: Care,
         batch: Verified<CheckedBatch>,
         since: Time,
         holders: SeatSet,
@@ -153,6 +154,7 @@ impl BatchStore {
         }
         let before = self.entries.insert(digest, entry);
         assert!(before.is_none(), "a batch must not be stored twice");
+        self.assert_invariants();
     }
 
     /// Takes responsibility for getting another member's batch committed. The batch still counts
@@ -202,7 +204,27 @@ impl BatchStore {
         if digests.is_empty() {
             self.by_expiry.remove(&entry.expiry);
         }
+        self.assert_invariants();
         Some(entry)
+    }
+
+    /// Checks the indexes and the usage, as far as that is possible in constant time.
+    fn assert_invariants(&self) {
+        assert_eq!(
+            self.by_arrival.len(),
+            self.len(),
+            "every batch must have one arrival"
+        );
+        assert!(self.ours <= self.len(), "our batches must be stored");
+        if self.entries.is_empty() {
+            assert!(self.by_expiry.is_empty(), "only stored batches can expire");
+            assert!(self.used.is_empty(), "only stored batches use a quota");
+            assert_eq!(
+                self.total,
+                Weight::default(),
+                "only stored batches have weight"
+            );
+        }
     }
 
     /// Returns the batches in which no transaction can execute above `height`.

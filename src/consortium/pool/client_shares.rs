@@ -54,7 +54,7 @@ struct Tally {
 
 /// The accounting entry for an admitted group of transactions.
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct Account {
     class: Class,
     weight: Weight,
     /// Whether these transactions are still in the queue, and not in a batch yet.
@@ -67,7 +67,7 @@ struct Held {
 #[derive(Clone, Debug)]
 pub(super) struct Admitted {
     bound: Weight,
-    groups: BTreeMap<GroupName, Held>,
+    groups: BTreeMap<GroupName, Account>,
     known: Tally,
     new: Tally,
     queue: Queue,
@@ -207,7 +207,7 @@ impl Admitted {
         let waits = true;
         self.account(
             name(&queued.group),
-            Held {
+            Account {
                 class,
                 weight,
                 waits,
@@ -217,7 +217,7 @@ impl Admitted {
         Ok(())
     }
 
-    fn account(&mut self, name: GroupName, held: Held) {
+    fn account(&mut self, name: GroupName, held: Account) {
         if self.groups.insert(name, held).is_none() {
             let tally = self.tally_mut(held.class);
             tally.clients.entry(name.0).or_default().add(held.weight);
@@ -235,7 +235,7 @@ impl Admitted {
                 read_bytes: 0,
             };
             if !self.contains(group) {
-                let held = Held {
+                let held = Account {
                     class: self.class(&group.client),
                     weight,
                     waits: false,
@@ -261,7 +261,7 @@ impl Admitted {
     /// ignored.
     pub(super) fn release(&mut self, groups: &[Group]) {
         for group in groups {
-            let Some(Held { class, weight, .. }) = self.groups.remove(&name(group)) else {
+            let Some(Account { class, weight, .. }) = self.groups.remove(&name(group)) else {
                 continue;
             };
             let tally = self.tally_mut(class);

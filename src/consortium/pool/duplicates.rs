@@ -9,7 +9,7 @@
 //!    create a batch for them. We *adopt* the existing batch: we retransmit it and expect it to
 //!    commit, as if we had created it. A faulty sender therefore cannot suppress the transactions
 //!    by withholding its batch. We can also adopt a batch that we have only seen inline in a
-//!    proposal (a *rider*).
+//!    proposal.
 //! 2. **Skipping.** Two members may put the same transactions into batches at the same moment. The
 //!    leader skips a batch if all its transactions have already been proposed in other batches.
 //! 3. **Dropping.** A batch is *superfluous* once all its transactions have expired or have
@@ -21,8 +21,9 @@
 //! this after dropping a batch, we accept the batch again and the leader orders it once. See
 //! [`Pool::miss`] and [`Pool::wants`].
 
-use consortium_blocks::{CheckedBatch, Group};
+use consortium_blocks::{BatchRef, Body, Bounds, CheckedBatch, Group};
 use consortium_committee::{MemberId, Seat, SeatSet};
+use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, Verified};
 use consortium_machine::mutants::{self, Mutant};
 use consortium_machine::{Span, Time};
@@ -75,23 +76,37 @@ impl Dropped {
 impl Pool {
     /// Records a batch that arrived inline in a proposal that is not applied yet. Call
     /// [`Pool::mark_proposed`] first.
-    pub fn ride(&mut self, batch: Verified<CheckedBatch>) {
+    pub fn add_inline_batch(&mut self, batch: Verified<CheckedBatch>) {
         let digest = batch.digest;
         if self.open_proposals.contains(&digest) && self.batch_store.get(&digest).is_none() {
             self.group_index.add(&batch.groups, digest);
-            self.riders.insert(digest, batch);
+            self.inline_batches.insert(digest, batch);
+        }
+    }
+
+    /// Registers a proposal's inline batches, so that their transactions are recognised as already
+    /// in progress.
+    pub(crate) fn add_inline_batches(&mut self, body: &Body, chain: &Digest, bounds: &Bounds) {
+        for batch in body.batches() {
+            if let BatchRef::Inline(bytes) = batch {
+                let decoded = CheckedBatch::decode(bytes.clone(), chain, bounds);
+                // The signatures were verified when the proposal arrived.
+                if let Ok((batch, _)) = decoded {
+                    self.add_inline_batch(vouch(batch));
+                }
+            }
         }
     }
 
     /// Returns a batch that is known only because it is inline in an open proposal.
-    pub fn rider(&self, digest: &Digest) -> Option<&Verified<CheckedBatch>> {
-        self.riders.get(digest)
+    pub fn inline_batch(&self, digest: &Digest) -> Option<&Verified<CheckedBatch>> {
+        self.inline_batches.get(digest)
     }
 
     /// Forgets a batch that we had only seen inline in a proposal. This is called when the proposal
     /// is applied or discarded, or when the batch is added to the pool's batch store.
-    pub(super) fn dismount(&mut self, digest: &Digest) {
-        if let Some(batch) = self.riders.remove(digest) {
+    pub(super) fn remove_inline_batch(&mut self, digest: &Digest) {
+        if let Some(batch) = self.inline_batches.remove(digest) {
             self.group_index.remove(&batch.groups, digest);
         }
     }
@@ -124,15 +139,15 @@ impl Pool {
     /// Takes responsibility for getting another member's batch committed. Returns `None` if it is
     /// unknown or already ours.
     pub(super) fn adopt(&mut self, digest: &Digest, now: Time) -> Option<Adopted> {
-        let rider = self.riders.get(digest).cloned();
-        let is_saved = rider.is_none();
-        if let Some(batch) = rider {
-            self.insert((self.options.me, Care::Adopted), batch, now);
+        let inline = self.inline_batches.get(digest).cloned();
+        let is_saved = inline.is_none();
+        if let Some(batch) = inline {
+            self.insert(self.options.me, Care::Adopted, batch, now);
         } else if self.batch_store.get(digest)?.is_ours() {
             return None;
         } else {
             self.batch_store.adopt(digest);
-            self.shorten(digest, self.options.me);
+            self.move_to_shorter_queue(digest, self.options.me);
             self.place(digest);
         }
         Some(Adopted {
@@ -160,7 +175,7 @@ impl Pool {
     /// batches per sender. If the member `by` also wants this batch ordered and has a shorter
     /// queue, the batch moves there. Otherwise a faulty sender could delay a client's transactions
     /// by queueing them behind a flood of its own batches.
-    pub(super) fn shorten(&mut self, digest: &Digest, by: MemberId) {
+    pub(super) fn move_to_shorter_queue(&mut self, digest: &Digest, by: MemberId) {
         let Some(entry) = self.batch_store.get(digest) else {
             return;
         };
@@ -214,7 +229,7 @@ impl Pool {
 
     /// Returns whether every transaction group in this batch is also in another batch that is
     /// already proposed.
-    pub(super) fn is_spoken_for(&self, digest: &Digest) -> bool {
+    pub(super) fn is_proposed_elsewhere(&self, digest: &Digest) -> bool {
         let Some(entry) = self.batch_store.get(digest) else {
             return false;
         };
@@ -233,7 +248,7 @@ impl Pool {
     /// redundant.
     pub(super) fn note_executed(&mut self, digest: &Digest) {
         let entry = self.batch_store.get(digest).map(|entry| &entry.batch);
-        let Some(batch) = entry.or(self.riders.get(digest)) else {
+        let Some(batch) = entry.or(self.inline_batches.get(digest)) else {
             return;
         };
         for group in &batch.groups {
@@ -297,7 +312,7 @@ impl Pool {
         if !is_settled && !self.committed.contains(digest) {
             return true;
         }
-        let is_wanted = self.insists(digest, now);
+        let is_wanted = self.accepts_redundant(digest, now);
         if is_wanted && !is_settled && !self.open_proposals.contains(digest) {
             self.committed.remove(digest);
         }
@@ -308,7 +323,7 @@ impl Pool {
     /// committed or can have no effect. We accept the batch if a pending proposal refers to it. We
     /// also accept it if we dropped it at least [`ECHO_ENDS`] ago, because its sender is evidently
     /// still waiting. Otherwise we record the batch as dropped.
-    pub(super) fn insists(&mut self, digest: &Digest, now: Time) -> bool {
+    pub(super) fn accepts_redundant(&mut self, digest: &Digest, now: Time) -> bool {
         let dropped = self.superfluous.get_mut(digest);
         let is_late = dropped.is_some_and(|dropped| now - dropped.since >= ECHO_ENDS);
         let is_wanted = is_late || self.open_proposals.contains(digest);

@@ -74,9 +74,9 @@ fn who_sees_to_a_batch_that_nobody_else_may_have_spreads_it_once_others_could_ha
 #[test]
 fn a_group_inside_an_open_proposal_is_waited_for_and_outlives_the_proposal() {
     let mut pool = pool();
-    let rider = one(1, 1, 10);
-    pool.mark_proposed(Height(1), &[rider.digest]);
-    pool.ride(rider.clone());
+    let inline_batch = one(1, 1, 10);
+    pool.mark_proposed(Height(1), &[inline_batch.digest]);
+    pool.add_inline_batch(inline_batch.clone());
     let again = vouch(group(1, 1, FAR, 10));
     let adopted = pool
         .admit(again, &ledger(), NOW, Span(0))
@@ -86,23 +86,23 @@ fn a_group_inside_an_open_proposal_is_waited_for_and_outlives_the_proposal() {
     pool.unpropose_above(Height(0));
     assert_eq!(
         picked(&pool, 1),
-        [rider.digest],
+        [inline_batch.digest],
         "the next leader must be able to propose the batch"
     );
-    pool.commit(Height(2), &[rider.digest]);
+    pool.commit(Height(2), &[inline_batch.digest]);
     assert!(pool.is_empty());
 }
 
 #[test]
 fn what_rode_in_a_proposal_that_fell_is_forgotten_where_nobody_asked_for_it() {
     let mut pool = pool();
-    let rider = one(1, 1, 10);
-    pool.mark_proposed(Height(1), &[rider.digest]);
-    pool.ride(rider.clone());
+    let inline_batch = one(1, 1, 10);
+    pool.mark_proposed(Height(1), &[inline_batch.digest]);
+    pool.add_inline_batch(inline_batch.clone());
     pool.unpropose_above(Height(0));
-    assert!(pool.rider(&rider.digest).is_none() && pool.is_empty());
+    assert!(pool.inline_batch(&inline_batch.digest).is_none() && pool.is_empty());
     admit(&mut pool, group(1, 1, FAR, 10)).expect("there is room");
-    assert_eq!(flush(&mut pool), [rider]);
+    assert_eq!(flush(&mut pool), [inline_batch]);
 }
 
 #[test]
@@ -161,14 +161,14 @@ fn a_batch_whose_groups_executed_in_others_leaves_and_comes_back_for_who_insists
     pool.tidy(&ledger, NOW);
     assert!(pool.is_empty() && !pool.has_work());
     assert!(
-        !pool.insists(&copy.digest, NOW),
+        !pool.accepts_redundant(&copy.digest, NOW),
         "a dropped batch must not be restored at once, because its sender may only be lagging"
     );
     // A member that runs an older release keeps waiting for the batch to appear in a block.
     let later = NOW + Span::from_ms(150);
     let said = [1, 1, 2].map(|seat| pool.miss(&copy.digest, Seat(seat), later));
     assert_eq!(said, [1, 0, 2], "each counts once");
-    assert!(pool.insists(&copy.digest, later));
+    assert!(pool.accepts_redundant(&copy.digest, later));
     ready(&mut pool, 2, &copy);
     pool.tidy(&ledger, NOW);
     assert_eq!(picked(&pool, 1), [copy.digest]);
@@ -202,15 +202,15 @@ fn a_superfluous_batch_that_comes_for_the_first_time_is_wanted_for_a_proposal_al
     let mut pool = pool();
     let [late, named] = [1, 2].map(|sequence| one(1, sequence, 10).digest);
     pool.mark_proposed(Height(1), &[named]);
-    assert!(pool.insists(&named, NOW));
+    assert!(pool.accepts_redundant(&named, NOW));
     let later = NOW + Span::from_ms(150);
     assert_eq!(pool.miss(&late, Seat(1), later), 0, "it never came");
-    assert!(!pool.insists(&late, NOW));
+    assert!(!pool.accepts_redundant(&late, NOW));
     assert!(
-        !pool.insists(&late, NOW + Span::from_ms(10)),
+        !pool.accepts_redundant(&late, NOW + Span::from_ms(10)),
         "it came twice"
     );
-    assert!(pool.insists(&late, later));
+    assert!(pool.accepts_redundant(&late, later));
 }
 
 #[test]

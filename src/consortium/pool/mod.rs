@@ -23,7 +23,6 @@
 //! | Committed and superfluous digests | [`COMMITTED_MAX`] each | The oldest is forgotten. |
 //! | Known clients | [`KNOWN_CLIENTS_MAX`] | The older half is forgotten. |
 
-pub(super) mod admission;
 mod batch_store;
 mod client_shares;
 pub(super) mod dissemination;
@@ -182,7 +181,7 @@ pub struct Pool {
     unheld: Unheld,
     open_proposals: OpenProposals,
     /// Batches that are known only because they are inline in a proposal that is not applied yet.
-    riders: BTreeMap<Digest, Verified<CheckedBatch>>,
+    inline_batches: BTreeMap<Digest, Verified<CheckedBatch>>,
     group_index: GroupIndex,
     committed: RecentDigests,
     /// Batches that were dropped or not accepted because ordering them would have no effect.
@@ -195,7 +194,7 @@ pub struct Pool {
     flow_control: FlowControl,
     /// Whether our last batch had several transaction groups, which suggests that several clients
     /// are active.
-    has_company: bool,
+    has_several_clients: bool,
     /// The last applied height.
     applied: Height,
     refused: u64,
@@ -218,7 +217,7 @@ impl Pool {
             left_out: BTreeMap::new(),
             unheld: Unheld::default(),
             open_proposals: OpenProposals::default(),
-            riders: BTreeMap::new(),
+            inline_batches: BTreeMap::new(),
             group_index: GroupIndex::default(),
             committed: RecentDigests::default(),
             superfluous: RecentDigests::default(),
@@ -226,7 +225,7 @@ impl Pool {
             overtaken: OvertakenBatches::default(),
             expected_wait: ExpectedWait::new(),
             flow_control: FlowControl::new(),
-            has_company: false,
+            has_several_clients: false,
             applied: Height(0),
             refused: 0,
         };
@@ -323,10 +322,12 @@ impl Pool {
     /// batch that just committed are likely to submit again.
     pub fn gathers_for(&self) -> Span {
         let queued = self.flow_control.queued();
-        match self.has_own() {
-            true => queued.clamp(GATHER, GATHER_MAX),
-            false if queued > GATHER && self.has_company => GATHER,
-            false => Span(0),
+        if self.has_own() {
+            queued.clamp(GATHER, GATHER_MAX)
+        } else if queued > GATHER && self.has_several_clients {
+            GATHER
+        } else {
+            Span(0)
         }
     }
 
@@ -359,7 +360,7 @@ impl Pool {
             let Some(batch) = self.close(ledger, now, &mut adopted) else {
                 continue;
             };
-            self.has_company = batch.groups.len() > 1;
+            self.has_several_clients = batch.groups.len() > 1;
             self.expected_wait.sent(batch.digest, now);
             self.flow_control
                 .sent(batch.digest, now, sent, self.own.waits());
@@ -386,7 +387,7 @@ impl Pool {
             self.batch_store.adopt(&digest);
             self.place(&digest);
         } else {
-            self.insert((self.options.me, Care::Made), batch, since);
+            self.insert(self.options.me, Care::Made, batch, since);
         }
     }
 
@@ -395,7 +396,7 @@ impl Pool {
     pub fn add(&mut self, origin: MemberId, batch: Verified<CheckedBatch>, now: Time) -> Taken {
         let digest = batch.digest;
         if self.batch_store.get(&digest).is_some() {
-            self.shorten(&digest, origin);
+            self.move_to_shorter_queue(&digest, origin);
             return Taken::Known;
         }
         if !self.open_proposals.contains(&digest) {
@@ -411,13 +412,13 @@ impl Pool {
                 return Taken::OverQuota;
             }
         }
-        self.insert((origin, Care::Others), batch, now);
+        self.insert(origin, Care::Others, batch, now);
         Taken::New
     }
 
-    fn insert(&mut self, from: (MemberId, Care), batch: Verified<CheckedBatch>, since: Time) {
+    fn insert(&mut self, origin: MemberId, care: Care, batch: Verified<CheckedBatch>, since: Time) {
         let digest = batch.digest;
-        self.dismount(&digest);
+        self.remove_inline_batch(&digest);
         self.group_index.add(&batch.groups, digest);
         let mut holders: SeatSet = self.holding.seat.into_iter().collect();
         for (seat, early) in &mut self.holding.early {
@@ -425,7 +426,7 @@ impl Pool {
                 holders.insert(*seat);
             }
         }
-        self.batch_store.insert(from, batch, since, holders);
+        self.batch_store.insert(origin, care, batch, since, holders);
         self.place(&digest);
     }
 
@@ -473,8 +474,8 @@ impl Pool {
             self.unheld.insert(arrival, since, cost);
         }
         self.ready_batches.remove(&origin, arrival);
-        let may_ride = bytes <= INLINE_BYTES_MAX;
-        if !is_proposed && (is_ready || may_ride) {
+        let may_inline = bytes <= INLINE_BYTES_MAX;
+        if !is_proposed && (is_ready || may_inline) {
             let waiting = Waiting {
                 digest: *digest,
                 bytes,
@@ -496,7 +497,7 @@ impl Pool {
         let count_max = count_max.min(BLOCK_BATCHES_MAX);
         let picked = self
             .ready_batches
-            .pick(bytes_target, count_max, |d| self.is_spoken_for(d));
+            .pick(bytes_target, count_max, |d| self.is_proposed_elsewhere(d));
         let by_ref = |waiting: Waiting| {
             if waiting.is_inline {
                 let batch = self.get(&waiting.digest);
@@ -546,6 +547,27 @@ impl Pool {
         }
         named.iter().for_each(|digest| self.settle(digest));
         self.applied = self.applied.max(height);
+        self.assert_invariants();
+    }
+
+    /// Checks in constant time that the queues hold only batches that are in the pool.
+    fn assert_invariants(&self) {
+        assert!(
+            self.work.len() <= self.len(),
+            "pending batches must be stored"
+        );
+        assert!(
+            self.left_out.len() <= self.work.len(),
+            "omitted batches must be pending"
+        );
+        assert!(
+            self.ready_bytes() <= self.bytes(),
+            "ready batches must be stored"
+        );
+        assert!(
+            self.inline_batches.is_empty() || !self.open_proposals.is_empty(),
+            "an inline batch must be dropped together with its proposal"
+        );
     }
 
     /// Updates the rate estimates and the censorship check for a block that this member saw being
@@ -603,7 +625,7 @@ impl Pool {
     /// Updates a batch after a proposal that names it was opened or closed.
     fn settle(&mut self, digest: &Digest) {
         if !self.open_proposals.contains(digest) {
-            self.dismount(digest);
+            self.remove_inline_batch(digest);
         }
         // A committed batch is kept only while another proposal names it.
         if self.committed.contains(digest) && !self.open_proposals.contains(digest) {

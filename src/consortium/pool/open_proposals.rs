@@ -22,6 +22,10 @@ impl OpenProposals {
         self.counts.contains_key(digest)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.counts.is_empty()
+    }
+
     pub(super) fn insert(&mut self, height: Height, digests: &[Digest]) {
         for digest in digests {
             *self.counts.entry(*digest).or_default() += 1;

@@ -19,7 +19,8 @@ fn apply(pool: &mut Pool, height: u64, batches: &[Digest]) -> Overtaken {
         pool,
         NOW + Span(PATIENCE.0 * height),
         height,
-        (batches, bytes),
+        batches,
+        bytes,
     )
 }
 
@@ -28,7 +29,8 @@ fn apply_at(
     pool: &mut Pool,
     now: Time,
     height: u64,
-    (batches, bytes): (&[Digest], usize),
+    batches: &[Digest],
+    bytes: usize,
 ) -> Overtaken {
     pool.commit(Height(height), batches);
     let block = Committed {
@@ -158,7 +160,7 @@ fn full_blocks_excuse_a_leader_that_got_a_batch_last_of_all_that_its_origin_may_
     let queues = share.bytes as u64 * 4 / BLOCK_BYTES_TARGET as u64;
     for height in 1..=HALF + queues {
         let now = NOW + Span(PATIENCE.0 * height);
-        let overtaken = apply_at(&mut pool, now, height, (&[], BLOCK_BYTES_TARGET));
+        let overtaken = apply_at(&mut pool, now, height, &[], BLOCK_BYTES_TARGET);
         assert!(!overtaken.is_complaint, "at {height}");
     }
     let (_, complaints) = events(&mut pool, HALF + queues + 1..=2 * HALF + queues + 2);
@@ -176,7 +178,7 @@ fn full_blocks_excuse_nobody_for_ever() {
     let most = 3 * HALF + pool.options.allowance(Weight::default(), 4).full;
     let is_blamed = (1..=most).any(|height| {
         let now = NOW + Span(PATIENCE.0 * height);
-        apply_at(&mut pool, now, height, (&[], BLOCK_BYTES_TARGET)).is_complaint
+        apply_at(&mut pool, now, height, &[], BLOCK_BYTES_TARGET).is_complaint
     });
     assert!(is_blamed);
 }
@@ -186,11 +188,11 @@ fn blocks_that_outrun_a_reminder_blame_nobody() {
     let mut pool = pool();
     ready(&mut pool, 1, &one(1, 1, 10));
     for height in 1..=20 * HALF {
-        let overtaken = apply_at(&mut pool, NOW, height, (&[], 0));
+        let overtaken = apply_at(&mut pool, NOW, height, &[], 0);
         assert!(!overtaken.is_complaint, "at {height}");
     }
     let next = 20 * HALF + 1;
-    let overtaken = apply_at(&mut pool, NOW + PATIENCE, next, (&[], 0));
+    let overtaken = apply_at(&mut pool, NOW + PATIENCE, next, &[], 0);
     assert!(
         overtaken.is_complaint,
         "a leader that still omits the batch after the grace period must cause a complaint"

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use consortium_blocks::CheckedBatch;
+use consortium_blocks::{BatchRef, CheckedBatch};
 use consortium_crypto::{Digest, Verified};
 use consortium_machine::{Span, Time};
 
@@ -13,6 +13,14 @@ impl Pool {
     /// Returns the batch with this digest, if it is in the pool.
     pub fn get(&self, digest: &Digest) -> Option<&Verified<CheckedBatch>> {
         self.batch_store.get(digest).map(|entry| &entry.batch)
+    }
+
+    /// Returns the size of `batch`, or 0 if it is named by digest and is not in the pool.
+    pub(crate) fn bytes_of(&self, batch: &BatchRef) -> usize {
+        match batch {
+            BatchRef::Named(digest) => self.get(digest).map_or(0, |batch| batch.bytes.len()),
+            BatchRef::Inline(bytes) => bytes.len(),
+        }
     }
 
     /// Returns the `digests` that are not in the pool, without duplicates.
@@ -80,7 +88,7 @@ impl Pool {
     pub fn has_choice(&self) -> bool {
         let picked = self
             .ready_batches
-            .pick(0, 1, |digest| self.is_spoken_for(digest));
+            .pick(0, 1, |digest| self.is_proposed_elsewhere(digest));
         !picked.is_empty()
     }
 

@@ -47,10 +47,10 @@ struct Cursor<'a> {
 }
 
 impl Cursor<'_> {
-    fn head(&mut self, may_ride: bool) -> Option<(u64, Waiting)> {
+    fn head(&mut self, may_inline: bool) -> Option<(u64, Waiting)> {
         let ready = self.ready.peek().map(|(arrival, w)| (**arrival, **w));
         let small = self.small.peek().map(|(arrival, w)| (**arrival, **w));
-        let small = small.filter(|_| may_ride);
+        let small = small.filter(|_| may_inline);
         [ready, small].into_iter().flatten().min_by_key(|(a, _)| *a)
     }
 
@@ -121,10 +121,10 @@ impl ReadyBatches {
     ) -> Vec<Waiting> {
         let mut cursors: Vec<Cursor> = self.lines.values().map(Line::cursor).collect();
         let mut picked: Vec<Waiting> = Vec::new();
-        let (mut bytes, mut inline_bytes, mut may_ride) = (0, 0, true);
+        let (mut bytes, mut inline_bytes, mut may_inline) = (0, 0, true);
         while picked.len() < count_max {
             let heads = cursors.iter_mut().filter_map(|cursor| {
-                let (arrival, waiting) = cursor.head(may_ride)?;
+                let (arrival, waiting) = cursor.head(may_inline)?;
                 Some((cursor.taken, arrival, waiting, cursor))
             });
             let next = heads.min_by_key(|(taken, arrival, ..)| (*taken, *arrival));
@@ -136,7 +136,7 @@ impl ReadyBatches {
                 continue;
             }
             if waiting.is_inline && inline_bytes + waiting.bytes > INLINE_BYTES_MAX {
-                may_ride = false;
+                may_inline = false;
                 continue;
             }
             if !picked.is_empty() && bytes + waiting.bytes > bytes_target {

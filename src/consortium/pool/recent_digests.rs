@@ -7,7 +7,7 @@ use consortium_crypto::Digest;
 /// The most recently inserted digests, each with a value.
 #[derive(Clone, Debug)]
 pub(super) struct RecentDigests<V = ()> {
-    words: BTreeMap<Digest, V>,
+    values: BTreeMap<Digest, V>,
     /// The insertion order. It may still list digests that have been removed.
     order: VecDeque<Digest>,
 }
@@ -15,7 +15,7 @@ pub(super) struct RecentDigests<V = ()> {
 impl<V> Default for RecentDigests<V> {
     fn default() -> Self {
         Self {
-            words: BTreeMap::new(),
+            values: BTreeMap::new(),
             order: VecDeque::new(),
         }
     }
@@ -23,29 +23,33 @@ impl<V> Default for RecentDigests<V> {
 
 impl<V> RecentDigests<V> {
     pub(super) fn contains(&self, digest: &Digest) -> bool {
-        self.words.contains_key(digest)
+        self.values.contains_key(digest)
     }
 
     pub(super) fn get_mut(&mut self, digest: &Digest) -> Option<&mut V> {
-        self.words.get_mut(digest)
+        self.values.get_mut(digest)
     }
 
     /// Inserts `digest` unless it is present, and evicts the oldest entries beyond `most`.
-    pub(super) fn insert(&mut self, digest: Digest, word: V, most: usize) {
+    pub(super) fn insert(&mut self, digest: Digest, value: V, most: usize) {
         if self.contains(&digest) {
             return;
         }
-        self.words.insert(digest, word);
+        self.values.insert(digest, value);
         self.order.push_back(digest);
         while self.order.len() > most {
             if let Some(oldest) = self.order.pop_front() {
-                self.words.remove(&oldest);
+                self.values.remove(&oldest);
             }
         }
+        assert!(
+            self.values.len() <= most,
+            "the map must stay within its bound"
+        );
     }
 
     /// Removes `digest`, and returns whether it was present.
     pub(super) fn remove(&mut self, digest: &Digest) -> bool {
-        self.words.remove(digest).is_some()
+        self.values.remove(digest).is_some()
     }
 }

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 use consortium_committee::{MemberId, ViewId};
 use consortium_machine::{Span, Time, To};
 
-use crate::catchup::machine::Input;
+use crate::blocks::chain::Chain;
 use crate::contract::{Event, Wanted};
 use crate::message::Message;
-use crate::replica::{Consortium, Out};
+use crate::replica::Out;
 
 /// The initial pause between responses to a member that is in another view. Such a member typically
 /// sends many messages in a short time, and one response is enough.
@@ -71,30 +71,30 @@ impl Elsewhere {
         self.asked.extend(asks.then_some(now));
         asks
     }
-}
 
-impl Consortium {
     /// Handles a message from a member in another view. Normally we request blocks from a member
     /// that is ahead of us. If we have halted, we tell that member instead that we will not vote.
-    pub(crate) fn on_elsewhere(&mut self, now: Time, from: MemberId, view: ViewId, out: &mut Out) {
-        let is_ahead = view > self.view.id();
-        if is_ahead {
-            self.catch_up(now, Input::Ahead(from), out);
-        }
-        let elsewhere = &mut self.handover.elsewhere;
-        if view < self.view.id() {
-            if elsewhere.answers(now, from, view) {
-                let newest = self.chain.ledger.parts().reconfiguration.height;
+    pub(crate) fn respond(
+        &mut self,
+        now: Time,
+        from: MemberId,
+        view: ViewId,
+        ours: ViewId,
+        chain: &Chain,
+        out: &mut Out,
+    ) {
+        if view < ours {
+            if self.answers(now, from, view) {
+                let newest = chain.ledger().parts().reconfiguration.height;
                 out.emit(Event::Serve(from, Wanted::End(view, newest)));
             }
-        } else if self.chain.has_halted {
-            if elsewhere.answers(now, from, view) {
+        } else if chain.has_halted() {
+            if self.answers(now, from, view) {
                 // If we are on that view's committee, we will never vote in it.
                 out.send(To::One(from), Message::Vacant(view));
             }
-        } else if is_ahead && elsewhere.asks(now, from, view) {
-            let next = self.chain.reach().next();
-            out.send(To::One(from), Message::Request(next));
+        } else if view > ours && self.asks(now, from, view) {
+            out.send(To::One(from), Message::Request(chain.reach().next()));
         }
     }
 }

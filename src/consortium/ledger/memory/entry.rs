@@ -56,12 +56,14 @@ impl Entry {
 impl Common {
     /// Returns the hash index key for a client and sequence number, or `None` if no entry has that
     /// client.
-    pub(super) fn key(&self, (client, sequence): &Name) -> Option<(Number, u64)> {
+    pub(super) fn key(&self, name: &Name) -> Option<(Number, u64)> {
+        let (client, sequence) = name;
         Some((self.clients.find(client)?, *sequence))
     }
 
     /// Packs a transaction into an entry, which must later be passed to [`Common::release`].
-    pub(super) fn entry(&mut self, (client, sequence): &Name, executed: &Executed) -> Entry {
+    pub(super) fn entry(&mut self, name: &Name, executed: &Executed) -> Entry {
+        let (client, sequence) = name;
         Entry {
             operation: executed.operation,
             expiry: executed.expiry,

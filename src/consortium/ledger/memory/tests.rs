@@ -17,25 +17,25 @@ const SEEDS: u64 = 40;
 /// Everything by name; whatever else is asked is looked for in all of it.
 type Model = BTreeMap<Name, Executed>;
 
-fn name(chance: &mut ChaCha8Rng) -> Name {
-    let client = PublicKey(Digest([chance.random_range(0..6); 32]));
-    (client, chance.random_range(0..60))
+fn name(rng: &mut ChaCha8Rng) -> Name {
+    let client = PublicKey(Digest([rng.random_range(0..6); 32]));
+    (client, rng.random_range(0..60))
 }
 
 /// Results of few kinds, so that many names have the same, and some are longer than is remembered.
-fn executed(chance: &mut ChaCha8Rng, place: u64, height: u64) -> Executed {
-    let length = [0, 1, 1, 1, 8, OUTCOME_BYTES_MAX + 1][chance.random_range(0..6)];
+fn executed(rng: &mut ChaCha8Rng, place: u64, height: u64) -> Executed {
+    let length = [0, 1, 1, 1, 8, OUTCOME_BYTES_MAX + 1][rng.random_range(0..6)];
     Executed {
         sequence: place,
         height: Height(height),
-        index: chance.random_range(0..9),
-        operation: Digest([chance.random(); 32]),
-        expiry: Height(height + chance.random_range(0..12)),
+        index: rng.random_range(0..9),
+        operation: Digest([rng.random(); 32]),
+        expiry: Height(height + rng.random_range(0..12)),
         outcome: Outcome {
-            code: chance.random_range(0..3),
-            bytes: Bytes::from(vec![chance.random_range(0..3); length]),
+            code: rng.random_range(0..3),
+            bytes: Bytes::from(vec![rng.random_range(0..3); length]),
         },
-        outcome_digest: Digest([chance.random_range(0..3); 32]),
+        outcome_digest: Digest([rng.random_range(0..3); 32]),
     }
 }
 
@@ -71,21 +71,21 @@ fn check(memory: &Memory, model: &Model, height: u64, seed: u64) {
 #[test]
 fn the_memory_agrees_with_a_plain_map() {
     for seed in 0..SEEDS {
-        let mut chance = ChaCha8Rng::seed_from_u64(seed);
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let (mut memory, mut model, mut place) = (Memory::default(), Model::new(), 0);
         for height in 0..60 {
             let ended = sorted(&model).into_iter().map(|(name, _)| name);
             let ended: Vec<Name> = ended.filter(|n| model[n].expiry.0 < height).collect();
             model.retain(|_, executed| executed.expiry.0 >= height);
             assert_eq!(memory.forget_below(Height(height)), ended, "seed {seed}");
-            for _ in 0..chance.random_range(0..20) {
-                let name = name(&mut chance);
+            for _ in 0..rng.random_range(0..20) {
+                let name = name(&mut rng);
                 if let Some(before) = model.get_mut(&name) {
-                    let expiry = Height(height + chance.random_range(0..12));
+                    let expiry = Height(height + rng.random_range(0..12));
                     before.expiry = before.expiry.max(expiry);
                     memory.extend(&name, expiry);
                 } else {
-                    let executed = executed(&mut chance, place, height);
+                    let executed = executed(&mut rng, place, height);
                     place += 1;
                     memory.remember(&name, &executed);
                     model.insert(name, cut(&executed));
@@ -95,9 +95,9 @@ fn the_memory_agrees_with_a_plain_map() {
                 assert_eq!(memory.lend(&name), model.get(&name), "seed {seed}");
             }
             check(&memory, &model, height, seed);
-            if chance.random_ratio(1, 8) {
+            if rng.random_ratio(1, 8) {
                 let all = |_: &Executed| true;
-                memory = if chance.random() {
+                memory = if rng.random() {
                     sorted(&model).into_memory(usize::MAX, all)
                 } else {
                     memory.clone().into_memory(usize::MAX, all)
@@ -112,12 +112,12 @@ fn the_memory_agrees_with_a_plain_map() {
 #[test]
 fn rows_make_the_memory_that_they_were_written_from() {
     for seed in 0..SEEDS {
-        let mut chance = ChaCha8Rng::seed_from_u64(seed);
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let (mut memory, mut by_place) = (Memory::default(), ByPlace::default());
         let (mut model, mut places) = (Model::new(), BTreeMap::new());
         for place in 0..400 {
-            let name = name(&mut chance);
-            let mut row = executed(&mut chance, place, 5);
+            let name = name(&mut rng);
+            let mut row = executed(&mut rng, place, 5);
             if let Some(before) = model.get(&name) {
                 let expiry = before.expiry.max(row.expiry);
                 row = Executed {
@@ -139,11 +139,11 @@ fn rows_make_the_memory_that_they_were_written_from() {
 
 #[test]
 fn entries_that_do_not_belong_make_no_memory() {
-    let mut chance = ChaCha8Rng::seed_from_u64(1);
+    let mut rng = ChaCha8Rng::seed_from_u64(1);
     let mut memory = Memory::default();
     for place in 0..9 {
         let name = (PublicKey(Digest::default()), place);
-        memory.put(&name, &executed(&mut chance, place, 5));
+        memory.put(&name, &executed(&mut rng, place, 5));
     }
     for (most, last, is_whole) in [(9, 8, true), (8, 8, false), (9, 7, false)] {
         let belongs = |executed: &Executed| executed.sequence <= last;

@@ -33,9 +33,8 @@ use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
 use consortium_membership::OverlayInput;
 use consortium_membership::register::{Register, Stage};
 
-use super::message::BeaconPart;
-use super::replica::Restored;
-use super::*;
+use crate::message::BeaconPart;
+use crate::*;
 
 const WORLD: Digest = Digest([7; 32]);
 
@@ -633,14 +632,14 @@ fn a_member_that_was_connected_before_it_was_listed_is_gossiped_with() {
     let register = Register::genesis(&listed);
     replica.follow_register(Time(0), Height(1), &register, &mut out);
     out.drain().for_each(drop);
-    replica.overlay(Time(0), OverlayInput::Broadcast(Bytes::new()), &mut out);
-    let is_told = |output: Output<Consortium>| match output {
+    replica.drive_overlay(Time(0), OverlayInput::Broadcast(Bytes::new()), &mut out);
+    let is_reported = |output: Output<Consortium>| match output {
         Output::Send { to, message } => {
             to == To::One(id(9)) && matches!(message, Message::Overlay(_))
         }
         Output::Save(_) | Output::Arm { .. } | Output::Cancel(_) | Output::Emit(_) => false,
     };
-    assert!(out.drain().any(is_told));
+    assert!(out.drain().any(is_reported));
 }
 
 #[test]
@@ -770,7 +769,7 @@ fn a_member_that_hears_votes_of_a_later_regency_asks_for_its_start() {
     );
 }
 
-/// A batch that is too large to ride in a proposal.
+/// A batch that is too large to be inline in a proposal.
 fn large(sequence: u64) -> Verified<(SignedGroup, Group)> {
     submission_of(sequence, Bytes::from(vec![7; 2 * pool::INLINE_BYTES_MAX]))
 }
@@ -820,8 +819,7 @@ fn a_batch_that_a_proposal_waits_for_is_taken_after_the_leader_changed() {
     replica.pool.commit(Height(1), &[digest]);
     replica.pool.mark_proposed(Height(2), &[digest]);
     let mut out = Outbox::new();
-    let proposal = (Height(2), Digest::ZERO);
-    replica.await_batches(Time(0), proposal, vec![digest], &mut out);
+    replica.await_batches(Time(0), Height(2), Digest::ZERO, vec![digest], &mut out);
     let regency = fsm::Event::Regency(consortium_committee::Regency(1), true);
     replica.on_event(Time(0), regency, &mut out);
     let message = Heard::Batch(batch);

@@ -96,8 +96,8 @@ fn a_word_that_was_lost_is_said_to_whoever_asks() {
     let mut bench = without(&[1, 2]);
     // Its link stood before the member had told of its seat.
     for member in [id(1), id(2)] {
-        bench.replicas[0].doubt_vacancy(&member);
-        bench.replicas[0].forget_vacancy(&member);
+        bench.replicas[0].vacancies.on_disconnected(&member);
+        bench.replicas[0].vacancies.on_connected(&member);
     }
     bench.replicas[0].count_losses();
     assert!(losses(&bench, 0).lost.is_empty());

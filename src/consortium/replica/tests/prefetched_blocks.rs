@@ -85,7 +85,7 @@ fn asked(
     Some((sorted().iter().position(|one| *one == who)?, ask))
 }
 
-fn hear(deferred: &mut PrefetchedBlocks, ms: u64, from: usize, message: &Message) {
+fn deliver(deferred: &mut PrefetchedBlocks, ms: u64, from: usize, message: &Message) {
     let heard = deferred.hear(at(ms), sorted()[from], message);
     heard.expect("it holds");
 }
@@ -97,24 +97,24 @@ fn members_are_asked_in_turns_and_who_is_silent_is_passed_over() {
     let blocks = |from| Ask::Blocks(Height(from));
     assert_eq!(asked(deferred, 0, &all), Some((0, blocks(1))));
     assert_eq!(asked(deferred, 999, &all), None, "one at a time");
-    hear(deferred, 999, 1, &chain.extent(1..=2));
+    deliver(deferred, 999, 1, &chain.extent(1..=2));
     assert!(deferred.is_empty(), "it was not asked");
-    hear(deferred, 999, 0, &chain.extent(2..=2));
+    deliver(deferred, 999, 0, &chain.extent(2..=2));
     assert!(deferred.is_empty(), "block 1 is missing");
-    hear(deferred, 999, 0, &chain.extent(1..=1));
+    deliver(deferred, 999, 0, &chain.extent(1..=1));
     assert!(!deferred.is_empty());
 
     let (name, batch) = chain.batch(1);
     let fetch = Ask::Batches(vec![name]);
     assert_eq!(asked(deferred, 999, &all), Some((1, fetch.clone())));
     assert_eq!(asked(deferred, 1_999, &all), Some((2, fetch)));
-    hear(deferred, 2_000, 2, &batch);
+    deliver(deferred, 2_000, 2, &batch);
     assert_eq!(asked(deferred, 2_000, &all), Some((0, blocks(2))));
-    hear(deferred, 2_000, 0, &chain.extent(2..=2));
+    deliver(deferred, 2_000, 0, &chain.extent(2..=2));
     let fetch = Ask::Batches(vec![chain.batch(2).0]);
     let next = asked(deferred, 2_000, &all);
     assert_eq!(next, Some((2, fetch)), "1 was silent");
-    hear(deferred, 2_001, 1, &chain.batch(2).1);
+    deliver(deferred, 2_001, 1, &chain.batch(2).1);
     let next = asked(deferred, 2_001, &all);
     assert_eq!(next, Some((0, blocks(3))), "what came late was heard");
 
@@ -150,14 +150,14 @@ fn what_is_here_is_given_once_and_the_rest_is_asked_for() {
     let (chain, one) = (Chain::new(), peers(&[0]));
     let deferred = &mut above(0);
     asked(deferred, 0, &one).expect("blocks");
-    hear(deferred, 0, 0, &chain.extent(1..=3));
+    deliver(deferred, 0, 0, &chain.extent(1..=3));
     let (_, ask) = asked(deferred, 0, &one).expect("batches");
     let names: Vec<Digest> = (1..=3).map(|height| chain.batch(height).0).collect();
     let in_order: BTreeSet<Digest> = names.iter().copied().collect();
     assert_eq!(ask, Ask::Batches(in_order.into_iter().collect()));
-    hear(deferred, 0, 0, &chain.batch(4).1);
-    hear(deferred, 0, 0, &chain.batch(1).1);
-    hear(deferred, 0, 0, &chain.batch(2).1);
+    deliver(deferred, 0, 0, &chain.batch(4).1);
+    deliver(deferred, 0, 0, &chain.batch(1).1);
+    deliver(deferred, 0, 0, &chain.batch(2).1);
     assert_eq!(asked(deferred, 0, &one), None, "the third is on its way");
 
     let sent = |message: &Message| (sorted()[0], message.to_bytes());
@@ -198,10 +198,10 @@ fn a_full_queue_asks_for_nothing_and_is_freed_block_by_block() {
     while let Some((_, ask)) = asked(deferred, 0, &one) {
         if let Ask::Blocks(from) = ask {
             height = from.0;
-            hear(deferred, 0, 0, &chain.extent(height..=height));
+            deliver(deferred, 0, 0, &chain.extent(height..=height));
         } else {
             assert_eq!(ask, Ask::Batches(vec![chain.batch(height).0]));
-            hear(deferred, 0, 0, &chain.batch(height).1);
+            deliver(deferred, 0, 0, &chain.batch(height).1);
         }
     }
     assert!((3..BLOCKS).contains(&height), "{height}");

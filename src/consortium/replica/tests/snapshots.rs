@@ -8,9 +8,9 @@ use consortium_checkpoint::{Leaf, Section};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, PublicKey};
 
-use super::super::ledger::Base;
-use super::super::snapshot::{Reader, Whole};
-use super::super::{Executed, Ledger, Outcome};
+use crate::ledger::Base;
+use crate::snapshot::{Reader, Whole};
+use crate::{Executed, Ledger, Outcome};
 
 fn remembered(sequence: u64) -> Executed {
     let bytes: Bytes = vec![1, 2, 3].into();
@@ -29,7 +29,7 @@ fn remembered(sequence: u64) -> Executed {
 /// application of one piece.
 #[test]
 fn a_snapshot_of_fixed_inputs_is_frozen_and_reads_back() {
-    let genesis = Genesis::from_json(include_str!("../../../tests/golden/genesis.json"));
+    let genesis = Genesis::from_json(include_str!("../../../../tests/golden/genesis.json"));
     let genesis = genesis.expect("the frozen document");
     let ledger = Ledger::genesis(&genesis);
     let client = PublicKey(Digest([0xc1; 32]));
@@ -75,7 +75,7 @@ fn a_snapshot_of_fixed_inputs_is_frozen_and_reads_back() {
     writeln!(table, "manifest {}", manifest.root()).expect("text");
     writeln!(table, "state {}", taken.state).expect("text");
     writeln!(table, "taken {}", hex::encode(codec::encode(&taken))).expect("text");
-    assert_eq!(table, include_str!("../../../tests/golden/snapshot.txt"));
+    assert_eq!(table, include_str!("../../../../tests/golden/snapshot.txt"));
 
     let mut reader = Reader::default();
     for (leaf, segment) in &segments {

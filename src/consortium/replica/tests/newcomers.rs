@@ -7,7 +7,7 @@ use consortium_crypto::internal::vouch;
 
 use super::*;
 
-fn hear(
+fn deliver(
     replica: &mut Consortium,
     now: Time,
     from: usize,
@@ -42,7 +42,7 @@ fn an_idle_chain_offers_an_anchor_and_one_with_blocks_its_newest() {
     for height in 0..2 {
         for n in 0..4 {
             let replica = &mut bench.replicas[n];
-            let outputs = hear(replica, bench.now, (n + 1) % 4, ask(0));
+            let outputs = deliver(replica, bench.now, (n + 1) % 4, ask(0));
             let events = anchored(&outputs);
             let [Event::Anchored(to, standing)] = &events[..] else {
                 panic!("{events:?}");
@@ -59,7 +59,7 @@ fn an_idle_chain_offers_an_anchor_and_one_with_blocks_its_newest() {
             }
             assert_eq!(certificate.is_some(), height > 0);
             // A short question does not make us sign without end.
-            assert!(anchored(&hear(replica, bench.now, (n + 1) % 4, ask(0))).is_empty());
+            assert!(anchored(&deliver(replica, bench.now, (n + 1) % 4, ask(0))).is_empty());
         }
         bench.submit(0, height + 1);
         bench.pass(300);
@@ -70,10 +70,10 @@ fn an_idle_chain_offers_an_anchor_and_one_with_blocks_its_newest() {
 fn what_the_disk_has_is_served_and_what_nobody_signs_is_not() {
     let mut bench = Bench::new(fresh);
     let replica = &mut bench.replicas[0];
-    assert!(anchored(&hear(replica, Time(0), 1, ask(1))).is_empty());
+    assert!(anchored(&deliver(replica, Time(0), 1, ask(1))).is_empty());
     let steps = Ask::Steps(ViewId(0), Digest::ZERO);
     let message = Heard::Bootstrap(Box::new(bootstrap::Message::Ask(steps.clone())));
-    let outputs = hear(replica, Time(0), 1, message);
+    let outputs = deliver(replica, Time(0), 1, message);
     let serve = Event::Serve(id(1), Wanted::Bootstrap(steps));
     let is_it =
         |output: &Output<Consortium>| matches!(output, Output::Emit(event) if *event == serve);
@@ -84,7 +84,7 @@ fn what_the_disk_has_is_served_and_what_nobody_signs_is_not() {
         ..fresh(3)
     };
     let mut observer = Consortium::new(options(3), restored, Time(0)).expect("a view");
-    assert!(anchored(&hear(&mut observer, Time(0), 1, ask(0))).is_empty());
+    assert!(anchored(&deliver(&mut observer, Time(0), 1, ask(0))).is_empty());
 }
 
 #[test]
@@ -111,7 +111,7 @@ fn newcomers_are_remembered_so_many_and_so_long() {
     }
     assert_eq!(words, 256);
     let later = Time(7) + Span::from_ms(200);
-    assert_eq!(anchored(&hear(replica, later, 1, ask(0))).len(), 1);
+    assert_eq!(anchored(&deliver(replica, later, 1, ask(0))).len(), 1);
 }
 
 /// A member that lags by a certified block whose links to all others stand.
@@ -133,7 +133,7 @@ fn lagging() -> (Bench, Consortium) {
         behind.handle(Time(0), Input::Command(command), &mut out);
     }
     let message = Heard::Certificate(vouch(newest.expect("it is certified")));
-    hear(&mut behind, Time(0), 0, message);
+    deliver(&mut behind, Time(0), 0, message);
     (bench, behind)
 }
 
@@ -143,7 +143,7 @@ fn who_lags_behind_what_all_have_pruned_is_told_once() {
     let mut told = Vec::new();
     for from in [0, 2, 3, 0, 2, 3] {
         let pruned = Heard::Pruned(Height(40));
-        told.push(anchored(&hear(&mut behind, Time(0), from, pruned)).len());
+        told.push(anchored(&deliver(&mut behind, Time(0), from, pruned)).len());
     }
     assert_eq!(told, [0, 0, 1, 0, 0, 0]);
     // Somebody has it all the same; then all of it begins anew.
@@ -152,8 +152,8 @@ fn who_lags_behind_what_all_have_pruned_is_told_once() {
         panic!("{answers:?}");
     };
     let extent = Heard::Extent(vouch(extent.clone()));
-    hear(&mut behind, Time(0), 2, extent);
-    let late = hear(&mut behind, Time(0), 3, Heard::Pruned(Height(1)));
+    deliver(&mut behind, Time(0), 2, extent);
+    let late = deliver(&mut behind, Time(0), 3, Heard::Pruned(Height(1)));
     assert!(anchored(&late).is_empty(), "it is not what we lack");
 }
 
@@ -161,9 +161,9 @@ fn who_lags_behind_what_all_have_pruned_is_told_once() {
 fn one_that_lies_about_pruning_strands_nobody_and_silent_ones_hold_nobody() {
     let (_, mut behind) = lagging();
     let pruned = || Heard::Pruned(Height(40));
-    assert!(anchored(&hear(&mut behind, Time(0), 2, pruned())).is_empty());
+    assert!(anchored(&deliver(&mut behind, Time(0), 2, pruned())).is_empty());
     for _ in 0..50 {
-        let again = hear(&mut behind, Time(0), 2, pruned());
+        let again = deliver(&mut behind, Time(0), 2, pruned());
         assert!(anchored(&again).is_empty(), "one may be faulty");
     }
     for turn in 0..50 {
@@ -173,7 +173,10 @@ fn one_that_lies_about_pruning_strands_nobody_and_silent_ones_hold_nobody() {
         let outputs: Vec<_> = out.drain().collect();
         assert!(anchored(&outputs).is_empty(), "one may be faulty");
     }
-    assert_eq!(anchored(&hear(&mut behind, Time(0), 3, pruned())).len(), 1);
+    assert_eq!(
+        anchored(&deliver(&mut behind, Time(0), 3, pruned())).len(),
+        1
+    );
 }
 
 #[test]
@@ -182,7 +185,7 @@ fn a_shorter_way_that_more_than_the_faulty_know_is_told_once() {
     let mut told = Vec::new();
     for from in [2, 2, 2, 0, 3, 0] {
         told.push(
-            anchored(&hear(
+            anchored(&deliver(
                 &mut behind,
                 Time(0),
                 from,
@@ -192,7 +195,7 @@ fn a_shorter_way_that_more_than_the_faulty_know_is_told_once() {
         );
     }
     assert_eq!(told, [0, 0, 0, 1, 0, 0]);
-    let late = hear(&mut behind, Time(0), 3, Heard::Shorter(Height(0)));
+    let late = deliver(&mut behind, Time(0), 3, Heard::Shorter(Height(0)));
     assert!(anchored(&late).is_empty(), "we are past it");
 }
 
@@ -203,7 +206,7 @@ fn pass_the_first(bench: &Bench, behind: &mut Consortium) {
         panic!("{answers:?}");
     };
     let extent = Heard::Extent(vouch(extent.clone()));
-    let outputs = hear(behind, Time(0), 2, extent);
+    let outputs = deliver(behind, Time(0), 2, extent);
     let execute = outputs.into_iter().find_map(|output| {
         let Output::Emit(Event::Execute(block)) = output else {
             return None;
@@ -228,22 +231,31 @@ fn pass_the_first(bench: &Bench, behind: &mut Consortium) {
 fn the_next_shorter_way_is_told_though_the_driver_left_the_last_one() {
     let (bench, mut behind) = lagging();
     let hint = |height| Heard::Shorter(Height(height));
-    assert!(anchored(&hear(&mut behind, Time(0), 2, hint(1))).is_empty());
-    assert_eq!(anchored(&hear(&mut behind, Time(0), 3, hint(1))).len(), 1);
+    assert!(anchored(&deliver(&mut behind, Time(0), 2, hint(1))).is_empty());
+    assert_eq!(
+        anchored(&deliver(&mut behind, Time(0), 3, hint(1))).len(),
+        1
+    );
     pass_the_first(&bench, &mut behind);
-    assert!(anchored(&hear(&mut behind, Time(0), 2, hint(40))).is_empty());
-    assert_eq!(anchored(&hear(&mut behind, Time(0), 3, hint(40))).len(), 1);
+    assert!(anchored(&deliver(&mut behind, Time(0), 2, hint(40))).is_empty());
+    assert_eq!(
+        anchored(&deliver(&mut behind, Time(0), 3, hint(40))).len(),
+        1
+    );
 }
 
 #[test]
 fn a_shorter_way_that_a_member_has_passed_does_not_stand_for_what_others_say() {
     let (bench, mut behind) = lagging();
     let hint = |height| Heard::Shorter(Height(height));
-    assert!(anchored(&hear(&mut behind, Time(0), 2, hint(1))).is_empty());
+    assert!(anchored(&deliver(&mut behind, Time(0), 2, hint(1))).is_empty());
     pass_the_first(&bench, &mut behind);
-    let outputs = hear(&mut behind, Time(0), 3, hint(u64::MAX));
+    let outputs = deliver(&mut behind, Time(0), 3, hint(u64::MAX));
     assert!(anchored(&outputs).is_empty(), "one may be faulty");
-    assert_eq!(anchored(&hear(&mut behind, Time(0), 0, hint(40))).len(), 1);
+    assert_eq!(
+        anchored(&deliver(&mut behind, Time(0), 0, hint(40))).len(),
+        1
+    );
 }
 
 #[test]
@@ -263,8 +275,8 @@ fn who_has_no_seat_shows_nobody_a_shorter_way() {
     behind.handle(Time(0), Input::Message { from, message }, &mut out);
     let outputs: Vec<_> = out.drain().collect();
     assert!(anchored(&outputs).is_empty());
-    assert!(anchored(&hear(&mut behind, Time(0), 2, hint())).is_empty());
-    assert_eq!(anchored(&hear(&mut behind, Time(0), 3, hint())).len(), 1);
+    assert!(anchored(&deliver(&mut behind, Time(0), 2, hint())).is_empty());
+    assert_eq!(anchored(&deliver(&mut behind, Time(0), 3, hint())).len(), 1);
 }
 
 #[test]

@@ -7,14 +7,14 @@ const BLOCKS: u64 = 256;
 
 /// Members of whom one was away while the others made blocks; who it is, and where they stand.
 fn lagging() -> (Bench, usize, Height) {
-    // Too long to ride in a proposal: whoever lags has to fetch each.
-    let (bench, away, height) = lagging_by(BLOCKS, (1, pool::INLINE_BYTES_MAX + 1));
+    // These batches are too large to be inline, so a member that lags must fetch each one.
+    let (bench, away, height) = lagging_by(BLOCKS, 1, pool::INLINE_BYTES_MAX + 1);
     assert!(height >= Height(BLOCKS / 2), "{height}");
     (bench, away, height)
 }
 
-/// The same where each of so many blocks has a number of operations, each of so many bytes.
-fn lagging_by(blocks: u64, (count, bytes): (u64, usize)) -> (Bench, usize, Height) {
+/// Cuts a member off for `blocks` blocks, each with `count` operations of `bytes` bytes.
+fn lagging_by(blocks: u64, count: u64, bytes: usize) -> (Bench, usize, Height) {
     let mut bench = Bench::new(fresh);
     let follower = bench.follower();
     let away = (follower + 1) % 4;
@@ -49,7 +49,7 @@ fn who_lags_waits_for_no_timer_between_batches() {
 #[test]
 fn who_lags_by_large_blocks_holds_few_of_them_at_once() {
     const MIB: usize = 1 << 20;
-    let (mut bench, away, height) = lagging_by(40, (5, 100 << 10));
+    let (mut bench, away, height) = lagging_by(40, 5, 100 << 10);
     let mut most = 0;
     while bench.replicas[away].overview().height < height {
         if !bench.deliver_one() {

@@ -1,7 +1,7 @@
 //! Checkpoints that a leader orders.
 
-use super::super::message::Extent;
 use super::*;
+use crate::message::Extent;
 
 /// The simulator found a leader that was behind: while it executed what it had fetched, a snapshot
 /// came open whose votes it held, and it ordered that checkpoint at a height below the snapshot.

@@ -2,21 +2,20 @@
 //! and sends our own batches.
 //!
 //! Transactions are not ordered again if the ledger already knows their results. The pool itself
-//! enforces the limits and fairness, and the `dissemination` module handles retransmission.
+//! enforces the limits and fairness, and `pool::dissemination` handles retransmission.
 
-use consortium_blocks::{BatchRef, Body, CheckedBatch, Group, SignedGroup};
+use consortium_blocks::{CheckedBatch, Group, SignedGroup};
 use consortium_committee::MemberId;
-use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, Verified};
 use consortium_fsm::NormalState;
-use consortium_machine::mutants::{self, Mutant};
-use consortium_machine::{Span, Time, To};
+use consortium_machine::mutants::Mutant;
+use consortium_machine::{Span, Time, To, mutants};
 
-use super::Adopted;
-use crate::contract::{Answer, Denied, Event, Record, Timer};
+use super::{Consortium, Out};
+use crate::catchup::FETCH_BYTES;
+use crate::contract::{Answer, Denied, Event, Record};
 use crate::message::Message;
-use crate::pool;
-use crate::replica::{Consortium, Out};
+use crate::pool::{Adopted, INLINE_BYTES_MAX, Taken};
 
 impl Consortium {
     /// Returns the verdict of each transaction in `group`, if they are all known without ordering
@@ -26,7 +25,7 @@ impl Consortium {
     /// relied on.
     pub fn recall(&self, group: &Group) -> Option<Vec<Answer>> {
         let may_tell = self.may_admit() && !mutants::is(Mutant::TakenAgain);
-        self.chain.ledger.recall(group).filter(|_| may_tell)
+        self.chain.ledger().recall(group).filter(|_| may_tell)
     }
 
     fn may_admit(&self) -> bool {
@@ -51,7 +50,7 @@ impl Consortium {
         self.settle(now, before, out);
     }
 
-    pub(crate) fn submit(
+    pub(super) fn submit(
         &mut self,
         now: Time,
         submission: Verified<(SignedGroup, Group)>,
@@ -80,25 +79,22 @@ impl Consortium {
         // Reject transactions that would wait longer than this. Such a backlog could make the
         // progress timer expire, and we would then ask to replace a correct leader.
         let patience = Span(self.ordering.timeout().0 / 2);
-        let ledger = &self.chain.ledger;
-        if let Some(adopted) = self
-            .pool
-            .admit_reading(submission, read_bytes, ledger, now, patience)?
-        {
-            self.see_to(now, adopted, out);
+        let ledger = self.chain.ledger();
+        let pool = &mut self.pool;
+        if let Some(adopted) = pool.admit_reading(submission, read_bytes, ledger, now, patience)? {
+            self.on_adopted(now, adopted, out);
         }
         if self.pool.is_full() {
             self.flush(now, out);
-        } else if !self.is_flush_armed && self.pool.has_unsent() && self.pool.may_send() {
-            self.is_flush_armed = true;
-            out.arm(Timer::Flush, self.pool.gathers_for());
+        } else {
+            self.dissemination.arm_flush(&self.pool, out);
         }
         Ok(())
     }
 
     /// Takes responsibility for another member's batch, because a client also submitted some of its
     /// transactions to us. We save the batch if necessary, and retransmit it until it is committed.
-    fn see_to(&mut self, now: Time, adopted: Adopted, out: &mut Out) {
+    fn on_adopted(&mut self, now: Time, adopted: Adopted, out: &mut Out) {
         let digest = adopted.digest;
         let Some(bytes) = self.pool.get(&digest).map(|batch| batch.bytes.clone()) else {
             return;
@@ -107,47 +103,36 @@ impl Consortium {
             out.save(Record::Batch(bytes));
             self.acknowledge(digest, out);
         }
-        self.spread_lone(now, &digest, out);
-        self.arm_spread(out);
+        self.dissemination
+            .spread_lone(now, &digest, &self.pool, out);
+        self.dissemination.arm_spread(&self.pool, out);
     }
 
     /// Builds batches from the queued transactions, and saves and sends them. A member that lags
     /// waits instead, because the transactions may have executed in blocks that it has not applied
     /// yet.
-    pub(crate) fn flush(&mut self, now: Time, out: &mut Out) {
+    pub(super) fn flush(&mut self, now: Time, out: &mut Out) {
         if self.is_lagging() {
             return;
         }
         let leads = self.ordering.is_leading();
-        let (batches, adopted) = self.pool.flush(&self.chain.ledger, now);
+        let (batches, adopted) = self.pool.flush(self.chain.ledger(), now);
         for batch in batches {
             out.save(Record::Batch(batch.bytes.clone()));
             // A leader can inline a small batch in its proposal, so it need not send it.
-            if !leads || batch.bytes.len() > pool::INLINE_BYTES_MAX {
+            if !leads || batch.bytes.len() > INLINE_BYTES_MAX {
                 out.send(To::Committee, Message::Batch(batch.bytes.clone()));
             }
             self.acknowledge(batch.digest, out);
-            self.note_held(batch.digest, out);
+            self.dissemination.schedule_ack(batch.digest, out);
         }
-        adopted
-            .into_iter()
-            .for_each(|one| self.see_to(now, one, out));
-        self.arm_spread(out);
+        for one in adopted {
+            self.on_adopted(now, one, out);
+        }
+        self.dissemination.arm_spread(&self.pool, out);
     }
 
-    /// Builds batches from the queued transactions after a block was applied. That block may have
-    /// committed some of our earlier batches, so flow control may now allow us to send more.
-    pub(crate) fn flush_more(&mut self, now: Time, out: &mut Out) {
-        let is_due = !self.is_flush_armed || !self.pool.has_own();
-        if is_due && self.pool.has_unsent() {
-            if std::mem::take(&mut self.is_flush_armed) {
-                out.cancel(Timer::Flush);
-            }
-            self.flush(now, out);
-        }
-    }
-
-    pub(crate) fn on_batch(
+    pub(super) fn on_batch(
         &mut self,
         now: Time,
         from: MemberId,
@@ -156,23 +141,23 @@ impl Consortium {
     ) {
         let (digest, bytes) = (batch.digest, batch.bytes.clone());
         let is_new = self.pool.get(&digest).is_none();
-        let is_settled = is_new && self.chain.ledger.has_settled(&batch);
+        let is_settled = is_new && self.chain.ledger().has_settled(&batch);
         if is_new && !self.pool.wants(&digest, is_settled, now) {
             return;
         }
         match self.pool.add(from, batch, now) {
-            pool::Taken::New => {
+            Taken::New => {
                 out.save(Record::Batch(bytes));
                 self.acknowledge(digest, out);
-                self.note_held(digest, out);
+                self.dissemination.schedule_ack(digest, out);
                 self.on_arrived(now, &digest, out);
             }
             // We already have this batch, so its sender is retransmitting it because it has not
             // been committed. The leader may be down. Acknowledge the batch to all members, so that
             // they learn that a quorum holds it. Otherwise only the sender would ask for a new
             // leader.
-            pool::Taken::Known => self.note_held(digest, out),
-            pool::Taken::Late | pool::Taken::OverQuota => {}
+            Taken::Known => self.dissemination.schedule_ack(digest, out),
+            Taken::Late | Taken::OverQuota => {}
         }
     }
 
@@ -180,7 +165,7 @@ impl Consortium {
     /// that other members still wait for a batch that we dropped as redundant (see the `duplicates`
     /// module). We then fetch that batch again, but only if we are the leader or the committee is
     /// leaderless.
-    pub(crate) fn on_held(&mut self, now: Time, from: MemberId, digests: &[Digest], out: &mut Out) {
+    pub(super) fn on_held(&mut self, now: Time, from: MemberId, digests: &[Digest], out: &mut Out) {
         let Some(seat) = self.view.seat_of(&from) else {
             return;
         };
@@ -201,18 +186,38 @@ impl Consortium {
         }
     }
 
-    /// Registers a proposal's inline batches with the pool, so that their transactions are
-    /// recognised as already in progress.
-    pub(crate) fn note_riders(&mut self, body: &Body) {
-        let bounds = self.options.genesis.parameters.bounds();
-        for batch in body.batches() {
-            if let BatchRef::Inline(bytes) = batch {
-                let decoded = CheckedBatch::decode(bytes.clone(), self.view.chain(), &bounds);
-                // The signatures were verified when the proposal arrived.
-                if let Ok((batch, _)) = decoded {
-                    self.pool.ride(vouch(batch));
-                }
-            }
+    /// Tells the leader that we hold a batch. If the leader is disconnected, tells the whole
+    /// committee at once, so that all members start to expect progress.
+    fn acknowledge(&mut self, digest: Digest, out: &mut Out) {
+        if self.ordering.has_lost_leader() {
+            return out.send(To::Committee, Message::Held(vec![digest]));
         }
+        if let Some(leader) = self.leader().filter(|leader| *leader != self.options.me) {
+            out.send(To::One(leader), Message::Held(vec![digest]));
+        }
+    }
+
+    /// Sends our uncommitted batches to `to`. This is called for a committee member that has
+    /// reconnected, because the batches may need its acknowledgement to reach a quorum. It is also
+    /// called for the whole committee after a leader change. At most [`FETCH_BYTES`] are sent now,
+    /// and periodic retransmission sends the rest.
+    pub(super) fn send_batches(&self, to: To<MemberId>, out: &mut Out) {
+        let mut bytes = 0;
+        for batch in self.to_spread() {
+            bytes += batch.bytes.len();
+            if bytes > FETCH_BYTES {
+                break;
+            }
+            out.send(to, Message::Batch(batch.bytes.clone()));
+        }
+    }
+
+    /// Returns our batches that need to be sent, oldest first. If we are the leader, small batches
+    /// are omitted, because we can embed them in a proposal. If we lag, the result is empty,
+    /// because the batches may already have been ordered.
+    pub(super) fn to_spread(&self) -> impl Iterator<Item = &Verified<CheckedBatch>> {
+        let (leads, is_lagging) = (self.ordering.is_leading(), self.is_lagging());
+        let own = self.pool.own().filter(move |_| !is_lagging);
+        own.filter(move |batch| !leads || batch.bytes.len() > INLINE_BYTES_MAX)
     }
 }

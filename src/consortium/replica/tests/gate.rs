@@ -41,7 +41,7 @@ fn certified_in_secret(engine: &'static str, sequence: u64) -> (Extent, Vec<Mess
     bench.pass(50);
     let kept = Kept(&bench.records[0]);
     let block = serve::Archive::block(&kept, Height(1)).expect("it executed");
-    let named = Wanted::Batches(blocks::apply::named(&block.body));
+    let named = Wanted::Batches(blocks::chain::named(&block.body));
     let certificate = bench.replicas[0].witnessed.above(Height(0)).next().cloned();
     let extent = Extent {
         blocks: vec![block],
@@ -66,7 +66,7 @@ impl Bench {
         self.input(to, Input::Message { from, message });
     }
 
-    fn slip_blocks(&mut self, to: usize, (extent, batches): &(Extent, Vec<Message>)) {
+    fn slip_blocks(&mut self, to: usize, extent: &Extent, batches: &[Message]) {
         self.slip(0, to, &Message::Extent(extent.clone()));
         batches.iter().for_each(|batch| self.slip(0, to, batch));
     }
@@ -127,12 +127,14 @@ fn forked(engine: &'static str, few: usize) -> Bench {
         if engine != "certified" {
             bench.slip(0, n, &offer(&shown.0));
         }
-        bench.slip_blocks(n, shown);
+        bench.slip_blocks(n, &shown.0, &shown.1);
     }
     CORRECT.for_each(|n| bench.connect(n));
     bench.pass(10_000);
     for n in CORRECT {
-        both.iter().for_each(|shown| bench.slip_blocks(n, shown));
+        for (extent, batches) in &both {
+            bench.slip_blocks(n, extent, batches);
+        }
     }
     bench.pass(1_000);
     CORRECT.for_each(|n| bench.assert_names_the_fork(n));

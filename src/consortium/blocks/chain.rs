@@ -1,0 +1,325 @@
+//! Owns the ledger, and applies decided and fetched blocks to it in height order.
+//!
+//! A block is applied in two steps. [`Chain::begin_next`] passes its operations to the application.
+//! When the results return, [`Chain::finish`] computes the header and compares it with the
+//! certified one, if there is one. Only one block executes at a time.
+
+use std::collections::BTreeMap;
+
+use consortium_blocks::{BatchRef, Body, Bounds, CheckedBatch, Group, Proposal};
+use consortium_committee::{Height, View};
+use consortium_crypto::{Digest, PublicKey};
+use consortium_fsm as fsm;
+
+use crate::contract::{Applied, Event, Execution};
+use crate::forks::BlockId;
+use crate::ledger::{Decided, Ledger};
+use crate::message::Block;
+use crate::pool::Pool;
+use crate::replica::Out;
+
+/// A block that waits to be applied.
+#[derive(Clone, Debug)]
+pub(crate) enum Source {
+    /// This member saw the proposal being decided.
+    Decided(Box<Proposal>),
+    /// The block was fetched with a certificate, and executing it must reproduce its header.
+    Certified(Box<Block>),
+}
+
+impl Source {
+    pub(crate) fn body(&self) -> &Body {
+        match self {
+            Source::Decided(proposal) => &proposal.body,
+            Source::Certified(block) => &block.body,
+        }
+    }
+}
+
+/// The block that the application is executing.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Executing {
+    /// Whether the committee will sign the block's header.
+    pub(crate) is_sealed: bool,
+    /// If the block was fetched from a peer, the header digest that our execution must reproduce.
+    pub(crate) expected: Option<Digest>,
+}
+
+/// An applied block's header digest, and whether the committee signs it.
+#[derive(Debug)]
+struct Recent {
+    digest: Digest,
+    is_sealed: bool,
+}
+
+/// The ledger, and the blocks around its tip.
+#[derive(Debug)]
+pub(crate) struct Chain {
+    ledger: Ledger,
+    /// The decided or fetched blocks above the tip. Their number is bounded by the consensus window
+    /// and by the limits on fetching blocks.
+    pending: BTreeMap<Height, Source>,
+    under_way: Option<Executing>,
+    /// The applied blocks from the newest certified height onwards.
+    recent: BTreeMap<Height, Recent>,
+    /// Whether our state contradicts a certificate. If so, we sign nothing more, even in later
+    /// views.
+    has_halted: bool,
+    /// The number of transactions and control blocks applied since the start.
+    ordered: u64,
+}
+
+impl Chain {
+    pub(crate) fn new(ledger: Ledger, recent: Vec<(Height, Digest, bool)>) -> Self {
+        let recent = recent
+            .into_iter()
+            .map(|(height, digest, is_sealed)| (height, Recent { digest, is_sealed }));
+        let recent = recent.collect();
+        Self {
+            ledger,
+            pending: BTreeMap::new(),
+            under_way: None,
+            recent,
+            has_halted: false,
+            ordered: 0,
+        }
+    }
+
+    /// Returns the height up to which all blocks are applied or pending.
+    pub(crate) fn reach(&self) -> Height {
+        let applied = self.ledger.height();
+        let above = self.pending.range(applied.next()..);
+        let here = (1..).zip(above);
+        let here = here.take_while(|(place, (height, _))| **height == applied.plus(*place));
+        applied.plus(here.count() as u64)
+    }
+
+    /// Returns whether the block at `height` is executing.
+    pub(crate) fn is_under_way(&self, height: Height) -> bool {
+        self.under_way.is_some() && height == self.ledger.height().next()
+    }
+
+    /// Returns whether the next block was fetched, which indicates that we are catching up.
+    pub(crate) fn follows(&self) -> bool {
+        let next = self.pending.get(&self.ledger.height().next());
+        next.is_some_and(|source| matches!(source, Source::Certified(_)))
+    }
+
+    /// Returns whether any block is executing or waiting to be applied.
+    pub(crate) fn has_pending(&self) -> bool {
+        self.under_way.is_some() || !self.pending.is_empty()
+    }
+
+    pub(crate) fn ledger(&self) -> &Ledger {
+        &self.ledger
+    }
+
+    /// Returns the last applied height.
+    pub(crate) fn height(&self) -> Height {
+        self.ledger.height()
+    }
+
+    pub(crate) fn pending(&self) -> &BTreeMap<Height, Source> {
+        &self.pending
+    }
+
+    pub(crate) fn ordered(&self) -> u64 {
+        self.ordered
+    }
+
+    pub(crate) fn has_halted(&self) -> bool {
+        self.has_halted
+    }
+
+    /// Stops applying blocks for good. Returns false if the chain has already halted.
+    pub(crate) fn halt(&mut self) -> bool {
+        !std::mem::replace(&mut self.has_halted, true)
+    }
+
+    /// Returns our header digest at `height`, if that block is applied and not yet superseded by a
+    /// later certified one.
+    pub(crate) fn digest_at(&self, height: Height) -> Option<Digest> {
+        self.recent.get(&height).map(|block| block.digest)
+    }
+
+    /// Returns the applied blocks above `certified` whose headers the committee signs.
+    pub(crate) fn sealed_above(&self, certified: Height) -> Vec<BlockId> {
+        let above = self.recent.range(certified.next()..);
+        let sealed = above.filter(|(_, block)| block.is_sealed);
+        sealed.map(|(at, block)| (*at, block.digest)).collect()
+    }
+
+    /// Forgets the header digests below the newly certified `height`.
+    pub(crate) fn on_certified(&mut self, height: Height) {
+        self.recent = self.recent.split_off(&height);
+    }
+
+    /// Returns whether the leader must propose another block even though no transactions are
+    /// waiting. There are two such cases:
+    ///
+    /// - The last block will get no certificate of its own, so it needs a later block's certificate
+    ///   to cover it. This happens if the leader expected to propose more transactions soon, but
+    ///   those transactions have since left the pool.
+    /// - The last block is a checkpoint. Members can use a checkpoint for pruning or joining only
+    ///   after a later header links to it.
+    pub(crate) fn needs_successor(&self, decided: Height, certified: Height) -> bool {
+        let tip = self.height();
+        let is_last = tip == decided && !self.has_pending();
+        let sealed = self.recent.get(&tip).map(|block| block.is_sealed);
+        let lacks_seal = tip > certified && sealed == Some(false);
+        let is_unnamed = tip > Height(0) && tip == self.ledger.parts().checkpoint.height;
+        is_last && (lacks_seal || is_unnamed)
+    }
+
+    /// Queues a decided proposal to be applied.
+    pub(crate) fn queue_decided(&mut self, height: Height, payload: &fsm::Payload) {
+        if height <= self.height() {
+            return;
+        }
+        // This cannot fail, because the payload was decoded on arrival or encoded by us.
+        if let Ok(proposal) = Proposal::from_bytes(&payload.bytes) {
+            // Ignore a proposal from a view that has already ended, because decisions above a
+            // view's last block are void.
+            if proposal.view == self.ledger.views().present {
+                let source = Source::Decided(Box::new(proposal));
+                self.pending.entry(height).or_insert(source);
+            }
+        }
+    }
+
+    /// Queues a proposal that a leaderless committee has agreed on.
+    pub(crate) fn queue_agreed(&mut self, proposal: Proposal) {
+        let height = proposal.height;
+        let source = Source::Decided(Box::new(proposal));
+        self.pending.insert(height, source);
+    }
+
+    /// Queues the fetched `blocks` that are neither applied nor executing.
+    ///
+    /// A block may replace a proposal that we saw being decided at the same height. It has the same
+    /// body, and it also has a certified header against which we can check our execution.
+    pub(crate) fn queue_fetched(&mut self, blocks: Vec<Block>) {
+        for block in blocks {
+            let height = block.header.height;
+            if height > self.height() && !self.is_under_way(height) {
+                let source = Source::Certified(Box::new(block));
+                self.pending.insert(height, source);
+            }
+        }
+    }
+
+    /// Discards the pending blocks above `last`, the block that ends the view.
+    pub(crate) fn discard_above(&mut self, last: Height) {
+        drop(self.pending.split_off(&last.next()));
+    }
+
+    /// Discards the pending blocks that have been applied, and returns whether another may begin.
+    pub(crate) fn prepare_next(&mut self) -> bool {
+        self.pending = self.pending.split_off(&self.ledger.height().next());
+        self.under_way.is_none() && !self.has_halted
+    }
+
+    /// Asks the application to execute the next block, if there is one. All its batches must be in
+    /// `pool`.
+    pub(crate) fn begin_next(&mut self, pool: &Pool, view: &View, out: &mut Out) {
+        let Some(source) = self.pending.get(&self.height().next()).cloned() else {
+            return;
+        };
+        let bounds = self.ledger.parameters().bounds();
+        let groups = groups(source.body(), pool, view.chain(), &bounds);
+        let names = names(&groups);
+        let (decided, expected) = match source {
+            Source::Decided(proposal) => {
+                let decided = Decided {
+                    height: proposal.height,
+                    view: proposal.view,
+                    proposed_us: proposal.timestamp_us,
+                    is_sealed: proposal.is_sealed,
+                    body: proposal.body,
+                    groups,
+                };
+                (decided, None)
+            }
+            Source::Certified(block) => {
+                let digest = block.header.digest();
+                (Decided::replay(*block, groups), Some(digest))
+            }
+        };
+        let execute = self.ledger.begin(decided);
+        let is_sealed = execute.is_sealed;
+        self.under_way = Some(Executing {
+            is_sealed,
+            expected,
+        });
+        out.emit(Event::Ordered(execute.height, names));
+        out.emit(Event::Execute(execute));
+    }
+
+    pub(crate) fn executing(&self) -> Option<Executing> {
+        self.under_way
+    }
+
+    /// Completes the executing block with the application's results. Fails if the results do not
+    /// match the block, or if our header differs from the certified one. In the second case, the
+    /// error contains the certified digest.
+    pub(crate) fn finish(&mut self, execution: Execution) -> Result<Applied, Option<Digest>> {
+        let applied = self.ledger.finish(execution).map_err(|_| None)?;
+        let executing = self.under_way.take();
+        let Executing {
+            is_sealed,
+            expected,
+        } = executing.ok_or(None)?;
+        let (height, digest) = (applied.block.header.height, applied.digest);
+        if expected.is_some_and(|certified| certified != digest) {
+            return Err(expected);
+        }
+        self.recent.insert(height, Recent { digest, is_sealed });
+        // Count a control block, such as a reconfiguration, as one transaction. It contains no
+        // transactions, so without this, ordering it would not count as progress by the leader.
+        self.ordered += applied.answers.len() as u64 + u64::from(applied.block.body.is_control());
+        Ok(applied)
+    }
+}
+
+/// Returns the transaction groups in `body`. Every batch that it names must be in the pool.
+fn groups(body: &Body, pool: &Pool, chain: &Digest, bounds: &Bounds) -> Vec<Group> {
+    let mut groups = Vec::new();
+    for batch in body.batches() {
+        let digest = batch.digest();
+        let here = pool.get(&digest).or(pool.inline_batch(&digest));
+        match (here, batch) {
+            (Some(batch), _) => groups.extend(batch.groups.iter().cloned()),
+            (None, BatchRef::Named(_)) => {
+                unreachable!("a block's batches must be in the pool before it executes")
+            }
+            (None, BatchRef::Inline(bytes)) => {
+                // This cannot fail, because correct committee members decoded the batch before
+                // they voted.
+                let batch = CheckedBatch::decode(bytes.clone(), chain, bounds);
+                groups.extend(batch.into_iter().flat_map(|(batch, _)| batch.groups));
+            }
+        }
+    }
+    groups
+}
+
+/// Returns the batches that `body` refers to by digest, as opposed to inline.
+pub(crate) fn named(body: &Body) -> Vec<Digest> {
+    let named = body.batches().filter_map(|batch| match batch {
+        BatchRef::Named(digest) => Some(*digest),
+        BatchRef::Inline(_) => None,
+    });
+    named.collect()
+}
+
+fn names(groups: &[Group]) -> Vec<(PublicKey, u64)> {
+    let of = |group: &Group| {
+        let client = group.client;
+        group
+            .transactions
+            .iter()
+            .map(move |t| (client, t.sequence))
+            .collect::<Vec<_>>()
+    };
+    groups.iter().flat_map(of).collect()
+}

@@ -1,0 +1,280 @@
+//! Takes a block from its proposal to its execution.
+//!
+//! The leader builds a proposal from the pool, and the other members validate it. Once it is
+//! decided and all its batches are here, the application executes it. The replica then saves the
+//! block and updates all its parts.
+//!
+//! Invariants:
+//! - A block is saved before it is reported as applied, and before we sign PERSIST for it.
+//! - If our header differs from the certified one, the member halts.
+
+use consortium_blocks::{BatchRef, Body, FORMAT_VERSION, PROPOSAL_BYTES_MAX, Proposal};
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+use consortium_crypto::internal::vouch;
+use consortium_fsm as fsm;
+use consortium_machine::mutants::Mutant;
+use consortium_machine::{Time, To, mutants};
+
+use super::{Consortium, Out};
+use crate::blocks::chain::{Executing, named};
+use crate::blocks::proposal_pacing::PIPELINE_BYTES;
+use crate::catchup::machine::Input;
+use crate::contract::{Change, Event, Execution, Record};
+use crate::message::Message;
+use crate::pool::{BLOCK_BYTES_TARGET, Committed};
+
+impl Consortium {
+    /// If we are the leader, proposes as many blocks as are ready. A pending control block, such as
+    /// a reconfiguration, comes before transactions. If a leader change has left a gap in the
+    /// heights, we fill the gap even if we can only propose an empty block.
+    pub(super) fn lead(&mut self, now: Time, out: &mut Out) {
+        while let Some((height, must_close)) = self.ordering.next_height() {
+            // Do not propose at a height that is already applied. Consensus can offer such a height
+            // while we apply a range of fetched blocks. It learns that those heights are decided
+            // only when we process the certificate at the end of the range.
+            if height <= self.chain.height() {
+                return;
+            }
+            if self.handover.is_ending() && !must_close {
+                return; // A block after the view's last block would be discarded.
+            }
+            let control = self.control_due();
+            if self.is_early(control.as_ref(), height) && !must_close {
+                return;
+            }
+            let is_alone = height == self.ordering.decided().next();
+            let (ready, timeout) = (self.pool.ready_bytes(), self.ordering.timeout());
+            let may_wait = control.is_none() && !must_close;
+            if may_wait && !self.pacing.is_time(now, ready, is_alone, timeout, out) {
+                return;
+            }
+            let batches = match control {
+                Some(_) => Vec::new(),
+                None => self.pool.pick(BLOCK_BYTES_TARGET, usize::MAX),
+            };
+            let bytes = batches.iter().map(|batch| self.pool.bytes_of(batch)).sum();
+            let is_worth_it = if batches.is_empty() {
+                control.is_some()
+                    || is_alone && (self.needs_successor() || self.handover.may_pass())
+            } else {
+                is_alone || bytes >= PIPELINE_BYTES
+            };
+            if !is_worth_it && !must_close {
+                return;
+            }
+            let digests: Vec<Digest> = batches.iter().map(BatchRef::digest).collect();
+            self.pool.mark_proposed(height, &digests);
+            let body = control.unwrap_or(Body::Transactions(batches));
+            let (is_control, ends) = (body.is_control(), matches!(body, Body::Reconfiguration(_)));
+            let proposal = Proposal {
+                version: FORMAT_VERSION,
+                chain: *self.view.chain(),
+                view: self.view.id(),
+                height,
+                timestamp_us: self.wall.timestamp(now),
+                // Normally a later block's certificate also covers this block. Without a backlog,
+                // no later block will come soon, so ask the committee to sign this block's header.
+                is_sealed: !self.pool.has_choice(),
+                body,
+                carried: self.certificate().cloned(),
+            };
+            let payload = fsm::Payload {
+                digest: proposal.digest(),
+                bytes: proposal.to_bytes(),
+            };
+            assert!(
+                payload.bytes.len() <= PROPOSAL_BYTES_MAX,
+                "a proposal with its inline batches must fit the size limit"
+            );
+            self.command_fsm(now, fsm::Command::Propose(height, payload), out);
+            if matches!(self.ordering.next_height(), Some((next, _)) if next == height) {
+                return; // Consensus declined the proposal, so retry after the next input.
+            }
+            self.pacing.proposed(height, bytes, now);
+            self.handover.on_proposed(height, is_control, ends);
+        }
+    }
+
+    /// See [`Chain::needs_successor`](crate::blocks::chain::Chain::needs_successor).
+    pub(super) fn needs_successor(&self) -> bool {
+        let decided = self.ordering.decided();
+        self.chain.needs_successor(decided, self.certified())
+    }
+
+    /// Completes the validation of a proposal, whose format and signatures were checked on arrival.
+    /// Checks its timestamp, and then waits until every batch that it names is here.
+    pub(super) fn on_check(
+        &mut self,
+        now: Time,
+        height: Height,
+        payload: &fsm::Payload,
+        out: &mut Out,
+    ) {
+        let Ok(proposal) = Proposal::from_bytes(&payload.bytes) else {
+            return;
+        };
+        if let Some(certificate) = proposal.carried.clone() {
+            self.on_certificate(now, vouch(certificate), out);
+        }
+        // A proposal that may already have been decided is never checked against the clock.
+        let (leader, time_us) = (self.leader(), proposal.timestamp_us);
+        if !self.ordering.is_bound(height) && !self.wall.accepts(now, leader, time_us) {
+            let verdict = fsm::Command::Checked(height, payload.digest, false);
+            return self.command_fsm(now, verdict, out);
+        }
+        let digests = named(&proposal.body);
+        let all: Vec<Digest> = proposal.body.batches().map(BatchRef::digest).collect();
+        self.pool.mark_proposed(height, &all);
+        let bounds = self.options.genesis.parameters.bounds();
+        self.pool
+            .add_inline_batches(&proposal.body, self.view.chain(), &bounds);
+        let missing = self.pool.missing(&digests);
+        if missing.is_empty() {
+            let verdict = fsm::Command::Checked(height, payload.digest, true);
+            self.command_fsm(now, verdict, out);
+        } else {
+            self.await_batches(now, height, payload.digest, missing, out);
+        }
+    }
+
+    /// Starts to execute the next block, if no block is executing and all its batches are here.
+    pub(super) fn apply(&mut self, now: Time, out: &mut Out) {
+        if self.chain.prepare_next() && self.prefetch(now, out) {
+            self.chain.begin_next(&self.pool, &self.view, out);
+        }
+    }
+
+    /// Finishes the executing block with the application's results: computes its header, saves it
+    /// and reports it.
+    pub(super) fn on_executed(&mut self, now: Time, execution: Execution, out: &mut Out) {
+        let Some(Executing {
+            is_sealed,
+            expected,
+        }) = self.chain.executing()
+        else {
+            return;
+        };
+        let (height, ordered_before) = (execution.height, self.chain.ordered());
+        let applied = match self.chain.finish(execution) {
+            Ok(applied) => applied,
+            Err(certified) => return self.halt_at(now, height, certified, out),
+        };
+        let (digest, body) = (applied.digest, &applied.block.body);
+        let batches: Vec<Digest> = body.batches().map(BatchRef::digest).collect();
+        let transactions = applied.answers.len();
+        let bytes = body.batches().map(|batch| self.pool.bytes_of(batch)).sum();
+        if let Some(gate) = &mut self.gate {
+            gate.executed(&applied.block.header);
+        }
+        self.on_effect(now, &applied, out);
+        if is_sealed && mutants::is(Mutant::EagerPersist) {
+            self.seal(now, height, digest, out);
+        }
+        if expected.is_none() && self.pushes() {
+            self.spreading.gather(&applied.block, &self.pool);
+        }
+        let register = applied.register.clone();
+        out.save(Record::Block(applied.block.clone()));
+        out.emit(Event::Applied(Box::new(applied)));
+        if let Some(base) = self.chain.ledger().base() {
+            out.emit(Event::Snapshot(Box::new(base)));
+        }
+        if let Some(register) = register {
+            self.follow_register(now, height, &register, out);
+        }
+        self.pool.commit(height, &batches);
+        self.pool.expire(height);
+        self.pool.tidy(self.chain.ledger(), now);
+        let block = Committed {
+            batches: &batches,
+            bytes,
+            transactions,
+        };
+        match expected {
+            None => self.check_censorship(now, &block, out),
+            // This block was fetched, so it may be old. If it omits a batch, that does not show
+            // that the current leader is censoring.
+            Some(_) => self.pool.excuse(),
+        }
+        self.catch_up(now, Input::Applied, out);
+        if is_sealed {
+            self.seal(now, height, digest, out);
+        } else {
+            self.pacing.answered(height, self.pool.ready_bytes(), now);
+        }
+        self.certify_reached(now, out);
+        if self.chain.ordered() > ordered_before {
+            self.dissemination.progressed(out);
+        }
+        if self.dissemination.flushes_after_block(&self.pool, out) {
+            self.flush(now, out);
+        }
+    }
+
+    /// Updates the pool's measurements for a decided block, and checks the leader for censorship.
+    /// Before we complain that the leader has left out a batch, we send the batch again, because
+    /// the leader may lack the batch or its acknowledgements.
+    fn check_censorship(&mut self, now: Time, block: &Committed<'_>, out: &mut Out) {
+        let patience = self.ordering.timeout();
+        let overtaken = self.pool.measure(now, patience, block);
+        if self.ordering.has_lost_leader() {
+            // The leader cannot receive retransmitted batches, so do not blame it for omitting
+            // them.
+            return self.pool.excuse();
+        }
+        if self.ordering.is_leading() || self.seat().is_none() {
+            return;
+        }
+        for digest in &overtaken.remind {
+            if let Some(batch) = self.pool.get(digest) {
+                out.send(To::Committee, Message::Batch(batch.bytes.clone()));
+            }
+        }
+        if !overtaken.remind.is_empty() {
+            out.send(To::Committee, Message::Held(overtaken.remind));
+        }
+        if self.omits_control(now) || overtaken.is_complaint {
+            let (regency, _) = self.ordering.regency();
+            self.command_fsm(now, fsm::Command::Complain(regency), out);
+        }
+    }
+
+    /// Halts because our block at `height` is wrong. `certified` is the correct header digest, if
+    /// it is known.
+    pub(super) fn halt_at(
+        &mut self,
+        now: Time,
+        height: Height,
+        certified: Option<Digest>,
+        out: &mut Out,
+    ) {
+        let ours = self.chain.ledger().tip().clone();
+        let certified = certified.unwrap_or_default();
+        let why = Change::Halted {
+            height,
+            ours: Box::new(ours),
+            certified,
+        };
+        self.halt(now, why, out);
+    }
+
+    /// Halts and reports `why`, unless we have already halted.
+    pub(super) fn halt(&mut self, now: Time, why: Change, out: &mut Out) {
+        if !self.chain.has_halted() {
+            out.emit(Event::Changed(why));
+        }
+        self.stop(now, out);
+    }
+
+    /// Stops signing and announces that we can no longer vote on the committee. The caller reports
+    /// the reason.
+    pub(super) fn stop(&mut self, now: Time, out: &mut Out) {
+        if !self.chain.halt() {
+            return;
+        }
+        self.command_fsm(now, fsm::Command::Change(fsm::Role::Failed), out);
+        self.count_losses();
+        self.announce_vacancy(To::Members, out);
+    }
+}

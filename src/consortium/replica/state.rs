@@ -1,0 +1,369 @@
+//! Creates the replica from its log, writes its state to the log again, and answers queries.
+
+use std::collections::BTreeSet;
+
+use consortium_blocks::body::Reconfiguration;
+use consortium_blocks::{CheckedBatch, Genesis, Header};
+use consortium_committee::{Certificate, Height, MemberId, Opening, Seat, View, Voter};
+use consortium_consensus::Finality;
+use consortium_crypto::{Digest, PublicKey, SecretKey, Verified, Verifier};
+use consortium_fsm::{self as fsm, Ordering, PaceOptions, Resumed};
+use consortium_machine::{Span, Time};
+use consortium_membership::{List, Roster};
+
+use super::{Consortium, Out};
+use crate::blocks::chain::Chain;
+use crate::blocks::plugins::{DirectEngine, PlugError, check_committee_engine};
+use crate::blocks::proposal_pacing::Pacing;
+use crate::blocks::seals::Seals;
+use crate::blocks::spread::Spreading;
+use crate::catchup::anchor_votes::AnchorVotes;
+use crate::catchup::machine::CatchUp;
+use crate::checkpoints::Checkpoints;
+use crate::contract::{Event, Fault, Record};
+use crate::faults::Faults;
+use crate::forks::Witnessed;
+use crate::gate::Gate;
+use crate::hosted_overlay::HostedOverlay;
+use crate::leaderless::Leaderless;
+use crate::ledger::Ledger;
+use crate::log_replay::held_by;
+use crate::message::FrameChecker;
+use crate::pool::Pool;
+use crate::pool::dissemination::Dissemination;
+use crate::views::Handover;
+use crate::views::lost_seats::Vacancies;
+use crate::wall_clock::WallClock;
+use crate::{MemoryUse, Overview, Untimely, pool};
+
+/// The configuration of a replica.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// This member's ID.
+    pub me: MemberId,
+    /// The ledger's genesis file.
+    pub genesis: Genesis,
+    /// The signature scheme.
+    pub verifier: Verifier,
+    /// This member's identity key, which signs the messages of the overlay and the engines.
+    pub identity: SecretKey,
+    /// The name of the overlay.
+    pub overlay: String,
+    /// The seed for all of the replica's randomness.
+    pub seed: [u8; 32],
+    /// See [`consortium_membership::OverlaySetup::first_counter`].
+    pub first_counter: u64,
+    /// The timing parameters that decide when a leader is suspected, such as the limits of the
+    /// progress timeout.
+    pub pace: PaceOptions,
+    /// See [`fsm::Options::resend`].
+    pub resend: Span,
+    /// Whether the driver can create keys for later views. If not, the replica proposes no control
+    /// blocks, such as reconfigurations.
+    pub makes_keys: bool,
+}
+
+impl Options {
+    /// Returns the checker for frames that are received in `view`.
+    pub(crate) fn frame_checker(&self, view: &View) -> FrameChecker {
+        FrameChecker {
+            view: view.clone(),
+            bounds: self.genesis.parameters.bounds(),
+            ahead_max: self.genesis.parameters.ahead_max,
+            verifier: self.verifier,
+        }
+    }
+
+    /// Returns the options of the consensus state machines, which are the same in every view.
+    pub(crate) fn ordering(&self) -> fsm::Options {
+        let parameters = &self.genesis.parameters;
+        fsm::Options {
+            window: parameters.window.into(),
+            ahead_max: parameters.ahead_max.into(),
+            resend: self.resend,
+            pace: self.pace,
+        }
+    }
+}
+
+/// The state that was recovered from disk, from which a replica starts.
+#[derive(Debug)]
+pub struct Restored {
+    /// The ledger after the last block in the log.
+    pub ledger: Ledger,
+    /// The current view. Each view after the first starts with a reconfiguration block, and becomes
+    /// current once that block's certificate is durable.
+    pub view: View,
+    /// The certificate that opened the view, or `None` in view 0.
+    pub opened: Option<Certificate>,
+    /// The members' identity keys in the block that opened the view. It is empty in view 0.
+    pub listed: Vec<PublicKey>,
+    /// The last block of the view, if it is applied but its certificate is not durable yet.
+    pub ending: Option<(Opening, Box<Reconfiguration>)>,
+    /// Our vote signer, with its earlier votes restored. It is `None` if we are not on the
+    /// committee or lack our consensus key.
+    pub voter: Option<Voter>,
+    /// The newest block certificate of the view.
+    pub certificate: Option<Certificate>,
+    /// For each applied block at or above the certificate's height: its height, its header digest,
+    /// and whether it is sealed (the committee signs its header).
+    pub recent: Vec<(Height, Digest, bool)>,
+    /// The headers of the applied blocks above the certificate.
+    pub headers: Vec<Header>,
+    /// The saved proposals for heights above the certificate.
+    pub payloads: Vec<(Height, fsm::Payload)>,
+    /// The saved decisions for heights above the certificate.
+    pub decisions: Vec<Certificate>,
+    /// The engines' journal records, in order.
+    pub journal: Vec<bytes::Bytes>,
+    /// The saved faults of other members.
+    pub faults: Vec<Fault>,
+    /// The saved batches that are not in any applied block.
+    pub batches: Vec<Verified<CheckedBatch>>,
+    /// The digests of recently committed batches, so that they are not ordered again.
+    pub committed: Vec<Digest>,
+}
+
+/// The maximum total size of the batches that are rewritten to the log before old log files are
+/// deleted. It is limited because outgoing votes must wait for these writes.
+const RESAVED_BYTES: usize = 8 << 20;
+
+impl Consortium {
+    /// Creates a replica from the recovered state. It is inactive until it receives
+    /// [`Command::Start`].
+    ///
+    /// # Errors
+    ///
+    /// Returns [`PlugError`] if an engine or the overlay is unknown or cannot be created.
+    pub fn new(options: Options, restored: Restored, now: Time) -> Result<Self, PlugError> {
+        let gate = Gate::restore(&options, &restored)?;
+        let leaderless = Leaderless::restore(&options, &restored)?;
+        let view = restored.view;
+        let newest = restored.certificate.as_ref().or(restored.opened.as_ref());
+        check_committee_engine(&options.genesis.parameters.committee_engine)?;
+        let overlay = HostedOverlay::make(&options)?;
+        let make_direct = || DirectEngine::new(&options, newest, restored.journal);
+        let direct_engine = gate.is_none().then(make_direct).transpose()?;
+        let mut witnessed = Witnessed::default();
+        if let Some(certificate) = &restored.certificate {
+            witnessed.keep(certificate, certificate.ballot.height);
+        }
+        let parameters = &options.genesis.parameters;
+        let ordering = options.ordering();
+        let has_key = restored.voter.is_some();
+        let resumed = Resumed {
+            voter: restored.voter,
+            certificate: restored.certificate,
+            applied: restored.ledger.height(),
+            payloads: restored.payloads,
+            decisions: restored.decisions,
+            is_fresh: false,
+        };
+        let pool_options = pool::Options {
+            me: options.me,
+            members_count: options.genesis.founders.len(),
+            batch_bytes_max: parameters.batch_bytes_max as usize,
+            window: parameters.window.into(),
+        };
+        let ledger = restored.ledger.with_verifier(options.verifier);
+        let list = List::of(ledger.register(), ledger.height()).map_err(PlugError::new)?;
+        let mut pool = Pool::new(pool_options, &view);
+        pool.remember(restored.committed);
+        // Keep every batch that an unapplied proposal refers to, even if executing the batch would
+        // have no effect. The proposal may still be decided, and if we are the only committee
+        // member, no peer could send us the batch again.
+        let mut named = BTreeSet::new();
+        let open = held_by(&resumed.payloads).split_off(&ledger.height().next());
+        for (height, digests) in open {
+            pool.mark_proposed(height, &digests);
+            named.extend(digests);
+        }
+        let open = restored.batches.into_iter();
+        // If the committee is leaderless, keep all batches. The consensus engine's journal may
+        // refer to any of them, and only the engine can read that journal.
+        let is_open = |batch: &CheckedBatch| leaderless.is_some() || named.contains(&batch.digest);
+        for batch in open.filter(|batch| is_open(batch) || !ledger.has_settled(batch)) {
+            pool.restore(batch, now);
+        }
+        Ok(Self {
+            ordering: Ordering::new(view.clone(), ordering, resumed).led(leaderless.is_none()),
+            chain: Chain::new(ledger, restored.recent),
+            seals: Seals::default(),
+            pacing: Pacing::default(),
+            catchup: CatchUp::in_view(options.me, &view, has_key),
+            overlay,
+            direct_engine,
+            spreading: Spreading::default(),
+            gate,
+            leaderless,
+            witnessed,
+            roster: Roster::new(list),
+            pool,
+            view,
+            options,
+            faults: Faults::restore(&restored.faults),
+            handover: Handover::new(restored.opened, restored.ending),
+            vacancies: Vacancies::default(),
+            checkpoints: Checkpoints::default(),
+            anchors: AnchorVotes::default(),
+            wall: WallClock::default(),
+            dissemination: Dissemination::default(),
+            reported_work: fsm::Work::default(),
+            decisions: Vec::new(),
+        })
+    }
+
+    /// Writes the records that are still needed to the log again, because old log files are about
+    /// to be deleted.
+    pub(super) fn resave(&mut self, number: u64, out: &mut Out) {
+        self.save_again(out);
+        // Rewrite the oldest batches first, because they are in the oldest log files, which are
+        // next to be deleted. A file cannot be deleted while it holds the only saved copy of a
+        // batch that is still in the pool.
+        let held: Vec<Digest> = self.pool.held().collect();
+        let mut bytes = 0;
+        for batch in held.iter().filter_map(|digest| self.pool.get(digest)) {
+            bytes += batch.bytes.len();
+            if bytes > RESAVED_BYTES {
+                break;
+            }
+            out.save(Record::Batch(batch.bytes.clone()));
+        }
+        out.emit(Event::Resaved(number, held));
+    }
+
+    /// Writes every record that a restart needs to the log again, except for blocks and batches.
+    pub(super) fn save_again(&self, out: &mut Out) {
+        let view = self.view.id();
+        for certificate in [self.handover.opened(), self.ordering.certificate()] {
+            let certificate = certificate.into_iter().cloned();
+            certificate.for_each(|held| out.save(Record::Certificate(held)));
+        }
+        for record in self.ordering.holdings() {
+            out.save(match record {
+                fsm::Record::Voter(record) => Record::Voter(view, record),
+                fsm::Record::Payload(height, payload) => Record::Payload(height, payload),
+                fsm::Record::Decision(certificate) => Record::Decision(certificate),
+            });
+        }
+        let faults = self.faults.durable().iter();
+        faults.for_each(|fault| out.save(Record::Fault(fault.clone())));
+        if let Some(engine) = &self.direct_engine {
+            engine.save_again(out);
+        }
+        if let Some(leaderless) = &self.leaderless {
+            leaderless.save_again(out);
+        }
+        if let Some(gate) = &self.gate {
+            gate.save_again(out);
+        }
+    }
+
+    /// Returns the ledger as of the last applied block.
+    pub fn ledger(&self) -> &Ledger {
+        self.chain.ledger()
+    }
+
+    /// Returns this member's ID.
+    pub fn me(&self) -> MemberId {
+        self.options.me
+    }
+
+    /// Returns the current view.
+    pub fn view(&self) -> &View {
+        &self.view
+    }
+
+    /// Returns the roster, which provides the ledger's membership list and its changes.
+    pub fn roster(&self) -> &Roster {
+        &self.roster
+    }
+
+    /// Returns the checker for frames that are received in the current view.
+    pub fn frame_checker(&self) -> FrameChecker {
+        self.options.frame_checker(&self.view)
+    }
+
+    /// Returns the newest block certificate. At the start of a view, that is the one that opened
+    /// it.
+    pub fn certificate(&self) -> Option<&Certificate> {
+        self.ordering.certificate().or(self.handover.opened())
+    }
+
+    /// Returns the newest height that is both certified and applied.
+    #[doc(hidden)]
+    pub fn certified(&self) -> Height {
+        let opening = self.view.opening().height;
+        self.certificate()
+            .map_or(opening, |held| held.ballot.height)
+    }
+
+    /// Returns our index in the committee, if we are on it.
+    pub(super) fn seat(&self) -> Option<Seat> {
+        self.view.seat_of(&self.options.me)
+    }
+
+    /// Returns the leader of the current term.
+    pub(super) fn leader(&self) -> Option<MemberId> {
+        self.view.member(self.ordering.regency().1)
+    }
+
+    /// Records that the wall clock shows `wall` at the input time `now`. Until this is called, the
+    /// two clocks are assumed to be equal.
+    pub fn set_wall(&mut self, now: Time, wall: Time) {
+        self.wall.set(now, wall);
+    }
+
+    /// Returns the leader and its clock skew, if the last new proposal was rejected for its
+    /// timestamp.
+    pub fn untimely(&self) -> Option<Untimely> {
+        self.wall.untimely()
+    }
+
+    /// Returns a summary of the replica's state.
+    pub fn overview(&self) -> Overview {
+        let role = match self.seat() {
+            None => "observer",
+            Some(_) if self.ordering.is_leading() => "leader",
+            Some(_) => "follower",
+        };
+        let direct = self.direct_engine.as_ref();
+        let direct = direct.map_or(Finality::Certificate, DirectEngine::finality);
+        let (finality, participants) = match &self.gate {
+            Some(gate) => (gate.finality(), gate.sizes().n),
+            None => (direct, self.options.genesis.founders.len()),
+        };
+        Overview {
+            finality,
+            participants,
+            role,
+            state: self.ordering.state(),
+            regency_state: self.ordering.regency_state(),
+            height: self.chain.height(),
+            certified: self.certified(),
+            view: self.view.id().0,
+            regency: self.ordering.regency().0,
+            leader: self.leader().filter(|_| self.leaderless.is_none()),
+            view_state: self.ordering.view_state().0,
+            connected: self.ordering.view_state().1,
+            keys: self.ordering.next_keys(),
+            losses: self.vacancies.losses().clone(),
+            faults: self.faults.counts().clone(),
+            pool: self.pool.overview(),
+            snapshots: self.chain.ledger().snapshots(),
+        }
+    }
+
+    /// Returns the current counts.
+    #[doc(hidden)]
+    pub fn memory_use(&self) -> MemoryUse {
+        MemoryUse {
+            heights: self.ordering.open_heights(),
+            seals: self.seals.heights(),
+            certificates: self.seals.kept(),
+            waiting: self.catchup.waiting().count(),
+            snapshots: self.checkpoints.kept(),
+            anchors: self.anchors.kept(),
+        }
+    }
+}
