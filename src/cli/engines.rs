@@ -31,6 +31,7 @@ pub(crate) struct EngineArgs {
 
 impl EngineArgs {
     /// Returns whether either option was given.
+    #[cfg(feature = "lab")]
     pub(crate) fn is_given(&self) -> bool {
         self.committee_engine.is_some() || self.group_engine.is_some()
     }

@@ -228,6 +228,7 @@ impl Meter {
     }
 
     /// Removes the bar from the terminal. Dropping the meter has the same effect.
+    #[cfg(any(feature = "lab", feature = "postgres"))]
     pub(crate) fn finish(self) {
         if let Some(bar) = self.bar {
             bar.finish_and_clear();
