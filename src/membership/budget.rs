@@ -5,6 +5,25 @@
 
 use consortium_machine::{Span, Time};
 
+// The limits of `full-gossip` and of the tree overlays. `swim` has its own.
+/// The rate limit for our own broadcasts. It is half of what peers accept, so that network jitter
+/// cannot cause drops.
+pub(super) const OWN_SHARE: Share = Share {
+    messages: 256,
+    bytes: 4 << 20,
+};
+/// The rate limit for each author's broadcasts, regardless of who relays them. Excess broadcasts
+/// are dropped permanently.
+pub(super) const ORIGIN_SHARE: Share = Share {
+    messages: 512,
+    bytes: 8 << 20,
+};
+/// The rate limit per link, applied before any signature is verified.
+pub(super) const LINK_SHARE: Share = Share {
+    messages: 2048,
+    bytes: 32 << 20,
+};
+
 /// A rate limit. Up to four seconds' worth may be used at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Share {

@@ -57,7 +57,11 @@ fn pushed(i: usize, counter: u64, content: &[u8]) -> Bytes {
     seal.close(Kind::Payload, counter, content).to_bytes()
 }
 
-fn tell(overlay: &mut dyn Overlay, now: Time, input: OverlayInput) -> Vec<OverlayOutput> {
+pub(crate) fn tell(
+    overlay: &mut dyn Overlay,
+    now: Time,
+    input: OverlayInput,
+) -> Vec<OverlayOutput> {
     let mut out = Vec::new();
     overlay.handle(now, input, &mut out);
     out

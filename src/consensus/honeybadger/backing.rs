@@ -36,11 +36,11 @@ pub(super) const CANDIDATE_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + 80 * super
 pub(super) struct Backing {
     #[serde(with = "ItemForm")]
     item: Item,
-    endorsement: Endorsement,
+    claim: Claim,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-struct Endorsement {
+struct Claim {
     /// If this is not 0, the signer also states that its block descends from the finalized block at
     /// height `base - 1`.
     base: u64,
@@ -63,7 +63,7 @@ pub(super) struct Candidate {
     pub(super) item: Item,
     /// The digest and payload of a conflicting item at the same height.
     rival: Option<(Digest, Bytes)>,
-    endorsements: BTreeMap<Index, Endorsement>,
+    claims: BTreeMap<Index, Claim>,
 }
 
 impl Candidate {
@@ -103,29 +103,22 @@ impl Candidate {
     }
 
     fn has_enough_signatures(&self, group: &Group, next: u64) -> bool {
-        let based = self
-            .endorsements
-            .values()
-            .filter(|endorsement| endorsement.base == next);
-        self.endorsements.len() >= Sizes::of(group.n()).q
+        let based = self.claims.values().filter(|claim| claim.base == next);
+        self.claims.len() >= Sizes::of(group.n()).q
             || (self.rival.is_some() && based.count() > group.f())
     }
 
     fn is_valid(&self, group: &Group, next: u64, checked: Option<&Self>) -> bool {
         let item = &self.item;
         let checked = checked.filter(|checked| id(&checked.item) == id(item));
-        let is_signed = |(by, endorsement): (&Index, &Endorsement)| {
-            checked.is_some_and(|checked| checked.endorsements.get(by) == Some(endorsement))
-                || group.has_signed(
-                    *by,
-                    &statement(group, item, endorsement.base),
-                    &endorsement.signature,
-                )
+        let is_signed = |(by, claim): (&Index, &Claim)| {
+            checked.is_some_and(|checked| checked.claims.get(by) == Some(claim))
+                || group.has_signed(*by, &statement(group, item, claim.base), &claim.signature)
         };
         let is_rival = |rival: Item| rival.digest != item.digest && group.rule.accepts(&rival);
         item.place >= next
             && self.has_enough_signatures(group, next)
-            && self.endorsements.iter().all(is_signed)
+            && self.claims.iter().all(is_signed)
             && (checked.is_some_and(|checked| checked.item == *item) || group.rule.accepts(item))
             && self.rival().is_none_or(is_rival)
     }
@@ -157,8 +150,8 @@ impl Backings {
     ) {
         let base = self.bases.get(&next).copied().unwrap_or(0);
         let signature = group.secret.sign(&statement(group, &item, base));
-        let endorsement = Endorsement { base, signature };
-        let backing = Backing { item, endorsement };
+        let claim = Claim { base, signature };
+        let backing = Backing { item, claim };
         out.push(group.send(None, Slot::at(next), &Body::Backs(backing.clone())));
         self.keep(group.me, backing);
     }
@@ -170,19 +163,13 @@ impl Backings {
         group: &Group,
         next: u64,
         from: Index,
-        Backing { item, endorsement }: Backing,
+        Backing { item, claim }: Backing,
     ) -> Result<bool, EngineFaultKind> {
         let before = self.by.get(&from).and_then(|all| all.get(&item.place));
-        if item.place < next
-            || before.is_some_and(|before| before.endorsement.base >= endorsement.base)
-        {
+        if item.place < next || before.is_some_and(|before| before.claim.base >= claim.base) {
             return Ok(false);
         }
-        if !group.has_signed(
-            from,
-            &statement(group, &item, endorsement.base),
-            &endorsement.signature,
-        ) {
+        if !group.has_signed(from, &statement(group, &item, claim.base), &claim.signature) {
             return Err(EngineFaultKind::BadMessage);
         }
         let known = self
@@ -193,7 +180,7 @@ impl Backings {
             None if group.rule.accepts(&item) => item,
             None => return Err(EngineFaultKind::BadMessage),
         };
-        self.keep(from, Backing { item, endorsement });
+        self.keep(from, Backing { item, claim });
         Ok(true)
     }
 
@@ -201,7 +188,7 @@ impl Backings {
     /// also states that our block descends from the last finalized block.
     pub(super) fn contest(&mut self, group: &Group, next: u64, out: &mut Vec<EngineOutput>) {
         let stale = self.ours(group).filter(|ours| {
-            ours.endorsement.base != next
+            ours.claim.base != next
                 && self.bases.contains(&next)
                 && self.rival_of(&ours.item).is_some()
         });
@@ -214,13 +201,13 @@ impl Backings {
     pub(super) fn candidate(&self, group: &Group, next: u64) -> Option<Candidate> {
         let mut candidates = BTreeMap::new();
         for (by, backed) in &self.by {
-            for Backing { item, endorsement } in backed.values() {
+            for Backing { item, claim } in backed.values() {
                 let candidate = candidates.entry(id(item)).or_insert_with(|| Candidate {
                     item: item.clone(),
                     rival: self.rival_of(item).map(|it| (it.digest, it.payload)),
-                    endorsements: BTreeMap::new(),
+                    claims: BTreeMap::new(),
                 });
-                candidate.endorsements.insert(*by, *endorsement);
+                candidate.claims.insert(*by, *claim);
             }
         }
         candidates.retain(|_, candidate| candidate.has_enough_signatures(group, next));

@@ -209,13 +209,13 @@ fn a_candidate_counts_only_with_a_quorums_signatures_and_the_judges_consent() {
             .u64(it.place)
             .digest(&it.digest)
             .u64(0);
-        let endorsements = signers
+        let claims = signers
             .iter()
             .map(|by| (0u64, group(*by).secret.sign(&what)));
-        let endorsements = Vec::from_iter((0u16..).zip(endorsements));
+        let claims = Vec::from_iter((0u16..).zip(claims));
         (
             0,
-            wire::bytes_of(&(it.place, it.digest, it.payload, None::<()>, endorsements)),
+            wire::bytes_of(&(it.place, it.digest, it.payload, None::<()>, claims)),
         )
     };
     let batch = vec![

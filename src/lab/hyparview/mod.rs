@@ -55,7 +55,7 @@ fn crashes(bench: &mut Bench<'_>) {
         let others = (network.living().len() - 1).max(1) as f64;
         for step in 0..=25 {
             if step % 3 == 0 && step < 15 {
-                let sender = network.random_member();
+                let sender = network.any_member();
                 network.broadcast(sender, BYTES);
             }
             let reached = 100.0 * network.traffic.spreads[0].delivered as f64 / others;
@@ -95,7 +95,7 @@ fn graph(bench: &mut Bench<'_>) {
     let mut network = Network::formed(n, Links { delay_us, ..WIDE }, bench.seed(0), 0);
     for cycle in 0..cycles {
         if cycle + 3 >= cycles {
-            let sender = network.random_member();
+            let sender = network.any_member();
             network.broadcast(sender, BYTES);
         }
         network.run(Span::from_ms(1_000));

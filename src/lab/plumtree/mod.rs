@@ -46,7 +46,7 @@ fn series(network: &mut Network, count: u64, apart: Span, is_one_sender: bool) -
         let sender = if is_one_sender {
             0
         } else {
-            network.random_member()
+            network.any_member()
         };
         network.broadcast(sender, BYTES);
         network.run(apart);
@@ -121,7 +121,7 @@ fn churn(bench: &mut Bench<'_>) {
             let sender = if is_one_sender {
                 0
             } else {
-                network.random_member()
+                network.any_member()
             };
             network.broadcast(sender, BYTES);
             network.run(Span::from_ms(200));

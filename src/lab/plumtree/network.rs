@@ -175,7 +175,7 @@ impl Network {
     }
 
     /// Returns a random live member.
-    pub(crate) fn random_member(&mut self) -> usize {
+    pub(crate) fn any_member(&mut self) -> usize {
         let living = self.living();
         *living
             .choose(self.world.rng())

@@ -36,7 +36,7 @@ use consortium_machine::{Span, Time};
 use self::seen::Seen;
 use self::store::{Store, Stored};
 use self::wants::{Offer, Wants};
-use super::budget::{Budget, Share};
+use super::budget::{Budget, LINK_SHARE, ORIGIN_SHARE, OWN_SHARE, Share};
 use super::envelope::{BroadcastId, CONTENT_BYTES_MAX, Envelope, Kind, Seal, names_of};
 use super::{
     FAULT_EVERY, Overlay, OverlayFault, OverlayFaultKind, OverlayInput, OverlayOutput,
@@ -60,28 +60,8 @@ const TICK: u64 = 0;
 const TICK_MS: u64 = 75;
 const TICK_SPREAD_MS: u64 = 50;
 
-/// The rate limit for our own broadcasts. It is half of what peers accept, so that network jitter
-/// cannot cause drops.
-const OWN_SHARE: Share = Share {
-    messages: 256,
-    bytes: 4 << 20,
-};
-/// The rate limit for each author's broadcasts, regardless of who relays them. Excess broadcasts
-/// are dropped permanently.
-const ORIGIN_SHARE: Share = Share {
-    messages: 512,
-    bytes: 8 << 20,
-};
-/// The rate limit per link, applied before any signature is verified.
-const LINK_SHARE: Share = Share {
-    messages: 2048,
-    bytes: 32 << 20,
-};
 /// The rate limit for responses to one member's requests. Excess requests are ignored.
-const SERVED_SHARE: Share = Share {
-    messages: 512,
-    bytes: 8 << 20,
-};
+const SERVED_SHARE: Share = ORIGIN_SHARE;
 
 /// The state that we keep for each member on the membership list.
 #[derive(Debug)]

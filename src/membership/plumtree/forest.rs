@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::wants::{WANTS_MAX, WANTS_OF_ONE_MAX, Wants};
 use super::{Part, Post};
-use crate::budget::{Budget, Share};
+use crate::budget::{Budget, ORIGIN_SHARE, OWN_SHARE, Share};
 use crate::envelope::{BroadcastId, CONTENT_BYTES_MAX, Envelope, Kind};
 use crate::full_gossip::seen::Seen;
 use crate::full_gossip::store::{Store, Stored};
@@ -50,18 +50,6 @@ const PULL_AFTER: Span = Span::from_ms(250);
 /// The timeout for the response to a graft or prune.
 const RESPONSE_TIMEOUT: Span = Span::from_ms(1_000);
 
-/// The rate limit for our own broadcasts. It is half of what peers accept, so that network jitter
-/// cannot cause drops.
-const OWN_SHARE: Share = Share {
-    messages: 256,
-    bytes: 4 << 20,
-};
-/// The rate limit for each author's broadcasts, regardless of who relays them. Excess broadcasts
-/// are dropped permanently.
-const ORIGIN_SHARE: Share = Share {
-    messages: 512,
-    bytes: 8 << 20,
-};
 /// The rate limit for serving one neighbour's pulls. All non-neighbours together share one such
 /// limit.
 const SERVED_SHARE: Share = ORIGIN_SHARE;

@@ -23,7 +23,7 @@ use rand::seq::SliceRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use serde::Serialize;
 
-use crate::budget::{Budget, Share};
+use crate::budget::{Budget, LINK_SHARE, Share};
 use crate::directory::{Directory, Place};
 use crate::envelope::{Envelope, Kind, Seal};
 use crate::{
@@ -35,12 +35,6 @@ const HEAD_BYTES: usize = 4;
 /// The maximum size of a one-hop frame, without its signature.
 const STEP_BYTES_MAX: usize = 16 << 10;
 
-/// The rate limit per link, applied before any signature is verified. One-hop and relayed frames
-/// each have a separate allowance.
-const LINK_SHARE: Share = Share {
-    messages: 2048,
-    bytes: 32 << 20,
-};
 /// The rate limit for forwarding random walks and probes. All peers that ask us to forward share
 /// this one limit. It is well below [`LINK_SHARE`], so a faulty peer cannot make us forward so much
 /// that the recipient's rate limit for our link is exceeded.
@@ -115,7 +109,7 @@ pub struct Post {
     up: Option<BTreeSet<MemberId>>,
     down: BTreeSet<MemberId>,
     /// The rate limiters, by a peer's index and whether a frame is relayed (`true`) or travels only
-    /// one hop.
+    /// one hop. Each allows [`LINK_SHARE`].
     budgets: BTreeMap<(Place, bool), Budget>,
     budgets_cleared: Time,
     forwarded: Budget,

@@ -11,6 +11,7 @@ use super::forest::{Message, NAMES_MAX};
 use super::*;
 use crate::envelope::{BroadcastId, Kind};
 use crate::sampling::Gossip;
+use crate::tests::tell;
 use crate::{OverlayChoice, OverlayFault, brahms, hyparview};
 
 fn secret(i: usize) -> SecretKey {
@@ -53,12 +54,6 @@ pub(crate) fn post(members: usize) -> Post {
     post.presume_links();
     post.set_members(Arc::new(Directory::new(list(0..members))));
     post
-}
-
-fn tell(overlay: &mut dyn Overlay, now: Time, input: OverlayInput) -> Vec<OverlayOutput> {
-    let mut out = Vec::new();
-    overlay.handle(now, input, &mut out);
-    out
 }
 
 fn hear(overlay: &mut dyn Overlay, from: usize, bytes: Bytes) -> Vec<OverlayOutput> {

@@ -46,7 +46,7 @@ pub(super) struct Probes {
     urgent: VecDeque<MemberId>,
     /// This period's probes that have not been acked.
     open: Vec<Probe>,
-    indirect_probes: VecDeque<IndirectProbe>,
+    for_others: VecDeque<IndirectProbe>,
     pub(super) round_trips: RoundTrips,
     /// The multiplier for periods and timeouts: Lifeguard's local health score plus one.
     pub(super) slowdown: u64,
@@ -98,8 +98,8 @@ impl Probes {
     pub(super) fn retain(&mut self, group: &Group) {
         self.urgent.retain(|id| group.lists(id));
         self.open.retain(|probe| group.lists(&probe.target));
-        self.indirect_probes
-            .retain(|indirect| group.lists(&indirect.requester));
+        self.for_others
+            .retain(|probe| group.lists(&probe.requester));
         self.feeder = self.feeder.filter(|id| !group.is_member && group.knows(id));
     }
 
@@ -136,9 +136,7 @@ impl Swim {
             self.conclude(now, &probe, out);
         }
         self.refute_if_due(now);
-        self.probes
-            .indirect_probes
-            .retain(|indirect| indirect.until > now);
+        self.probes.for_others.retain(|probe| probe.until > now);
         if self.group.is_member {
             self.probe_in_turn(now, out);
         } else {
@@ -308,12 +306,11 @@ impl Swim {
             }
             return;
         }
-        let answers =
-            |indirect: &IndirectProbe| indirect.number == number && indirect.target == from;
-        let index = self.probes.indirect_probes.iter().position(answers);
-        if let Some(indirect) = index.and_then(|index| self.probes.indirect_probes.remove(index)) {
-            let ack = Body::Ack(indirect.requester_number);
-            self.post(now, Outgoing::to_member(indirect.requester, ack), out);
+        let answers = |probe: &IndirectProbe| probe.number == number && probe.target == from;
+        let index = self.probes.for_others.iter().position(answers);
+        if let Some(probe) = index.and_then(|index| self.probes.for_others.remove(index)) {
+            let ack = Body::Ack(probe.requester_number);
+            self.post(now, Outgoing::to_member(probe.requester, ack), out);
         }
     }
 
@@ -331,18 +328,16 @@ impl Swim {
             self.stats.refused += 1; // not a fault: the sender may have a different list
             return;
         }
-        let indirect_probes = &self.probes.indirect_probes;
-        let of_sender = indirect_probes
-            .iter()
-            .filter(|indirect| indirect.requester == from.id);
-        if indirect_probes.len() == INDIRECT_MAX || of_sender.count() == INDIRECT_EACH_MAX {
+        let for_others = &self.probes.for_others;
+        let of_sender = for_others.iter().filter(|probe| probe.requester == from.id);
+        if for_others.len() == INDIRECT_MAX || of_sender.count() == INDIRECT_EACH_MAX {
             self.stats.dropped += 1;
             return;
         }
         self.counts.probes_for_others += 1;
         let number = self.probes.next_number();
         let wait = Span(self.answer_timeout().0.min(self.settings.periods(1).0 / 5));
-        self.probes.indirect_probes.push_back(IndirectProbe {
+        self.probes.for_others.push_back(IndirectProbe {
             number,
             target,
             requester: from.id,
@@ -356,16 +351,15 @@ impl Swim {
 
     /// Sends nacks for the indirect probes that have timed out.
     pub(super) fn send_nacks(&mut self, now: Time, out: &mut Out) {
-        let is_due =
-            |indirect: &mut IndirectProbe| indirect.nack_at.take_if(|at| *at <= now).is_some();
-        let indirect_probes = self.probes.indirect_probes.iter_mut();
-        let due: Vec<_> = indirect_probes
+        let is_due = |probe: &mut IndirectProbe| probe.nack_at.take_if(|at| *at <= now).is_some();
+        let for_others = self.probes.for_others.iter_mut();
+        let due: Vec<_> = for_others
             .filter_map(|e| is_due(e).then_some((e.requester, e.requester_number)))
             .collect();
         for (requester, number) in due {
             self.post(now, Outgoing::to_member(requester, Body::Nack(number)), out);
         }
-        let waiting = self.probes.indirect_probes.iter().filter_map(|e| e.nack_at);
+        let waiting = self.probes.for_others.iter().filter_map(|e| e.nack_at);
         if let Some(next) = waiting.min() {
             arm(NACK, next - now, out);
         }
