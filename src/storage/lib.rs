@@ -29,8 +29,6 @@ mod tables;
 mod verify;
 
 pub use commit::{GroupCommit, GroupOptions, Rejected};
-#[doc(hidden)]
-pub use consortium_util::fs::{create_file, replace_file};
 pub use error::LogError;
 pub use follow::Follower;
 #[doc(hidden)]

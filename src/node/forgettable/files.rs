@@ -14,7 +14,7 @@
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -22,6 +22,8 @@ use bytes::Bytes;
 use consortium_application::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use consortium_application::records::{digest_in, stand_in};
 use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_util::Reader;
+use consortium_util::fs::{FileMode, sync_dir, write_then_rename};
 
 /// The name of the subdirectory that holds erasable (forgettable) values. A data directory and an
 /// archive use the same name.
@@ -63,13 +65,17 @@ impl Salted {
     /// Decodes the output of [`Salted::to_bytes`], checking the size limits of the key and the
     /// value.
     pub fn from_bytes(bytes: &Bytes) -> Option<Self> {
-        let (length, rest) = bytes.split_first_chunk()?;
-        let (key, rest) = rest.split_at_checked(u16::from_le_bytes(*length).into())?;
-        let (salt, value) = rest.split_first_chunk()?;
+        let mut reader = Reader::new(bytes);
+        let key = reader
+            .u16()
+            .and_then(|length| reader.take(length.into()))
+            .ok()?;
+        let salt = reader.array().ok()?;
+        let value = reader.rest();
         let fits = (1..=KEY_BYTES_MAX).contains(&key.len()) && value.len() <= VALUE_BYTES_MAX;
         fits.then(|| Self {
             key: bytes.slice_ref(key),
-            salt: *salt,
+            salt,
             value: bytes.slice_ref(value),
         })
     }
@@ -218,14 +224,12 @@ impl Files {
     /// Durably stores `salted` as the value of version `number`.
     pub fn write(&self, number: u64, salted: &Salted) -> io::Result<()> {
         let place = Place::of(&salted.key);
-        let (folder, work) = (self.made(&place)?, self.path(&place, Name::Work));
+        self.made(&place)?;
+        let work = self.path(&place, Name::Work);
         wipe(&work)?;
-        let mut file = created(&work)?;
-        file.write_all(&salted.to_bytes())?;
-        file.sync_all()?;
         let name = Name::Value(number, salted.digest());
-        fs::rename(work, self.path(&place, name))?;
-        sync(&folder)
+        let path = self.path(&place, name);
+        write_then_rename(&work, &path, &salted.to_bytes(), FileMode::OwnerOnly)
     }
 
     /// Records that the key's versions below `floor` are erased, and deletes up to
@@ -244,7 +248,7 @@ impl Files {
         for name in gone.by_ref().take(ERASED_AT_ONCE) {
             self.erase(place, *name)?;
         }
-        sync(&self.folder(place))?;
+        sync_dir(&self.folder(place))?;
         Ok(gone.next().is_none())
     }
 
@@ -277,7 +281,7 @@ impl Files {
             // Sync all parents, because another thread may have created them without syncing yet.
             let above = folder.ancestors().skip(1).take(3);
             let mut above = above.filter(|path| !path.as_os_str().is_empty());
-            above.try_for_each(sync)?;
+            above.try_for_each(sync_dir)?;
         }
         Ok(folder)
     }
@@ -305,10 +309,6 @@ fn wipe(path: &Path) -> io::Result<()> {
     io::copy(&mut io::repeat(0).take(length), &mut file)?;
     file.sync_all()?;
     fs::remove_file(path)
-}
-
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
 }
 
 fn unless_absent<T>(done: io::Result<T>) -> io::Result<Option<T>> {

@@ -11,6 +11,7 @@ use consortium_api::{EventProof, Refusal};
 use consortium_blocks::receipts::Receipt;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
+use consortium_util::Backoff;
 use tokio::time::{Instant, sleep};
 
 use super::group_proof::header;
@@ -46,7 +47,8 @@ pub(super) async fn prove(handle: &Handle, mut sequences: Vec<u64>) -> Result<Ev
     let first = *sequences.first().ok_or_else(|| Refusal::Malformed {
         reason: "no sequence was given".into(),
     })?;
-    let (deadline, mut pause) = (Instant::now() + CERTIFICATE_WAIT, PAUSE_MIN);
+    let deadline = Instant::now() + CERTIFICATE_WAIT;
+    let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
     let certified = loop {
         let newest = status.newest_certified();
         let certified = newest.map_or(0, |newest| newest.header.receipts.size);
@@ -57,8 +59,7 @@ pub(super) async fn prove(handle: &Handle, mut sequences: Vec<u64>) -> Result<Ev
             let what = format!("a certificate for event {first}");
             return Err(Refusal::NotFound { what });
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        sleep(backoff.next_delay()).await;
     };
     sequences.retain(|sequence| *sequence < certified);
     let mut gaps = (1..sequences.len()).filter(|at| sequences[*at] != sequences[*at - 1] + 1);

@@ -16,6 +16,7 @@ use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey};
 use consortium_replica::Executed;
 use consortium_storage::Row;
+use consortium_util::{Malformed, Reader};
 
 use super::index::{IndexError, Kept, damaged};
 
@@ -174,8 +175,8 @@ fn next_in_group(place: (Digest, u32)) -> Option<(Digest, u32)> {
 
 /// Returns the highest expiry in a row, or `None` if the row is in the old format.
 pub(crate) fn expiry(row: &[u8]) -> Option<Height> {
-    let mut rest = row;
-    let [first, _, expiry] = [(); 3].map(|()| number(&mut rest));
+    let mut reader = Reader::new(row);
+    let [first, _, expiry] = [(); 3].map(|()| reader.u64().ok());
     (first? == SECOND).then_some(Height(expiry?))
 }
 
@@ -195,62 +196,57 @@ pub fn decode_results(row: &[u8]) -> Result<Vec<Kept>, IndexError> {
         return codec::decode(row, codec::ENCODED_BYTES_MAX)
             .map_err(|error| damaged("a row of results".into(), error));
     }
-    let mut rest = &row[8..];
-    let none = none(Height(number(&mut rest).unwrap_or_default()));
-    rest = &row[HEAD_BYTES..];
+    let none = none(Height(Reader::new(&row[8..]).u64().unwrap_or_default()));
+    let mut reader = Reader::new(&row[HEAD_BYTES..]);
     let mut kept = Vec::new();
-    while !rest.is_empty() {
+    while !reader.is_empty() {
         let one = take(
             &none.executed.height,
             kept.last().unwrap_or(&none),
-            &mut rest,
+            &mut reader,
         );
-        kept.push(one.ok_or_else(|| damaged("a row of results".into(), "it is malformed"))?);
+        kept.push(one.map_err(|Malformed| damaged("a row of results".into(), "it is malformed"))?);
     }
     Ok(kept)
 }
 
-/// Decodes the transaction that follows `before`. Returns `None` if it is malformed.
-fn take(height: &Height, before: &Kept, rest: &mut &[u8]) -> Option<Kept> {
-    let [same] = bytes(rest)?;
+/// Decodes the transaction that follows `before`.
+fn take(height: &Height, before: &Kept, reader: &mut Reader<'_>) -> Result<Kept, Malformed> {
+    let same = reader.u8()?;
     let is_same = |what: u8| same & what != 0;
-    let client_sequence = number(rest)?;
-    let operation = Digest(bytes(rest)?);
+    let client_sequence = reader.u64()?;
+    let operation = Digest(reader.array()?);
     let client = if is_same(CLIENT) {
         before.client
     } else {
-        PublicKey(Digest(bytes(rest)?))
+        PublicKey(Digest(reader.array()?))
     };
     let last = &before.executed;
     let (sequence, height, index) = if is_same(NEXT) {
         (
-            last.sequence.checked_add(1)?,
+            last.sequence.checked_add(1).ok_or(Malformed)?,
             *height,
-            last.index.checked_add(1)?,
+            last.index.checked_add(1).ok_or(Malformed)?,
         )
     } else {
-        (
-            number(rest)?,
-            Height(number(rest)?),
-            u32::from_le_bytes(bytes(rest)?),
-        )
+        (reader.u64()?, Height(reader.u64()?), reader.u32()?)
     };
     let place = match (is_same(PLACED), is_same(GROUP)) {
         (false, _) => None,
-        (true, true) => Some(next_in_group(before.place?)?),
-        (true, false) => Some((Digest(bytes(rest)?), u32::from_le_bytes(bytes(rest)?))),
+        (true, true) => Some(before.place.and_then(next_in_group).ok_or(Malformed)?),
+        (true, false) => Some((Digest(reader.array()?), reader.u32()?)),
     };
     let expiry = if is_same(EXPIRY) {
         last.expiry
     } else {
-        Height(number(rest)?)
+        Height(reader.u64()?)
     };
     let (outcome, outcome_digest) = if is_same(OUTCOME) {
         (last.outcome.clone(), last.outcome_digest)
     } else {
-        take_outcome(is_same(WHOLE), rest)?
+        take_outcome(is_same(WHOLE), reader)?
     };
-    Some(Kept {
+    Ok(Kept {
         client,
         client_sequence,
         executed: Executed {
@@ -267,29 +263,16 @@ fn take(height: &Height, before: &Kept, rest: &mut &[u8]) -> Option<Kept> {
 }
 
 /// Decodes a result and its digest. The digest is computed if `is_whole`, and otherwise read.
-fn take_outcome(is_whole: bool, rest: &mut &[u8]) -> Option<(Outcome, Digest)> {
-    let code = u16::from_le_bytes(bytes(rest)?);
-    let length = u32::from_le_bytes(bytes(rest)?);
-    let (now, later) = rest.split_at_checked(length as usize)?;
-    *rest = later;
+fn take_outcome(is_whole: bool, reader: &mut Reader<'_>) -> Result<(Outcome, Digest), Malformed> {
+    let code = reader.u16()?;
+    let bytes = reader.prefixed()?;
     let digest = if is_whole {
-        outcome_digest(code, now)
+        outcome_digest(code, bytes)
     } else {
-        Digest(bytes(rest)?)
+        Digest(reader.array()?)
     };
-    let bytes = Bytes::copy_from_slice(now);
-    Some((Outcome { code, bytes }, digest))
-}
-
-/// Takes the next `N` bytes of a row.
-fn bytes<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
-    let (now, later) = rest.split_first_chunk()?;
-    *rest = later;
-    Some(*now)
-}
-
-fn number(rest: &mut &[u8]) -> Option<u64> {
-    bytes(rest).map(u64::from_le_bytes)
+    let bytes = Bytes::copy_from_slice(bytes);
+    Ok((Outcome { code, bytes }, digest))
 }
 
 #[cfg(test)]
