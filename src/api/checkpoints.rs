@@ -1,19 +1,11 @@
-//! The routes `/v1/checkpoints` and `/v1/checkpoints/{height}`, and their JSON types.
+//! The JSON types of `/v1/checkpoints` and `/v1/checkpoints/{height}`.
 //!
 //! They report which snapshots a member has and how much of the ledger it retains. A snapshot can
 //! have many segments, so they are listed in pages.
 
-use axum::Json;
-use axum::extract::State;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
-
-use super::data::Page;
-use super::extract::{Ask, Named};
-use super::problem::Problem;
-use super::reads::{NoQuery, PageQuery, within};
-use super::routes::Door;
 
 /// The maximum number of segments in one page of a snapshot.
 pub const PAGE_SEGMENTS_MAX: u32 = 4096;
@@ -130,27 +122,4 @@ pub enum SectionName {
     Memory,
     /// The application's state.
     Application,
-}
-
-pub(super) async fn checkpoints(
-    State(door): State<Door>,
-    Ask(NoQuery {}): Ask<NoQuery>,
-) -> Result<Json<Checkpoints>, Problem> {
-    let found = door.host.checkpoints();
-    Ok(Json(within(door.limits.read, found).await?))
-}
-
-pub(super) async fn checkpoint(
-    State(door): State<Door>,
-    Named(height): Named<u64>,
-    Ask(query): Ask<PageQuery>,
-) -> Result<Json<Snapshot>, Problem> {
-    let limit = query.limit.unwrap_or(PAGE_SEGMENTS_MAX);
-    if limit > PAGE_SEGMENTS_MAX {
-        let message = format!("limit must be at most {PAGE_SEGMENTS_MAX}");
-        return Err(Problem::malformed(message));
-    }
-    let first = query.first;
-    let found = door.host.checkpoint(Height(height), Page { first, limit });
-    Ok(Json(within(door.limits.read, found).await?))
 }

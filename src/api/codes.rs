@@ -11,13 +11,13 @@ use crate::{Encoding, Outcome};
 /// The name of a result code.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Word {
+enum CodeName {
     Application(&'static str),
     Ledger(Refusal),
     Clients(ClientRefusal),
 }
 
-impl Word {
+impl CodeName {
     fn of(code: u16) -> Option<Self> {
         let of_application = || application::code_name(code).map(Self::Application);
         Refusal::of(code)
@@ -28,19 +28,19 @@ impl Word {
 }
 
 #[derive(Serialize)]
-struct Written<'a> {
+struct OutcomeJson<'a> {
     code: u16,
     #[serde(skip_serializing_if = "Option::is_none")]
-    code_name: Option<Word>,
+    code_name: Option<CodeName>,
     value: &'a str,
     encoding: Encoding,
 }
 
 impl Serialize for Outcome {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let written = Written {
+        let written = OutcomeJson {
             code: self.code,
-            code_name: Word::of(self.code),
+            code_name: CodeName::of(self.code),
             value: &self.value,
             encoding: self.encoding,
         };
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_code_has_its_word_beside_it_where_it_is_known() {
+    fn a_known_code_is_written_with_its_name() {
         let written = |code| serde_json::to_value(Outcome::new(code, b"a")).expect("JSON");
         let done = serde_json::json!({
             "code": 0, "code_name": "done", "value": "a", "encoding": "utf8"

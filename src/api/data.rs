@@ -8,11 +8,9 @@
 //!   field says which.
 //! - A number that may exceed 2^53 is also written as a string (see `exact_numbers`).
 
-use std::collections::BTreeMap;
-
-use consortium_blocks::evidence::FaultKind;
+use consortium_blocks::Bounds;
 use consortium_blocks::proof::Proof;
-use consortium_blocks::{Bounds, Header, Step, ViewRules};
+use consortium_blocks::receipts::GroupProof;
 use consortium_committee::{Certificate, Height, MemberId, Regency, ViewId};
 use consortium_crypto::{Digest, PublicKey, SignBytes, Signature, Tag};
 use serde::{Deserialize, Serialize};
@@ -148,8 +146,8 @@ pub struct Submitted {
     /// The stage that the transaction has reached: ordered, executed or durable.
     pub persistence: Wait,
     /// The certificate of the transaction's block or of a later block, or `None` until the
-    /// transaction is durable. In a response to several transactions ([`Answers`]), this field is
-    /// always `None`, and they all share the one certificate in [`Answers::certificate`].
+    /// transaction is durable. In a response to several transactions, this field is always `None`,
+    /// and they all share the one certificate in [`ProvedAnswers::certificate`].
     pub certificate: Option<Certificate>,
     /// The member's signature over the result, or `None` until the transaction has executed.
     pub reply: Option<Reply>,
@@ -170,13 +168,16 @@ pub struct Reply {
     pub signature: Signature,
 }
 
-/// Returns the bytes that a [`Reply`] signs. `outcome` is the digest of the result.
+/// Returns the bytes that a [`Reply`] signs. `transaction` is the client and its sequence number,
+/// `position` is the height and the index in that block, and `outcome` is the digest of the result.
 pub fn reply_statement(
     chain: &Digest,
-    (client, sequence): (&PublicKey, u64),
-    (height, index): (Height, u32),
+    transaction: (&PublicKey, u64),
+    position: (Height, u32),
     outcome: &Digest,
 ) -> SignBytes {
+    let (client, sequence) = transaction;
+    let (height, index) = position;
     SignBytes::new(Tag::Reply, chain)
         .digest(&client.0)
         .u64(sequence)
@@ -209,12 +210,15 @@ pub enum Settled {
 
 /// The response to a transaction group, which is a list of transactions under one client signature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answers {
+pub struct ProvedAnswers {
     /// A block certificate that covers all executed transactions in this response, once they are
     /// durable.
     pub certificate: Option<Certificate>,
     /// One entry for each submitted transaction, in order.
     pub transactions: Vec<Settled>,
+    /// A Merkle proof that links the results to the certificate, if the member can provide one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proof: Option<GroupProof>,
 }
 
 /// The current state of a running member, from `GET /v1/status`.
@@ -244,6 +248,18 @@ pub struct Status {
     pub note: Option<String>,
     /// The version of the program that it runs.
     pub version: String,
+}
+
+/// How a member's wall clock compares with the clocks of the members that it is connected to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Clocks {
+    /// How far this member's clock is ahead of the median of the others, in milliseconds. The value
+    /// is negative if the clock is behind.
+    pub ahead_ms: i64,
+    /// The difference between the earliest and the latest of all clocks, in milliseconds.
+    pub apart_ms: u64,
+    /// The number of other members in the comparison.
+    pub members: u32,
 }
 
 /// Identifies a member and its ledger.
@@ -392,24 +408,6 @@ pub enum BlockKind {
     Transactions,
 }
 
-/// A block with one page of its transactions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Block {
-    /// The header. In JSON, its fields appear directly in the block.
-    #[serde(flatten)]
-    pub header: Header,
-    /// The kind of the block's body.
-    pub kind: BlockKind,
-    /// The digest of the header.
-    pub digest: Digest,
-    /// The members that signed the certificate that covers the block. Empty until it is certified.
-    pub signers: Vec<MemberId>,
-    /// The total number of transactions in the block.
-    pub transactions_count: u32,
-    /// The requested page of transactions.
-    pub transactions: Vec<BlockTransaction>,
-}
-
 /// A transaction in a block.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockTransaction {
@@ -459,6 +457,17 @@ pub struct Value {
     pub proof: Option<Proof>,
 }
 
+/// A forgettable value with its salt, from which a client can recompute the digest on the ledger.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForgettableValue {
+    /// The salt, 32 bytes in hex.
+    pub salt: String,
+    /// The value that was uploaded.
+    pub value: String,
+    /// The encoding of `value`.
+    pub encoding: Encoding,
+}
+
 /// An executed transaction, as it appears in the event stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
@@ -478,151 +487,6 @@ pub struct Event {
     pub operation: Json,
     /// The result of the operation.
     pub result: Outcome,
-}
-
-/// One page of the protocol violations that a member has recorded about other members.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Faults {
-    /// The number of faults whose evidence the member retains.
-    pub faults_count: u32,
-    /// The number of faults seen of each kind, including those that are not retained.
-    pub seen: BTreeMap<FaultKind, u64>,
-    /// The requested page of faults, in the order in which they were detected.
-    pub faults: Vec<FaultEntry>,
-}
-
-/// A protocol violation with its evidence.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FaultEntry {
-    /// The faulty member.
-    pub who: MemberId,
-    /// The kind of violation.
-    pub kind: FaultKind,
-    /// The height at which it happened.
-    pub height: Height,
-    /// The leader term in which the violation happened.
-    pub regency: Regency,
-    /// The canonical encoding of the evidence, in hex. `consortium verify --evidence` verifies it.
-    pub evidence: String,
-}
-
-/// The maximum number of views (epochs) in one response to `GET /v1/views`.
-pub const PAGE_VIEWS_MAX: u32 = 100;
-
-/// One page of the history of views (epochs). Taken together, all pages list every committee from
-/// the founders in the genesis file to the current committee.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Views {
-    /// The newest view that the member can prove.
-    pub newest: ViewId,
-    /// The requested views, in ascending order.
-    pub views: Vec<ViewEntry>,
-}
-
-/// A view (epoch), with the proof that the previous view's committee approved it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ViewEntry {
-    /// The number of the view.
-    pub view: ViewId,
-    /// The height of the reconfiguration block that started the view.
-    pub height: Height,
-    /// The digest of that block's header.
-    pub digest: Digest,
-    /// The members of the committee, ordered by their index in it.
-    pub committee: Vec<MemberId>,
-    /// The reconfiguration block and its certificate. In JSON, they are canonical encodings in hex.
-    pub step: Step,
-}
-
-/// The membership list, with the open ballots and the rules for choosing committees.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Membership {
-    /// The height of the state that was read.
-    pub height: Height,
-    /// The current view.
-    pub view: u64,
-    /// The number of members that may vote on ballots.
-    pub voters: u32,
-    /// The number of approvals that a ballot needs to pass.
-    pub votes_needed: u32,
-    /// Whether a new view (epoch) must start because the members, their keys or the rules have
-    /// changed.
-    pub changed: bool,
-    /// The rules for choosing and rotating committees, which apply from the next view on.
-    pub parameters: ViewRules,
-    /// The number of client keys that are allowed to submit, or `None` if any client may submit.
-    pub clients_count: Option<u32>,
-    /// The members, in ascending order of ID.
-    pub members: Vec<MemberEntry>,
-    /// The open ballots.
-    pub ballots: Vec<BallotEntry>,
-    /// The newest entries of the audit trail, oldest first. Empty unless they were requested.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub history: Vec<HistoryEntry>,
-}
-
-/// An entry of the membership list.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberEntry {
-    /// The member's ID.
-    pub id: MemberId,
-    /// The member's display name.
-    pub name: String,
-    /// One of `invited`, `joining`, `caught_up`, `seated`, `leaving` and `excluded`.
-    pub status: String,
-    /// The member's weight when a committee is drawn at random.
-    pub weight: u32,
-    /// Free-form labels that describe the member.
-    pub tags: Vec<String>,
-    /// The addresses at which other members connect to it.
-    pub addresses: Vec<String>,
-    /// Whether it is on the current committee.
-    pub seated: bool,
-    /// Its identity key.
-    pub identity: PublicKey,
-    /// The member's consensus key, as recorded on the ledger.
-    pub consensus: Option<PublicKey>,
-    /// The height at which the member was admitted. If it has not joined yet, the height at which
-    /// it was invited.
-    pub admitted: Height,
-}
-
-/// A proposed change that is waiting for the members' votes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct BallotEntry {
-    /// The ID by which votes refer to the ballot.
-    pub id: Digest,
-    /// The kind of change, for example `invite`, `exclude`, `replace`, `weight`, `client` or
-    /// `parameters`.
-    pub kind: String,
-    /// A description of the change, including the proposed value.
-    pub what: String,
-    /// The member that the ballot concerns. For a ballot on admitting a member, this is the
-    /// candidate.
-    pub member: Option<MemberId>,
-    /// The name that the new member chose.
-    pub name: Option<String>,
-    /// The height at which the ballot was opened.
-    pub opened: Height,
-    /// The members that approved it.
-    pub approvals: Vec<MemberId>,
-    /// The members that rejected it.
-    pub rejections: Vec<MemberId>,
-}
-
-/// An entry of the audit trail of membership changes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HistoryEntry {
-    /// The position of the entry in the whole trail, starting at 0.
-    pub place: u64,
-    /// The height of the block that made the change.
-    pub height: Height,
-    /// The member that signed the change, or `None` if the ledger made it automatically.
-    pub by: Option<MemberId>,
-    /// The member that the change concerns.
-    pub member: Option<MemberId>,
-    /// A description of the change.
-    pub what: String,
 }
 
 /// One of the checks behind `GET /readyz`.

@@ -1,7 +1,7 @@
 //! Events and blocks with their time and their signers' names, and filters for event streams.
 //!
-//! Each type extends its counterpart in `data` and keeps all of its fields. The added fields are
-//! optional when parsing, because members of earlier releases do not send them.
+//! The time and the names are optional when parsing, because members of earlier releases do not
+//! send them.
 
 use std::fmt;
 use std::str::FromStr;
@@ -12,7 +12,7 @@ use consortium_committee::MemberId;
 use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
-use super::data::{Block, BlockKind, BlockTransaction, Event};
+use super::data::{BlockKind, BlockTransaction, Event};
 
 /// The maximum length of `MEMBER/CLIENT`: two names of 64 bytes and a slash.
 const NAME_BYTES_MAX: usize = 129;
@@ -33,17 +33,6 @@ pub struct DetailedEvent {
     /// The key or key prefix that the operation concerns. It is `None` if the operation concerns
     /// several keys, or if the key is not a line of printable text.
     pub subject: Option<String>,
-}
-
-impl From<Event> for DetailedEvent {
-    fn from(event: Event) -> Self {
-        Self {
-            event,
-            time: None,
-            signer: None,
-            subject: None,
-        }
-    }
 }
 
 impl DetailedEvent {
@@ -184,7 +173,7 @@ impl Chosen {
     }
 }
 
-/// A [`Block`] with its time and the name of each transaction's signer.
+/// A block with one page of its transactions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DetailedBlock {
@@ -217,25 +206,6 @@ pub struct DetailedTransaction {
     pub signer: Option<String>,
 }
 
-impl DetailedBlock {
-    /// Adds details to `block`, calling `name` to look up the signer of each transaction.
-    pub fn new(block: Block, name: impl Fn(&BlockTransaction) -> Option<String>) -> Self {
-        let named = |transaction: BlockTransaction| DetailedTransaction {
-            signer: name(&transaction),
-            transaction,
-        };
-        Self {
-            time: time::write(block.header.timestamp_us),
-            header: block.header,
-            kind: block.kind,
-            digest: block.digest,
-            signers: block.signers,
-            transactions_count: block.transactions_count,
-            transactions: block.transactions.into_iter().map(named).collect(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use consortium_crypto::SecretKey;
@@ -243,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_filter_takes_what_has_both_its_prefix_and_its_signer() {
+    fn a_filter_needs_both_its_prefix_and_its_signer_to_match() {
         let [key, other] = [1, 2].map(|seed| SecretKey::from_seed([seed; 32]).public());
         let (ours, theirs) = (key.to_string(), other.to_string());
         let keys = [Bytes::from_static(b"a/1"), Bytes::from_static(b"b/\xff")];

@@ -9,20 +9,9 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
-use axum::extract::{Request, State};
 use consortium_committee::MemberId;
 use consortium_crypto::Signature;
 use serde::{Deserialize, Serialize};
-
-use super::extract::{Ask, read_body};
-use super::problem::Problem;
-use super::reads::{NoQuery, within};
-use super::routes::Door;
-
-/// The maximum size of a request to broadcast a user event. The largest allowed event fits even if
-/// JSON escapes every character.
-const ORDER_BYTES_MAX: usize = 4096;
 
 /// What one member knows about its peers through the gossip overlay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,52 +189,4 @@ pub struct UserEventOrder {
     /// The signature over the request. The operator must sign with the identity key of the member
     /// that is asked to broadcast the event.
     pub signature: Signature,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct EventsQuery {
-    #[serde(default)]
-    from: u64,
-}
-
-pub(super) async fn status(
-    State(door): State<Door>,
-    Ask(NoQuery {}): Ask<NoQuery>,
-) -> Result<Json<OverlayStatus>, Problem> {
-    Ok(Json(within(door.limits.read, door.host.overlay()).await?))
-}
-
-pub(super) async fn events(
-    State(door): State<Door>,
-    Ask(query): Ask<EventsQuery>,
-) -> Result<Json<UserEvents>, Problem> {
-    Ok(Json(door.host.user_events(query.from)))
-}
-
-pub(super) async fn send(
-    State(door): State<Door>,
-    Ask(NoQuery {}): Ask<NoQuery>,
-    request: Request,
-) -> Result<Json<UserEventOrder>, Problem> {
-    let (parts, body) = request.into_parts();
-    let sent = async {
-        let body = read_body(&parts.headers, body, ORDER_BYTES_MAX, door.limits.body_read).await?;
-        let order = serde_json::from_slice(&body);
-        let order = order.map_err(|why| Problem::malformed(why.to_string()))?;
-        door.host.send_user_event(&order)?;
-        Ok(Json(order))
-    };
-    sent.await.map_err(|problem: Problem| {
-        if problem.passes() {
-            problem
-        } else {
-            Problem {
-                help: "Nothing was sent. Use `consortium event send NAME TEXT --dir MEMBER_DIR`, \
-                       which signs the request with the member's identity key."
-                    .into(),
-                ..problem
-            }
-        }
-    })
 }

@@ -1,20 +1,19 @@
-//! `GET /v1/proofs`: proves the values of many keys with one certificate.
+//! Proofs of many keys (`GET /v1/proofs`) or events (`GET /v1/receipts`) under one certificate.
 //!
-//! A response has one Merkle path per key, in the order of the request. If not all paths fit, the
-//! response omits the keys at the end of the request. It always proves at least the first key.
+//! If not everything fits, a response omits the items at the end of the request. It always proves
+//! at least the first one.
+//!
+//! An event stream carries no proofs, because it sends an event before the event's block is
+//! certified. A client therefore collects events from the stream and requests one proof for all of
+//! them. The events then share most of a path in the receipt log, the Merkle tree of all executed
+//! transactions.
 
-use axum::Json;
-use axum::extract::State;
 use bytes::Bytes;
 use consortium_blocks::proof::StateProof;
-use consortium_blocks::{Header, Step, WithChance};
+use consortium_blocks::{Header, Step};
 use consortium_committee::Certificate;
+use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
-
-use super::extract::Ask;
-use super::problem::Problem;
-use super::reads::within;
-use super::routes::Door;
 
 /// The maximum number of keys in one request.
 pub const PROOFS_KEYS_MAX: usize = 256;
@@ -66,24 +65,47 @@ impl StateProofs {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct KeysQuery {
-    keys: String,
+/// The maximum number of events that one request may ask to have proved.
+#[doc(hidden)]
+pub const RECEIPTS_MAX: usize = 1024;
+
+/// A Merkle proof that links events to a certified header. It proves the first requested event and
+/// possibly more, in order. The events at the end of the request may be left out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct EventProof {
+    /// Consecutive block headers, ending with the certified header. The list starts with the parent
+    /// of the block that contains the first event, unless that parent was pruned.
+    pub headers: Vec<Header>,
+    /// The certificate of the last header.
+    pub certificate: Certificate,
+    /// The encoded receipts, by ascending sequence.
+    #[doc(hidden)]
+    pub receipts: Vec<Hex>,
+    /// One Merkle path that proves all the receipts. See
+    /// [`verify_several`](consortium_blocks::receipts::verify_several).
+    pub path: Vec<Digest>,
+    /// The signed transactions that the receipts refer to, as their clients encoded them. They
+    /// contain the operations.
+    #[doc(hidden)]
+    pub groups: Vec<Hex>,
 }
 
-pub(super) async fn proofs(
-    State(door): State<Door>,
-    Ask(query): Ask<KeysQuery>,
-) -> Result<Json<WithChance<StateProofs>>, Problem> {
-    let keys = query.keys.split(',');
-    let keys = keys.map(|key| hex::decode(key).map(Bytes::from));
-    let keys = keys.collect::<Result<Vec<_>, _>>().ok();
-    let keys = keys.filter(|keys| keys.len() <= PROOFS_KEYS_MAX);
-    let keys = keys.ok_or_else(|| {
-        let message = format!("keys must be 1 to {PROOFS_KEYS_MAX} comma-separated keys in hex");
-        Problem::malformed(message)
-    })?;
-    let proofs = within(door.limits.read, door.host.proofs(keys)).await?;
-    Ok(Json(door.with_chance(proofs)))
+impl EventProof {
+    /// Assembles a proof from encoded receipts and from the signed transactions that they refer to.
+    pub fn new(
+        headers: Vec<Header>,
+        certificate: Certificate,
+        receipts: impl IntoIterator<Item = Bytes>,
+        path: Vec<Digest>,
+        groups: impl IntoIterator<Item = Bytes>,
+    ) -> Self {
+        Self {
+            headers,
+            certificate,
+            receipts: receipts.into_iter().map(Hex).collect(),
+            path,
+            groups: groups.into_iter().map(Hex).collect(),
+        }
+    }
 }

@@ -6,18 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
-use axum::extract::State;
-use consortium_blocks::WithChance;
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-
-use super::extract::{Ask, switch};
-use super::problem::Problem;
-use super::reads::{level, within};
-use super::routes::Door;
 
 /// A query of the `records` application, as it appears in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,40 +42,4 @@ pub struct Records {
     /// The offline proof of the page, if it was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<Proof>,
-}
-
-#[derive(Deserialize)]
-pub(super) struct Parameters {
-    #[serde(default, deserialize_with = "switch")]
-    certified: bool,
-    state: Option<u64>,
-    #[serde(flatten)]
-    others: BTreeMap<String, String>,
-}
-
-pub(super) async fn read(
-    name: &'static str,
-    State(door): State<Door>,
-    Ask(parameters): Ask<Parameters>,
-) -> Result<Json<WithChance<Records>>, Problem> {
-    if !parameters.certified && parameters.state.is_none() {
-        level(&door).await?;
-    }
-    let page = door.host.records(RecordsQuery {
-        name,
-        parameters: parameters.others,
-        state: parameters.state.map(Height),
-        is_certified: parameters.certified,
-    });
-    let page = within(door.limits.read, page).await.map_err(advised)?;
-    Ok(Json(door.with_chance(page)))
-}
-
-/// Replaces the generic advice for an invalid request with advice for queries.
-fn advised(mut problem: Problem) -> Problem {
-    if problem.status == 422 {
-        problem.help =
-            "Check the application in GET /v1/genesis and the height in GET /v1/status.".into();
-    }
-    problem
 }

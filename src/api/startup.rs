@@ -1,48 +1,18 @@
-//! The HTTP API of a member that is still starting.
+//! The progress that a member reports while it is still starting.
 //!
-//! Replaying the log or downloading a snapshot can take long, so the server starts first and
-//! reports the progress. Until the member runs, it serves only the status, health checks, metrics,
-//! the OpenAPI description and the web page. All other requests get a 503 with the code
-//! `bootstrapping`. [`Entrance::open`] then switches to the full API on the same listener.
+//! Replaying the log or downloading a snapshot can take long, so the server starts first. Until the
+//! member runs, it serves only the status, health checks, metrics, the OpenAPI description and the
+//! web page. All other requests get a 503 with the code `bootstrapping`.
 
-use std::sync::{Arc, OnceLock};
-
-use axum::Json;
-use axum::Router;
-use axum::extract::{Request, State};
-use axum::http::HeaderMap;
-use axum::middleware::map_response;
-use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use consortium_committee::{Height, ViewId};
-use hyper::service::Service as _;
-use hyper_util::service::TowerToHyperService;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 
-use super::allowed_hosts::AllowedHosts;
-use super::data::{MemberName, ReadyCheck, Status};
-use super::events;
-use super::extract::Ask;
-use super::host::Host;
-use super::page;
-use super::problem::Problem;
-use super::reads::{self, NoQuery, ReadyQuery};
-use super::routes::{Door, Limits, router, uncached};
+use crate::{MemberName, Problem, Status};
 
 /// The value of [`Starting::state`], and the error code for requests during startup.
 pub const BOOTSTRAPPING: &str = "bootstrapping";
 /// The retry delay in milliseconds for requests during startup.
-const AGAIN_MS: u64 = 2_000;
-
-/// The operations that the HTTP server needs from a starting member. They must not block.
-pub trait StartupHost: Send + Sync + 'static {
-    /// Returns the member's identity and the progress of its startup.
-    fn starting(&self) -> Starting;
-
-    /// Returns the startup metrics in the OpenMetrics text format.
-    fn metrics(&self) -> String;
-}
+const RETRY_MS: u64 = 2_000;
 
 /// The status of a member that is still starting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -172,127 +142,6 @@ impl Problem {
     pub fn bootstrapping(bootstrap: &Bootstrap) -> Self {
         let message = format!("this member is bootstrapping: {}", bootstrap.brief());
         let help = "Ask another member, or retry later. GET /v1/status shows the progress.";
-        Self::new(503, BOOTSTRAPPING, message, help).retry_after(AGAIN_MS)
+        Self::new(503, BOOTSTRAPPING, message, help).retry_after(RETRY_MS)
     }
-}
-
-/// Routes requests to a [`StartupHost`] while the member starts, and to its [`Host`] afterwards.
-pub struct Entrance {
-    startup: Arc<dyn StartupHost>,
-    host: OnceLock<Arc<dyn Host>>,
-    pub(super) allowed_hosts: Arc<AllowedHosts>,
-}
-
-impl Entrance {
-    /// Creates a request router that uses `startup` until [`Entrance::open`] is called.
-    pub fn new(startup: Arc<dyn StartupHost>) -> Self {
-        Self::for_hosts(startup, AllowedHosts::default())
-    }
-
-    /// Like [`Entrance::new`], but checks every request against `allowed_hosts`.
-    #[doc(hidden)]
-    pub fn for_hosts(startup: Arc<dyn StartupHost>, allowed_hosts: AllowedHosts) -> Self {
-        Self {
-            startup,
-            host: OnceLock::new(),
-            allowed_hosts: Arc::new(allowed_hosts),
-        }
-    }
-
-    /// Routes all further requests to `host`. Only the first call has an effect.
-    pub fn open(&self, host: Arc<dyn Host>) {
-        let _first = self.host.set(host);
-    }
-}
-
-/// Holds two routers: `front` serves requests during startup, and `behind` serves them once the
-/// member is running.
-#[derive(Clone)]
-struct Passage {
-    entrance: Arc<Entrance>,
-    limits: Limits,
-    closing: watch::Receiver<bool>,
-    front: Router,
-    behind: Arc<OnceLock<Router>>,
-}
-
-/// Builds a router that serves the startup routes until [`Entrance::open`] is called, and all
-/// routes afterwards.
-pub(super) fn passage(
-    entrance: Arc<Entrance>,
-    limits: Limits,
-    closing: watch::Receiver<bool>,
-) -> Router {
-    let passage = Passage {
-        front: front(Arc::clone(&entrance.startup)),
-        entrance,
-        limits,
-        closing,
-        behind: Arc::default(),
-    };
-    Router::new().fallback(pass).with_state(passage)
-}
-
-async fn pass(State(passage): State<Passage>, request: Request) -> Response {
-    let router = match passage.entrance.host.get() {
-        None => passage.front,
-        Some(host) => {
-            let door = || Door::new(Arc::clone(host), passage.limits, passage.closing.clone());
-            passage.behind.get_or_init(|| router(door())).clone()
-        }
-    };
-    match TowerToHyperService::new(router).call(request).await {
-        Ok(response) => response,
-        Err(never) => match never {},
-    }
-}
-
-fn front(startup: Arc<dyn StartupHost>) -> Router {
-    Router::new()
-        .route("/v1/status", get(status))
-        .route("/v1/openapi.json", get(reads::openapi))
-        .route("/", get(page::index))
-        .route("/page/{file}", get(page::file))
-        .route("/livez", get(reads::live))
-        .route("/readyz", get(ready))
-        .route("/metrics", get(metrics))
-        .route("/v1/events", get(no_events))
-        .fallback(refuse)
-        .method_not_allowed_fallback(refuse)
-        .layer(map_response(uncached))
-        .with_state(startup)
-}
-
-async fn status(
-    State(startup): State<Arc<dyn StartupHost>>,
-    Ask(NoQuery {}): Ask<NoQuery>,
-) -> Json<Starting> {
-    Json(startup.starting())
-}
-
-async fn ready(
-    State(startup): State<Arc<dyn StartupHost>>,
-    Ask(query): Ask<ReadyQuery>,
-) -> Response {
-    let check = ReadyCheck {
-        name: "bootstrap".into(),
-        ok: false,
-        detail: startup.starting().bootstrap.brief(),
-    };
-    reads::readiness(&[check], &query)
-}
-
-async fn metrics(State(startup): State<Arc<dyn StartupHost>>) -> Response {
-    reads::metrics_text(startup.metrics())
-}
-
-async fn no_events(State(startup): State<Arc<dyn StartupHost>>, headers: HeaderMap) -> Response {
-    events::refuse(
-        &headers,
-        Problem::bootstrapping(&startup.starting().bootstrap),
-    )
-}
-
-async fn refuse(State(startup): State<Arc<dyn StartupHost>>) -> Response {
-    Problem::bootstrapping(&startup.starting().bootstrap).into_response()
 }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::HeaderMap;
 use axum::http::header::ORIGIN;
 use axum::response::{IntoResponse, Response};
@@ -15,12 +15,11 @@ use consortium_blocks::json;
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
-use super::data::{Answers, Operation, Settled, Submitted, Wait};
-use super::extract::{Ask, Media, read_body, read_group};
+use super::errors::respond;
+use super::extract::{Ask, GROUP_FRAME_BYTES, Media, read_body, read_group};
 use super::host::Answer;
-use super::problem::{Problem, respond};
-use super::proved::ProvedAnswers;
-use super::routes::{Door, closed};
+use super::state::{AppState, Limits, Member};
+use crate::{Operation, Problem, ProvedAnswers, Settled, Submitted, Wait};
 
 /// The maximum length of an operation's idempotency key.
 const ID_BYTES_MAX: usize = 128;
@@ -44,40 +43,39 @@ struct AllRefused<'a> {
 }
 
 pub(super) async fn submit(
-    State(door): State<Door>,
+    member: Member,
     Ask(query): Ask<SubmitQuery>,
     request: Request,
 ) -> Result<Response, Problem> {
-    let limit = wait_limit(&door, query.timeout_ms)?;
-    let (parts, body) = request.into_parts();
-    let media = Media::of(&parts.headers)?;
+    let Member { host, state } = &member;
+    let limit = wait_limit(&state.limits, query.timeout_ms)?;
+    let media = Media::of(request.headers())?;
     if media == Media::Json {
-        may_sign(&door, &parts.headers)?;
+        may_sign(&member, request.headers())?;
     }
-    let limits = &door.limits;
-    let body = read_body(&parts.headers, body, door.body_bytes_max, limits.body_read).await?;
+    let bytes_max = host.about().bounds.group_bytes_max() + GROUP_FRAME_BYTES;
+    let body = read_body(request, bytes_max, state.limits.body_read).await?;
     match media {
         Media::Octets => {
             let group = read_group(&body)?;
-            let deferred = wait(&door, limit, door.host.submit_deferred(group, query.wait)).await?;
+            let deferred = wait(state, limit, host.submit_deferred(group, query.wait)).await?;
             if deferred.results.len() > 1 {
-                return Ok(deferred.stream(door.host.chance()));
+                return Ok(deferred.stream(host.chance()));
             }
-            Ok(list(&door, &deferred.load().await?))
+            Ok(list(&member, &deferred.load().await?))
         }
         Media::Json => {
             let operation: Operation = json::parse(&body)
                 .map_err(|why| Problem::malformed(format!("not an operation: {why}")))?;
             check_id(&operation)?;
-            let answer = door.host.submit_operation(operation, query.wait);
-            let submitted = one(wait(&door, limit, answer).await?)?;
-            Ok(Json(door.with_chance(submitted)).into_response())
+            let answer = host.submit_operation(operation, query.wait);
+            let submitted = one(wait(state, limit, answer).await?.into())?;
+            Ok(Json(member.with_chance(submitted)).into_response())
         }
     }
 }
 
-fn wait_limit(door: &Door, timeout_ms: Option<u64>) -> Result<Duration, Problem> {
-    let limits = &door.limits;
+fn wait_limit(limits: &Limits, timeout_ms: Option<u64>) -> Result<Duration, Problem> {
     let limit = timeout_ms.map_or(limits.wait, Duration::from_millis);
     if limit.is_zero() || limit > limits.wait_max {
         let most = limits.wait_max.as_millis();
@@ -88,8 +86,8 @@ fn wait_limit(door: &Door, timeout_ms: Option<u64>) -> Result<Duration, Problem>
 }
 
 /// Checks that the member may sign an operation for this request.
-fn may_sign(door: &Door, headers: &HeaderMap) -> Result<(), Problem> {
-    if !door.host.about().signs_operations {
+fn may_sign(member: &Member, headers: &HeaderMap) -> Result<(), Problem> {
+    if !member.host.about().signs_operations {
         let message =
             "this member does not sign operations for its callers, so the client must sign them";
         return Err(Problem::not_allowed(message));
@@ -113,26 +111,25 @@ fn check_id(operation: &Operation) -> Result<(), Problem> {
 }
 
 /// Awaits the result of a submission, and fails if the time runs out or the server shuts down.
-async fn wait<T>(door: &Door, limit: Duration, answer: Answer<'_, T>) -> Result<T, Problem> {
-    let mut closing = door.closing.clone();
-    let leaving = async {
-        closed(&mut closing).await;
+async fn wait<T>(state: &AppState, limit: Duration, answer: Answer<'_, T>) -> Result<T, Problem> {
+    let closing = async {
+        state.closed().await;
         // The server is shutting down. Give the submission half of the grace period to finish, and
         // keep the other half for sending an error.
-        sleep(door.limits.drain / 2).await;
+        sleep(state.limits.drain / 2).await;
     };
     tokio::select! {
         answers = timeout(limit, answer) => match answers {
             Ok(answers) => Ok(answers?),
             Err(_) => Err(Problem::wait_timed_out(limit.as_millis())),
         },
-        () = leaving => Err(Problem::wait_closing()),
+        () = closing => Err(Problem::wait_closing()),
     }
 }
 
 /// Builds the response to a list of submitted transactions. The status is 200 unless every
 /// transaction was rejected, in which case it is the status of the first rejection.
-fn list(door: &Door, answers: &ProvedAnswers) -> Response {
+fn list(member: &Member, answers: &ProvedAnswers) -> Response {
     let is_done = |settled: &Settled| matches!(settled, Settled::Done(_));
     let transactions = answers.transactions.as_slice();
     match transactions.first() {
@@ -144,12 +141,12 @@ fn list(door: &Door, answers: &ProvedAnswers) -> Response {
             };
             respond(problem, &all)
         }
-        Some(_) | None => Json(door.with_chance(answers)).into_response(),
+        Some(_) | None => Json(member.with_chance(answers)).into_response(),
     }
 }
 
 /// Extracts the result of the only transaction in `answers`, and attaches the certificate to it.
-fn one(mut answers: Answers) -> Result<Submitted, Problem> {
+fn one(mut answers: ProvedAnswers) -> Result<Submitted, Problem> {
     match answers.transactions.pop() {
         Some(Settled::Done(mut submitted)) => {
             if submitted.certificate.is_none() {
@@ -160,12 +157,8 @@ fn one(mut answers: Answers) -> Result<Submitted, Problem> {
         Some(Settled::Refused(refused)) => Err(refused.error),
         None => {
             let help = "Check the member's log output.";
-            Err(Problem::new(
-                500,
-                "failed",
-                "the submission returned no result",
-                help,
-            ))
+            let message = "the submission returned no result";
+            Err(Problem::new(500, "failed", message, help))
         }
     }
 }

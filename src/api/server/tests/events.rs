@@ -1,17 +1,17 @@
 //! Event streams are gap-free, resume where they ended, and never pile up.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use futures_util::StreamExt;
-use tokio::sync::watch;
 
 use super::super::events::events;
 use super::super::extract::Ask;
-use super::super::routes::Door;
+use super::super::state::AppState;
 use super::fake::Fake;
 use super::*;
 
@@ -43,8 +43,8 @@ fn script(events: u64) -> Script {
 
 #[tokio::test]
 async fn every_event_comes_once_in_order_with_its_sequence_as_id() {
-    let door = Running::start(script(500), Limits::default()).await;
-    let response = door.get("/v1/events?from=3").await;
+    let server = Running::start(script(500), Limits::default()).await;
+    let response = server.get("/v1/events?from=3").await;
     assert_eq!(response.headers()["content-type"], "text/event-stream");
     let text = read(response, |text| {
         text.contains("id: 499\n") && text.ends_with("\n\n")
@@ -63,7 +63,7 @@ async fn every_event_comes_once_in_order_with_its_sequence_as_id() {
 
 #[tokio::test]
 async fn a_reader_resumes_behind_the_last_event_it_saw() {
-    let door = Running::start(script(10), Limits::default()).await;
+    let server = Running::start(script(10), Limits::default()).await;
     for (path, last, first) in [
         ("/v1/events", None, 0),
         ("/v1/events?from=4", None, 4),
@@ -71,20 +71,20 @@ async fn a_reader_resumes_behind_the_last_event_it_saw() {
         ("/v1/events", Some("8"), 9),
         ("/v1/events?from=4", Some(""), 4),
     ] {
-        let request = door.client.get(door.url(path));
+        let request = server.client.get(server.url(path));
         let request = match last {
             Some(last) => request.header("last-event-id", last),
             None => request,
         };
-        let response = request.send().await.expect("the door answers");
+        let response = request.send().await.expect("the server responds");
         let text = read(response, |text| text.contains("id: 9\n")).await;
         assert_eq!(ids(&text).first(), Some(&first));
-        assert_eq!(door.host.asked().events.pop(), Some(first));
+        assert_eq!(server.host.asked().events.pop(), Some(first));
     }
     for last in ["x", "-1", "18446744073709551615"] {
-        let request = door.client.get(door.url("/v1/events"));
+        let request = server.client.get(server.url("/v1/events"));
         let response = request.header("last-event-id", last).send().await;
-        let response = response.expect("the door answers");
+        let response = response.expect("the server responds");
         problem(response, 400, "malformed").await;
     }
 }
@@ -105,8 +105,8 @@ async fn a_stream_that_the_host_ends_says_why_and_gives_no_new_id() {
             events_end: Some(end),
             ..script(3)
         };
-        let door = Running::start(script, Limits::default()).await;
-        let text = read(door.get("/v1/events").await, |_| false).await;
+        let server = Running::start(script, Limits::default()).await;
+        let text = read(server.get("/v1/events").await, |_| false).await;
         let (_, tail) = text.split_once("id: 2\n").expect("all three came");
         let (_, error) = tail.split_once("event: error\ndata: ").expect("an error");
         let error: Problem = serde_json::from_str(error.trim()).expect("a problem");
@@ -121,8 +121,8 @@ async fn a_gap_is_never_passed_on() {
         gap: Some(5),
         ..script(10)
     };
-    let door = Running::start(script, Limits::default()).await;
-    let text = read(door.get("/v1/events").await, |_| false).await;
+    let server = Running::start(script, Limits::default()).await;
+    let text = read(server.get("/v1/events").await, |_| false).await;
     assert_eq!(ids(&text), [0, 1, 2, 3, 4]);
     assert!(text.contains("expected event 5, but received 6"), "{text}");
 }
@@ -133,8 +133,8 @@ async fn what_a_filter_passes_over_is_an_id_alone_and_the_stream_lives_on() {
         keep_alive: Duration::from_millis(1),
         ..Limits::default()
     };
-    let door = Running::start(script(3), limits).await;
-    let response = door.get("/v1/events?from=1&signer=alice").await;
+    let server = Running::start(script(3), limits).await;
+    let response = server.get("/v1/events?from=1&signer=alice").await;
     let text = read(response, |text| text.contains("id: 2\n\n:\n\n")).await;
     assert!(
         text.starts_with("retry: 1000\n\nid: 1\n\nid: 2\n\n:"),
@@ -146,7 +146,7 @@ async fn what_a_filter_passes_over_is_an_id_alone_and_the_stream_lives_on() {
         "prefix=x&encoding=hex",
         "format=xml",
     ] {
-        let response = door.get(&format!("/v1/events?{query}")).await;
+        let response = server.get(&format!("/v1/events?{query}")).await;
         problem(response, 400, "malformed").await;
     }
 }
@@ -157,25 +157,31 @@ async fn streams_are_counted_and_a_place_is_free_again_when_one_ends() {
         readers_max: 2,
         ..Limits::default()
     };
-    let door = Running::start(script(1), limits).await;
-    let first = door.get("/v1/events").await;
-    let second = door.get("/v1/events").await;
+    let server = Running::start(script(1), limits).await;
+    let first = server.get("/v1/events").await;
+    let second = server.get("/v1/events").await;
     assert_eq!(
         (first.status().as_u16(), second.status().as_u16()),
         (200, 200)
     );
-    problem(door.get("/v1/events").await, 429, "too_many_readers").await;
+    problem(server.get("/v1/events").await, 429, "too_many_readers").await;
     drop(first);
-    while door.get("/v1/events").await.status() != 200 {
+    while server.get("/v1/events").await.status() != 200 {
         tokio::task::yield_now().await;
     }
 }
 
 /// Opens a stream as the caller with the given number, without a socket.
-async fn open_from(door: &Door, caller: u8) -> axum::response::Response {
+async fn open_from(server: &Arc<AppState>, caller: u8) -> axum::response::Response {
     let caller = Extension(IpAddr::from([192, 0, 2, caller]).into());
     let query = serde_json::from_str("{}").expect("an empty query");
-    events(State(door.clone()), caller, Ask(query), HeaderMap::new()).await
+    events(
+        State(server.clone()),
+        caller,
+        Ok(Ask(query)),
+        HeaderMap::new(),
+    )
+    .await
 }
 
 #[tokio::test]
@@ -184,12 +190,11 @@ async fn a_caller_that_holds_every_stream_loses_one_to_another_caller() {
         readers_max: 2,
         ..Limits::default()
     };
-    let (_close, closing) = watch::channel(false);
-    let door = Door::new(Fake::new(script(u64::MAX)), limits, closing);
-    let (_older, newer) = (open_from(&door, 1).await, open_from(&door, 1).await);
-    let other = open_from(&door, 2).await;
+    let server = AppState::new(HostSwitch::running(Fake::new(script(u64::MAX))), limits);
+    let (_older, newer) = (open_from(&server, 1).await, open_from(&server, 1).await);
+    let other = open_from(&server, 2).await;
     assert_eq!(other.status(), 200);
-    assert_eq!(open_from(&door, 1).await.status(), 429);
+    assert_eq!(open_from(&server, 1).await.status(), 429);
     let ended = axum::body::to_bytes(newer.into_body(), 1 << 10).await;
     let ended = String::from_utf8_lossy(&ended.expect("it ends")).into_owned();
     assert!(ended.contains(r#""code":"too_many_readers""#), "{ended}");
@@ -201,8 +206,8 @@ async fn an_idle_stream_shows_that_it_lives() {
         keep_alive: Duration::from_millis(1),
         ..Limits::default()
     };
-    let door = Running::start(script(0), limits).await;
-    let text = read(door.get("/v1/events").await, |text| {
+    let server = Running::start(script(0), limits).await;
+    let text = read(server.get("/v1/events").await, |text| {
         text.contains("\n\n:\n\n")
     })
     .await;
@@ -215,9 +220,8 @@ async fn a_reader_that_takes_too_long_for_a_piece_is_told_to_resume() {
         reader_slow: Duration::ZERO,
         ..Limits::default()
     };
-    let (_close, closing) = watch::channel(false);
-    let door = Door::new(Fake::new(script(u64::MAX)), limits, closing);
-    let response = open_from(&door, 1).await;
+    let server = AppState::new(HostSwitch::running(Fake::new(script(u64::MAX))), limits);
+    let response = open_from(&server, 1).await;
     let mut pieces = response.into_body().into_data_stream();
     let mut piece = async || pieces.next().await.map(|piece| piece.expect("no error"));
     assert_eq!(piece().await.as_deref(), Some(&b"retry: 1000\n\n"[..]));
@@ -225,7 +229,7 @@ async fn a_reader_that_takes_too_long_for_a_piece_is_told_to_resume() {
     assert!(error.starts_with(b"event: error\n"), "{error:?}");
     assert_eq!(piece().await, None);
     drop(pieces);
-    assert_eq!(door.readers.free(), limits.readers_max);
+    assert_eq!(server.readers.free(), limits.readers_max);
 }
 
 #[tokio::test]
@@ -239,10 +243,10 @@ async fn a_reader_that_takes_nothing_is_cut_off_and_nothing_piles_up() {
         event_bytes: 16 << 10,
         ..script(u64::MAX)
     };
-    let door = Running::start(script, limits).await;
-    let stuck = door.get("/v1/events").await;
+    let server = Running::start(script, limits).await;
+    let stuck = server.get("/v1/events").await;
     assert_eq!(stuck.status(), 200);
-    while door.get("/v1/events").await.status() == 429 {
+    while server.get("/v1/events").await.status() == 429 {
         tokio::task::yield_now().await;
     }
     let text = read(stuck, |_| false).await;
@@ -255,19 +259,19 @@ async fn a_reader_that_takes_nothing_is_cut_off_and_nothing_piles_up() {
 
 #[tokio::test]
 async fn a_closing_door_ends_its_streams() {
-    let door = Running::start(script(2), Limits::default()).await;
-    let response = door.get("/v1/events").await;
-    door.stop.send(()).expect("the door is open");
+    let server = Running::start(script(2), Limits::default()).await;
+    let response = server.get("/v1/events").await;
+    server.stop.send(()).expect("the server is open");
     let text = read(response, |_| false).await;
     assert!(text.contains(r#""code":"closing""#), "{text}");
-    door.task.await.expect("the door closes cleanly");
+    server.task.await.expect("the server closes cleanly");
 }
 
 /// Asks as an EventSource does.
-async fn ask_as_browser(door: &Running, path: &str) -> reqwest::Response {
-    let request = door.client.get(door.url(path));
+async fn ask_as_browser(server: &Running, path: &str) -> reqwest::Response {
+    let request = server.client.get(server.url(path));
     let sent = request.header("accept", "text/event-stream").send().await;
-    sent.expect("the door answers")
+    sent.expect("the server responds")
 }
 
 /// Asserts that `text` is a whole stream that a browser comes back from, and gives its problem.
@@ -292,14 +296,14 @@ async fn a_browser_meets_no_status_that_ends_it_but_where_asking_again_is_no_use
             refusal: Some(refusal.clone()),
             ..Script::default()
         };
-        let door = Running::start(script, Limits::default()).await;
-        let response = ask_as_browser(&door, "/v1/events").await;
+        let server = Running::start(script, Limits::default()).await;
+        let response = ask_as_browser(&server, "/v1/events").await;
         assert_eq!(response.status(), 200);
         assert_eq!(response.headers()["content-type"], "text/event-stream");
         let told = comes_again(&response.text().await.expect("it ends"), ms);
         let others = Problem::from(refusal);
         assert_eq!(told, others);
-        problem(door.get("/v1/events").await, others.status, &others.code).await;
+        problem(server.get("/v1/events").await, others.status, &others.code).await;
     }
     let pruned = Refusal::Pruned {
         what: "event 3".into(),
@@ -309,15 +313,15 @@ async fn a_browser_meets_no_status_that_ends_it_but_where_asking_again_is_no_use
         refusal: Some(pruned),
         ..Script::default()
     };
-    let door = Running::start(script, Limits::default()).await;
+    let server = Running::start(script, Limits::default()).await;
     problem(
-        ask_as_browser(&door, "/v1/events?from=3").await,
+        ask_as_browser(&server, "/v1/events?from=3").await,
         410,
         "pruned",
     )
     .await;
     problem(
-        ask_as_browser(&door, "/v1/events?from=x").await,
+        ask_as_browser(&server, "/v1/events?from=x").await,
         400,
         "malformed",
     )
@@ -326,13 +330,13 @@ async fn a_browser_meets_no_status_that_ends_it_but_where_asking_again_is_no_use
 
 #[tokio::test]
 async fn proxies_neither_hold_events_back_nor_keep_them() {
-    let door = Running::start(script(1), Limits::default()).await;
-    let response = ask_as_browser(&door, "/v1/events").await;
+    let server = Running::start(script(1), Limits::default()).await;
+    let response = ask_as_browser(&server, "/v1/events").await;
     assert_eq!(response.headers()["x-accel-buffering"], "no");
     assert_eq!(response.headers()["cache-control"], "no-store");
     for path in ["/v1/kv/a", "/v1/status", "/v1/nothing"] {
         assert_eq!(
-            door.get(path).await.headers()["cache-control"],
+            server.get(path).await.headers()["cache-control"],
             "no-store",
             "{path}"
         );

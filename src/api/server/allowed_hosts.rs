@@ -16,7 +16,7 @@ use std::sync::{Mutex, PoisonError};
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::{HeaderMap, HeaderValue, Method};
 
-use super::problem::Problem;
+use crate::Problem;
 
 /// The maximum number of warnings that one process logs, so that callers cannot fill the log.
 const WARNINGS_MAX: usize = 16;
@@ -42,7 +42,7 @@ impl AllowedHosts {
 
     /// Rejects a request that a foreign web page may have sent.
     pub(super) fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), Problem> {
-        let Some(message) = self.objection(method, headers) else {
+        let Some(message) = self.violation(method, headers) else {
             return Ok(());
         };
         if self.names.is_some() {
@@ -61,7 +61,7 @@ impl AllowedHosts {
         Ok(())
     }
 
-    fn objection(&self, method: &Method, headers: &HeaderMap) -> Option<String> {
+    fn violation(&self, method: &Method, headers: &HeaderMap) -> Option<String> {
         let mut hosts = headers.get_all(HOST).iter();
         if let Some(host) = hosts.find(|host| !self.allows_host(host)) {
             let host = shown(host);

@@ -12,10 +12,8 @@ use axum::response::{IntoResponse, Response};
 use consortium_blocks::{Chance, WithChance};
 use futures_util::{StreamExt, stream};
 
-use super::data::{Outcome, Settled};
 use super::host::Answer;
-use super::problem::Refusal;
-use super::proved::ProvedAnswers;
+use crate::{Outcome, ProvedAnswers, Refusal, Settled};
 
 const IS_JSON: &str = "a response should serialize to JSON";
 

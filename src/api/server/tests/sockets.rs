@@ -8,19 +8,21 @@ use tokio::net::TcpStream;
 
 use super::super::extract::GROUP_FRAME_BYTES;
 use super::*;
-use crate::write_timeout::WriteTimeout;
+use crate::server::write_timeout::WriteTimeout;
 
 /// The body limit that the fake's bounds lead to.
 const BODY_MAX: usize = (16 << 10) - 128 + GROUP_FRAME_BYTES;
 
 async fn connect(address: SocketAddr) -> TcpStream {
-    TcpStream::connect(address).await.expect("the door listens")
+    TcpStream::connect(address)
+        .await
+        .expect("the server listens")
 }
 
-/// Sends `bytes` and gives everything that comes back until the door closes the connection.
+/// Sends `bytes` and gives everything that comes back until the server closes the connection.
 async fn talk(address: SocketAddr, bytes: &[u8]) -> String {
     let mut stream = connect(address).await;
-    stream.write_all(bytes).await.expect("the door takes it");
+    stream.write_all(bytes).await.expect("the server takes it");
     rest(&mut stream).await
 }
 
@@ -40,10 +42,10 @@ fn post_head(length: &str) -> String {
 
 #[tokio::test]
 async fn a_body_that_says_that_it_is_too_large_is_refused_unread() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     for length in [BODY_MAX + 1, 1 << 40] {
         let head = post_head(&format!("content-length: {length}"));
-        let answer = talk(door.address, head.as_bytes()).await;
+        let answer = talk(server.address, head.as_bytes()).await;
         assert!(answer.starts_with("HTTP/1.1 413"), "{answer}");
         assert!(answer.contains(r#""code":"too_large""#), "{answer}");
     }
@@ -51,7 +53,7 @@ async fn a_body_that_says_that_it_is_too_large_is_refused_unread() {
 
 #[tokio::test]
 async fn a_chunked_body_is_refused_once_it_is_too_large() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     let chunks = |bytes: Vec<u8>| {
         let pieces: Vec<_> = bytes
             .chunks(1000)
@@ -60,22 +62,22 @@ async fn a_chunked_body_is_refused_once_it_is_too_large() {
         reqwest::Body::wrap_stream(futures_util::stream::iter(pieces))
     };
     let large = chunks(vec![0; BODY_MAX + 1]);
-    let answer = door.post("/v1/transactions", OCTETS, large).await;
+    let answer = server.post("/v1/transactions", OCTETS, large).await;
     problem(answer, 413, "too_large").await;
     let sent = group(&[1, 2], 4000);
-    let answer = door
+    let answer = server
         .post("/v1/transactions", OCTETS, chunks(codec::encode(&sent)))
         .await;
     assert_eq!(answer.status(), 200);
-    assert_eq!(door.host.asked().groups, [(sent, Wait::Durable)]);
+    assert_eq!(server.host.asked().groups, [(sent, Wait::Durable)]);
 }
 
 #[tokio::test]
 async fn a_body_of_the_largest_size_is_read() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     let body = vec![0; BODY_MAX];
     problem(
-        door.post("/v1/transactions", OCTETS, body).await,
+        server.post("/v1/transactions", OCTETS, body).await,
         400,
         "malformed",
     )
@@ -88,9 +90,9 @@ async fn a_body_that_does_not_come_is_not_waited_for() {
         body_read: Duration::from_millis(10),
         ..Limits::default()
     };
-    let door = Running::start(Script::default(), limits).await;
+    let server = Running::start(Script::default(), limits).await;
     for length in ["content-length: 200", "transfer-encoding: chunked"] {
-        let answer = talk(door.address, post_head(length).as_bytes()).await;
+        let answer = talk(server.address, post_head(length).as_bytes()).await;
         assert!(answer.starts_with("HTTP/1.1 408"), "{answer}");
         assert!(answer.contains(r#""code":"slow_body""#), "{answer}");
     }
@@ -98,16 +100,16 @@ async fn a_body_that_does_not_come_is_not_waited_for() {
 
 #[tokio::test]
 async fn a_body_that_ends_early_reaches_nobody() {
-    let door = Running::start(Script::default(), Limits::default()).await;
-    let mut stream = connect(door.address).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
+    let mut stream = connect(server.address).await;
     let head = post_head("content-length: 200");
     stream
         .write_all(head.as_bytes())
         .await
-        .expect("the door takes it");
+        .expect("the server takes it");
     stream.shutdown().await.expect("half a close");
     rest(&mut stream).await;
-    assert!(door.host.asked().groups.is_empty());
+    assert!(server.host.asked().groups.is_empty());
 }
 
 #[tokio::test]
@@ -116,17 +118,17 @@ async fn a_header_that_does_not_end_is_not_waited_for() {
         header_read: Duration::from_millis(10),
         ..Limits::default()
     };
-    let door = Running::start(Script::default(), limits).await;
-    let mut idle = connect(door.address).await;
+    let server = Running::start(Script::default(), limits).await;
+    let mut idle = connect(server.address).await;
     for _ in 0..2 {
         // The second time it was idle for longer than a header may take.
         let request = b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n";
-        idle.write_all(request).await.expect("the door takes it");
+        idle.write_all(request).await.expect("the server takes it");
         let mut answer = [0; 512];
         let count = idle.read(&mut answer).await.expect("it is still open");
         assert!(answer[..count].starts_with(b"HTTP/1.1 200"));
-        // Ends, because the door closes.
-        talk(door.address, b"GET /livez HTTP/1.1\r\nhost:").await;
+        // Ends, because the server closes.
+        talk(server.address, b"GET /livez HTTP/1.1\r\nhost:").await;
     }
 }
 
@@ -137,8 +139,8 @@ async fn idle_connections_give_way_where_places_are_scarce() {
         connections_max: 1,
         ..Limits::default()
     };
-    let door = Running::start(Script::default(), limits).await;
-    talk(door.address, b"").await; // ends, because the door closes
+    let server = Running::start(Script::default(), limits).await;
+    talk(server.address, b"").await; // ends, because the server closes
 }
 
 #[tokio::test]
@@ -147,9 +149,9 @@ async fn a_browser_without_a_place_comes_again() {
         connections_max: 0,
         ..Limits::default()
     };
-    let door = Running::start(Script::default(), limits).await;
+    let server = Running::start(Script::default(), limits).await;
     let request = b"GET /v1/events HTTP/1.1\r\nhost: x\r\nAccept: text/event-stream\r\n\r\n";
-    let answer = talk(door.address, request).await;
+    let answer = talk(server.address, request).await;
     let (head, body) = answer.split_once("\r\n\r\n").expect("a whole answer");
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
     let told = events::comes_again(body, 1_000);
@@ -158,7 +160,7 @@ async fn a_browser_without_a_place_comes_again() {
 
 #[tokio::test]
 async fn garbage_ends_its_own_connection_only() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     for bytes in [
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03".to_vec(), // a TLS hello
         b"\r\n\r\n\r\nhello\r\n\r\n".to_vec(),
@@ -167,10 +169,10 @@ async fn garbage_ends_its_own_connection_only() {
         format!("GET / HTTP/1.1\r\nx: {}\r\n\r\n", "y".repeat(40_000)).into_bytes(),
         format!("GET / HTTP/1.1\r\n{}\r\n", "x: y\r\n".repeat(100)).into_bytes(),
     ] {
-        let answer = talk(door.address, &bytes).await;
+        let answer = talk(server.address, &bytes).await;
         assert!(!answer.starts_with("HTTP/1.1 200"), "{answer}");
     }
-    assert_eq!(door.get("/livez").await.status(), 200);
+    assert_eq!(server.get("/livez").await.status(), 200);
 }
 
 #[tokio::test]
@@ -179,10 +181,10 @@ async fn one_connection_serves_many_requests() {
         connections_max: 1,
         ..Limits::default()
     };
-    let door = Running::start(Script::default(), limits).await;
+    let server = Running::start(Script::default(), limits).await;
     for sequence in 0..20 {
         let body = codec::encode(&group(&[sequence], 100));
-        let answer = door.post("/v1/transactions", OCTETS, body).await;
+        let answer = server.post("/v1/transactions", OCTETS, body).await;
         assert_eq!(json(answer).await.0, 200, "the only place is kept");
     }
 }
@@ -193,40 +195,40 @@ async fn connections_are_counted_and_the_first_too_many_is_told() {
         connections_max: 1,
         ..Limits::default()
     };
-    let door = Running::start(Script::default(), limits).await;
-    let mut held = connect(door.address).await;
+    let server = Running::start(Script::default(), limits).await;
+    let mut held = connect(server.address).await;
     let request = b"GET /livez HTTP/1.1\r\nhost: x\r\n\r\n";
-    held.write_all(request).await.expect("the door takes it");
+    held.write_all(request).await.expect("the server takes it");
     let mut byte = [0];
     held.read_exact(&mut byte)
         .await
         .expect("it is being served");
-    let refused = door.get("/livez").await;
+    let refused = server.get("/livez").await;
     problem(refused, 503, "too_many_connections").await;
     drop(held);
-    while door.get("/livez").await.status() != 200 {
+    while server.get("/livez").await.status() != 200 {
         tokio::task::yield_now().await;
     }
 }
 
 #[tokio::test]
 async fn closing_lets_an_open_request_finish_and_takes_no_new_one() {
-    let door = Running::start(Script::default(), Limits::default()).await;
-    let mut open = connect(door.address).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
+    let mut open = connect(server.address).await;
     let sent = group(&[1], 100);
     let body = codec::encode(&sent);
     let head = post_head(&format!("content-length: {}", body.len()));
     open.write_all(head.as_bytes())
         .await
-        .expect("the door takes it");
+        .expect("the server takes it");
     // Only a served connection answers this one, so the first is served by then too.
-    assert_eq!(door.get("/livez").await.status(), 200);
-    door.stop.send(()).expect("the door is open");
-    open.write_all(&body).await.expect("the door takes it");
+    assert_eq!(server.get("/livez").await.status(), 200);
+    server.stop.send(()).expect("the server is open");
+    open.write_all(&body).await.expect("the server takes it");
     let answer = rest(&mut open).await;
     assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
-    door.task.await.expect("the door closes cleanly");
-    assert!(TcpStream::connect(door.address).await.is_err());
+    server.task.await.expect("the server closes cleanly");
+    assert!(TcpStream::connect(server.address).await.is_err());
 }
 
 #[tokio::test]
@@ -239,13 +241,13 @@ async fn closing_cuts_what_does_not_finish() {
         drain: Duration::from_millis(10),
         ..Limits::default()
     };
-    let door = Running::start(script, limits).await;
-    let mut open = connect(door.address).await;
+    let server = Running::start(script, limits).await;
+    let mut open = connect(server.address).await;
     let request = b"GET /v1/status HTTP/1.1\r\nhost: x\r\n\r\n";
-    open.write_all(request).await.expect("the door takes it");
-    assert_eq!(door.get("/livez").await.status(), 200);
-    door.stop.send(()).expect("the door is open");
-    door.task.await.expect("the door closes cleanly");
+    open.write_all(request).await.expect("the server takes it");
+    assert_eq!(server.get("/livez").await.status(), 200);
+    server.stop.send(()).expect("the server is open");
+    server.task.await.expect("the server closes cleanly");
     assert_eq!(rest(&mut open).await, "");
 }
 
@@ -259,21 +261,24 @@ async fn closing_tells_who_waits_that_it_may_still_commit() {
         drain: Duration::from_millis(200),
         ..Limits::default()
     };
-    let door = Running::start(script, limits).await;
+    let server = Running::start(script, limits).await;
     let body = codec::encode(&group(&[1], 100));
-    let request = door.client.post(door.url("/v1/transactions")).body(body);
+    let request = server
+        .client
+        .post(server.url("/v1/transactions"))
+        .body(body);
     let waits = tokio::spawn(request.header("content-type", OCTETS).send());
-    while door.host.asked().groups.is_empty() {
+    while server.host.asked().groups.is_empty() {
         tokio::task::yield_now().await;
     }
-    door.stop.send(()).expect("the door is open");
+    server.stop.send(()).expect("the server is open");
     let answer = waits
         .await
         .expect("the task ends")
-        .expect("the door answers");
+        .expect("the server responds");
     let found = problem(answer, 503, "closing").await;
     assert!(found.message.contains("may still commit"));
-    door.task.await.expect("the door closes cleanly");
+    server.task.await.expect("the server closes cleanly");
 }
 
 #[tokio::test]

@@ -17,8 +17,8 @@ use axum::http::header::CONTENT_LENGTH;
 use axum::response::Response;
 use futures_util::stream;
 
-use super::problem::Problem;
 use super::slots::Caller;
+use crate::Problem;
 
 /// The maximum total size of the large responses that clients have not read yet.
 const BUDGET_BYTES: u64 = 64 << 20;
@@ -46,17 +46,17 @@ struct Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let mut held = self.budget.held();
-        let own = held.entry(self.caller).or_default();
+        let mut reserved = self.budget.reserved();
+        let own = reserved.entry(self.caller).or_default();
         *own -= self.bytes;
         if *own == 0 {
-            held.remove(&self.caller);
+            reserved.remove(&self.caller);
         }
     }
 }
 
 impl ResponseBudget {
-    fn held(&self) -> MutexGuard<'_, BTreeMap<Caller, u64>> {
+    fn reserved(&self) -> MutexGuard<'_, BTreeMap<Caller, u64>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -65,16 +65,16 @@ impl ResponseBudget {
         // exceeds the budget can then still be sent, and it leaves the other half for other
         // callers.
         let bytes = size.min(SHARED_BYTES);
-        let mut held = self.held();
-        let limit = if held.contains_key(&caller) {
+        let mut reserved = self.reserved();
+        let limit = if reserved.contains_key(&caller) {
             SHARED_BYTES
         } else {
             BUDGET_BYTES
         };
-        if held.values().sum::<u64>() + bytes > limit {
+        if reserved.values().sum::<u64>() + bytes > limit {
             return None;
         }
-        *held.entry(caller).or_default() += bytes;
+        *reserved.entry(caller).or_default() += bytes;
         Some(Reservation {
             budget: self.clone(),
             caller,
@@ -144,7 +144,7 @@ mod tests {
             let others = Vec::from_iter(others);
             assert_eq!((first.len(), others.len()), (expected, expected), "{size}");
             drop((first, others));
-            assert!(budget.held().is_empty());
+            assert!(budget.reserved().is_empty());
         }
     }
 }

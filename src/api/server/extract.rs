@@ -5,8 +5,7 @@
 
 use std::time::Duration;
 
-use axum::body::Body;
-use axum::extract::{FromRequestParts, Path, Query};
+use axum::extract::{FromRequestParts, Path, Query, Request};
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use axum::http::request::Parts;
@@ -18,7 +17,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use tokio::time::{Instant, timeout_at};
 
-use super::problem::Problem;
+use crate::Problem;
 
 /// The number of bytes that a signed group of transactions (`SignedGroup`) needs in addition to the
 /// transactions. These bytes hold the client's key, a length and the signature.
@@ -46,6 +45,11 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Ask<T> {
         Ok(Self(query))
     }
 }
+
+/// The query of a route that takes no parameters.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct NoQuery {}
 
 /// Extracts the path parameters.
 pub(super) struct Named<T>(pub(super) T);
@@ -91,23 +95,23 @@ impl Media {
     }
 }
 
-/// Reads a body of at most `most` bytes within the time `limit`. A body that arrives in one chunk
-/// is not copied.
+/// Reads a body of at most `bytes_max` bytes within the time `limit`. A body that arrives in one
+/// chunk is not copied.
 pub(super) async fn read_body(
-    headers: &HeaderMap,
-    body: Body,
-    most: usize,
+    request: Request,
+    bytes_max: usize,
     limit: Duration,
 ) -> Result<Bytes, Problem> {
-    let length = headers
+    let length = request
+        .headers()
         .get(CONTENT_LENGTH)
         .and_then(|value| value.to_str().ok());
     let declared: Option<usize> = length.and_then(|text| text.parse().ok());
-    if declared.is_some_and(|declared| declared > most) {
-        return Err(Problem::too_large(most));
+    if declared.is_some_and(|declared| declared > bytes_max) {
+        return Err(Problem::too_large(bytes_max));
     }
     let deadline = Instant::now() + limit;
-    let mut pieces = body.into_data_stream();
+    let mut pieces = request.into_body().into_data_stream();
     let mut first = Bytes::new();
     let mut whole = BytesMut::new();
     loop {
@@ -117,8 +121,8 @@ pub(super) async fn read_body(
             Some(Ok(piece)) => piece,
             Some(Err(_)) => return Err(Problem::malformed("the body ended early")),
         };
-        if first.len() + whole.len() + piece.len() > most {
-            return Err(Problem::too_large(most));
+        if first.len() + whole.len() + piece.len() > bytes_max {
+            return Err(Problem::too_large(bytes_max));
         }
         if first.is_empty() && whole.is_empty() {
             first = piece;

@@ -1,4 +1,4 @@
-//! A member that starts says how far it is, refuses the rest, and is then the member itself.
+//! A starting member reports its progress and rejects other requests until it runs.
 
 use std::sync::Arc;
 
@@ -40,25 +40,25 @@ impl StartupHost for Waiting {
     }
 }
 
-/// The doors' address, and the way behind it.
-async fn closed_door() -> (String, Arc<Entrance>) {
+/// Serves a member that is starting, and returns the server's URL and its switch.
+async fn starting_server() -> (String, Arc<HostSwitch>) {
     let listener = TcpListener::bind("127.0.0.1:0").await;
     let listener = listener.expect("loopback has a free port");
     let address = listener.local_addr().expect("a bound listener has it");
     let hosts = AllowedHosts::new(Some(Vec::new()));
-    let entrance = Arc::new(Entrance::for_hosts(Arc::new(Waiting), hosts));
-    let serving = serve_from_start(listener, Arc::clone(&entrance), std::future::pending());
+    let switch = Arc::new(HostSwitch::for_hosts(Arc::new(Waiting), hosts));
+    let serving = serve_from_start(listener, Arc::clone(&switch), std::future::pending());
     tokio::spawn(serving);
-    (format!("http://{address}"), entrance)
+    (format!("http://{address}"), switch)
 }
 
 async fn get(client: &reqwest::Client, url: String) -> reqwest::Response {
-    client.get(url).send().await.expect("the door answers")
+    client.get(url).send().await.expect("the server responds")
 }
 
 #[tokio::test]
-async fn what_starts_says_how_far_it_is_and_refuses_the_rest() {
-    let (base, _entrance) = closed_door().await;
+async fn a_starting_member_reports_its_progress_and_rejects_other_requests() {
+    let (base, _switch) = starting_server().await;
     let client = reqwest::Client::new();
     let (status, body) = json(get(&client, format!("{base}/v1/status")).await).await;
     let starting: Starting = serde_json::from_value(body).expect("it reads back");
@@ -107,31 +107,31 @@ async fn what_starts_says_how_far_it_is_and_refuses_the_rest() {
 
 #[tokio::test]
 async fn a_browser_waits_for_the_events_of_a_member_that_starts() {
-    let (base, entrance) = closed_door().await;
+    let (base, switch) = starting_server().await;
     let client = reqwest::Client::new();
     let ask = async || {
         let request = client.get(format!("{base}/v1/events"));
         let request = request.header("accept", "text/event-stream");
-        request.send().await.expect("the door answers")
+        request.send().await.expect("the server responds")
     };
     let response = ask().await;
     assert_eq!(response.status(), 200);
     let text = response.text().await.expect("it ends");
     assert_eq!(events::comes_again(&text, 2_000).code, "bootstrapping");
-    entrance.open(Fake::new(Script::default()));
+    switch.open(Fake::new(Script::default()));
     let mut response = ask().await;
     let first = response.chunk().await.expect("it is open").expect("bytes");
     assert_eq!(&first[..], b"retry: 1000\n\n");
 }
 
 #[tokio::test]
-async fn a_connection_that_was_open_before_meets_the_member_behind_it() {
-    let (base, entrance) = closed_door().await;
+async fn a_connection_opened_during_startup_reaches_the_running_member() {
+    let (base, switch) = starting_server().await;
     let client = reqwest::Client::new();
     let refused = get(&client, format!("{base}/v1/kv/a")).await;
     problem(refused, 503, "bootstrapping").await;
     let host = Fake::new(Script::default());
-    entrance.open(host.clone());
+    switch.open(host.clone());
     let found = get(&client, format!("{base}/v1/kv/a")).await;
     assert_eq!(found.status(), 200);
     assert_eq!(host.asked().keys.len(), 1);
@@ -141,7 +141,7 @@ async fn a_connection_that_was_open_before_meets_the_member_behind_it() {
 
 #[test]
 fn a_start_is_as_the_document_describes() {
-    let document: Json = serde_json::from_str(include_str!("../openapi.json")).expect("JSON");
+    let document: Json = serde_json::from_str(include_str!("../../openapi.json")).expect("JSON");
     let starting = serde_json::to_value(Waiting.starting()).expect("it has a form");
     let schema = &document["components"]["schemas"]["Starting"];
     document::fits(&document, schema, &starting, "a start");
@@ -155,13 +155,13 @@ fn a_start_is_as_the_document_describes() {
 
 #[tokio::test]
 async fn a_foreign_page_is_rejected_on_every_route_before_and_after_the_start() {
-    let (base, entrance) = closed_door().await;
+    let (base, switch) = starting_server().await;
     let (client, host) = (reqwest::Client::new(), Fake::new(Script::default()));
     for is_running in [false, true] {
         if is_running {
-            entrance.open(host.clone());
+            switch.open(host.clone());
         }
-        for route in crate::routes::ROUTES {
+        for route in crate::server::routes::ROUTES {
             let url = format!("{base}{}", route.path);
             for request in [
                 client.get(&url).header("host", "page.example"),

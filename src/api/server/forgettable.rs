@@ -5,17 +5,15 @@
 //! because a member accepts only bytes that match a digest in its state.
 
 use axum::Json;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use bytes::Bytes;
 use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
-use super::data::Encoding;
 use super::extract::{Ask, Media, read_body};
 use super::host::Answer;
-use super::problem::{Problem, Refusal};
-use super::reads::{level, within};
-use super::routes::Door;
+use super::state::Member;
+use crate::{Encoding, ForgettableValue, Problem, Refusal};
 
 /// The maximum sizes of a key and a value, which are the same as in `records`.
 const KEY_BYTES_MAX: usize = 1024;
@@ -46,19 +44,8 @@ pub enum Holding<T> {
     Absent,
 }
 
-/// A forgettable value with its salt, from which a client can recompute the digest on the ledger.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ForgettableValue {
-    /// The salt, 32 bytes in hex.
-    pub salt: String,
-    /// The value that was uploaded.
-    pub value: String,
-    /// The encoding of `value`.
-    pub encoding: Encoding,
-}
-
 #[derive(Serialize)]
-pub(super) struct Kept {
+pub(super) struct Stored {
     digest: Digest,
 }
 
@@ -80,65 +67,65 @@ pub(super) struct GetQuery {
 }
 
 pub(super) async fn put(
-    State(door): State<Door>,
+    member: Member,
     Ask(query): Ask<PutQuery>,
     request: Request,
-) -> Result<Json<Kept>, Problem> {
-    let (parts, body) = request.into_parts();
-    if Media::of(&parts.headers) != Ok(Media::Octets) {
-        return Err(Problem {
-            help: "Send 32 bytes of salt and the value as application/octet-stream.".into(),
-            ..Problem::media_type()
-        });
+) -> Result<Json<Stored>, Problem> {
+    if Media::of(request.headers()) != Ok(Media::Octets) {
+        let help = "Send 32 bytes of salt and the value as application/octet-stream.";
+        return Err(Problem::media_type().with_help(help));
     }
-    let most = 32 + VALUE_BYTES_MAX;
-    let body = read_body(&parts.headers, body, most, door.limits.body_read).await;
+    let body = read_body(request, 32 + VALUE_BYTES_MAX, member.state.limits.body_read).await;
+    let help = "Nothing was stored. Send 32 bytes of salt and a value of at most 128 KiB.";
     let body = body.map_err(|problem| match problem.status {
-        413 => Problem {
-            help: "Nothing was stored. Send 32 bytes of salt and a value of at most 128 KiB."
-                .into(),
-            ..problem
-        },
+        413 => problem.with_help(help),
         _ => problem,
     })?;
-    let (key, host) = (key(&query.key, query.encoding)?, host(&door)?);
+    let key = key(&query.key, query.encoding)?;
+    let store = store(&member)?;
     let short = || Problem::malformed("the body must begin with 32 bytes of salt");
     let salt = *body.first_chunk().ok_or_else(short)?;
-    level(&door).await?;
-    let kept = within(door.limits.read, host.keep(key, salt, body.slice(32..))).await?;
-    held(kept).map(|digest| Json(Kept { digest }))
+    member.catch_up().await?;
+    let stored = member
+        .state
+        .read(store.keep(key, salt, body.slice(32..)))
+        .await?;
+    found(stored).map(|digest| Json(Stored { digest }))
 }
 
 pub(super) async fn get(
-    State(door): State<Door>,
+    member: Member,
     Ask(query): Ask<GetQuery>,
 ) -> Result<Json<ForgettableValue>, Problem> {
-    let (key, host) = (key(&query.key, query.encoding)?, host(&door)?);
+    let key = key(&query.key, query.encoding)?;
+    let store = store(&member)?;
     let digest = query.digest.parse();
     let digest = digest.map_err(|why| Problem::malformed(format!("digest: {why}")))?;
     // Wait for the member to catch up, so that it does not serve a value that has since been
     // erased.
-    level(&door).await?;
-    held(within(door.limits.read, host.give(key, digest)).await?).map(Json)
+    member.catch_up().await?;
+    found(member.state.read(store.give(key, digest)).await?).map(Json)
 }
 
 fn key(text: &str, encoding: Encoding) -> Result<Bytes, Problem> {
     let key = encoding.read(text);
     let key = key.ok_or_else(|| Problem::malformed("the key is not valid hex"))?;
-    let fits = (1..=KEY_BYTES_MAX).contains(&key.len());
-    let unfit = || Problem::malformed(format!("the key must have 1 to {KEY_BYTES_MAX} bytes"));
-    fits.then(|| key.into()).ok_or_else(unfit)
+    if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+        let message = format!("the key must have 1 to {KEY_BYTES_MAX} bytes");
+        return Err(Problem::malformed(message));
+    }
+    Ok(key.into())
 }
 
-fn host(door: &Door) -> Result<&dyn ForgettableHost, Problem> {
+fn store(member: &Member) -> Result<&dyn ForgettableHost, Problem> {
     let reason = "only the records application has forgettable values".into();
     let none = || Refusal::Invalid { reason }.into();
-    door.host.forgettable().ok_or_else(none)
+    member.host.forgettable().ok_or_else(none)
 }
 
-fn held<T>(holding: Holding<T>) -> Result<T, Problem> {
+fn found<T>(holding: Holding<T>) -> Result<T, Problem> {
     Err(match holding {
-        Holding::Held(held) => return Ok(held),
+        Holding::Held(value) => return Ok(value),
         Holding::Lacking => {
             let what = "the value with this salted digest".into();
             Refusal::NotFound { what }.into()

@@ -1,17 +1,39 @@
-//! Accepts HTTP connections, limits their number, and shuts them down gracefully.
+//! The HTTP server. This file accepts connections, limits their number, and shuts them down
+//! gracefully. `routes` passes each request to its handler.
 //!
 //! Invariants:
 //! - At most [`Limits::connections_max`] connections are served at once.
 //! - After shutdown begins, no connection is accepted. Open requests get [`Limits::drain`] to
 //!   finish, and the remaining connections are then closed.
 
-use std::convert::Infallible;
+mod allowed_hosts;
+mod deferred;
+mod errors;
+mod events;
+mod extract;
+mod forgettable;
+mod host;
+mod overlay;
+mod page;
+mod proofs;
+mod read_timeout;
+mod reads;
+mod response_budget;
+mod routes;
+mod slots;
+mod state;
+mod status;
+mod submit;
+mod write_timeout;
+
+#[cfg(test)]
+mod tests;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::http::Request;
-use axum::response::{IntoResponse, Response};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -19,21 +41,23 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, warn};
 
-use super::allowed_hosts::AllowedHosts;
-use super::events;
-use super::host::Host;
-use super::problem::Problem;
-use super::read_timeout::{IDLE, ReadTimeout};
-use super::response_budget::ResponseBudget;
-use super::routes::{Door, Limits, closed, router, uncached};
-use super::slots::{Caller, Slot, Slots};
-use super::startup::{Entrance, passage};
-use super::write_timeout::WriteTimeout;
+#[doc(hidden)]
+pub use self::allowed_hosts::AllowedHosts;
+pub use self::deferred::DeferredAnswers;
+pub use self::forgettable::{ForgettableHost, Holding};
+pub use self::host::{Answer, ChosenEvents, Events, Host, StartupHost};
+pub use self::read_timeout::IDLE;
+use self::read_timeout::ReadTimeout;
+use self::slots::{Caller, Slot, Slots};
+use self::state::AppState;
+pub use self::state::{HostSwitch, Limits};
+use self::write_timeout::WriteTimeout;
+use crate::Problem;
 
 /// The maximum size of a request header. A larger header gets a 431 response.
 const HEADER_BYTES_MAX: usize = 32 << 10;
@@ -56,7 +80,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 ///
 /// This function does not know the `api_hosts` setting. It therefore serves a request with an
 /// unexpected `Host` header, and only logs a warning. To reject such requests, call
-/// [`serve_from_start`] with the [`Entrance`] that was created when the member was launched.
+/// [`serve_from_start`] with the [`HostSwitch`] that was created when the member was launched.
 pub async fn serve(
     listener: TcpListener,
     host: Arc<dyn Host>,
@@ -72,18 +96,17 @@ pub async fn serve_with(
     limits: Limits,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let over = |closing| router(Door::new(host, limits, closing));
-    accept(listener, over, Arc::default(), limits, IDLE, shutdown).await;
+    run(listener, HostSwitch::running(host), limits, IDLE, shutdown).await;
 }
 
-/// Like [`serve`], but for a member that may still be starting. Until [`Entrance::open`] is called,
-/// the server only reports the progress of the startup.
+/// Like [`serve`], but for a member that may still be starting. Until [`HostSwitch::open`] is
+/// called, the server only reports the progress of the startup.
 pub async fn serve_from_start(
     listener: TcpListener,
-    entrance: Arc<Entrance>,
+    switch: Arc<HostSwitch>,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    serve_from_start_with(listener, entrance, IDLE, shutdown).await;
+    serve_from_start_with(listener, switch, IDLE, shutdown).await;
 }
 
 /// Like [`serve_from_start`], but closes idle connections after `idle`.
@@ -92,32 +115,23 @@ pub async fn serve_from_start(
 /// connection that is being closed, and respond with 502.
 pub async fn serve_from_start_with(
     listener: TcpListener,
-    entrance: Arc<Entrance>,
+    switch: Arc<HostSwitch>,
     idle: Duration,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let limits = Limits::default();
-    let hosts = Arc::clone(&entrance.allowed_hosts);
-    let over = |closing| passage(entrance, limits, closing);
-    accept(listener, over, hosts, limits, idle, shutdown).await;
+    run(listener, switch, Limits::default(), idle, shutdown).await;
 }
 
-/// Runs the accept loop with the router that `over` builds.
-async fn accept(
+async fn run(
     listener: TcpListener,
-    over: impl FnOnce(watch::Receiver<bool>) -> Router,
-    hosts: Arc<AllowedHosts>,
+    switch: Arc<HostSwitch>,
     limits: Limits,
     idle: Duration,
     shutdown: impl Future<Output = ()> + Send,
 ) {
-    let (close, closing) = watch::channel(false);
-    let handler = Handler {
-        router: over(closing.clone()),
-        hosts,
-        budget: ResponseBudget::default(),
-    };
-    let places = Slots::new(limits.connections_max);
+    let state = AppState::new(switch, limits);
+    let router = routes::router(Arc::clone(&state));
+    let slots = Slots::new(limits.connections_max);
     let turned_away = Arc::new(Semaphore::new(TURNED_AWAY_MAX));
     let mut open = JoinSet::new();
     tokio::pin!(shutdown);
@@ -134,86 +148,56 @@ async fn accept(
             accepted = listener.accept() => accepted,
         };
         let (stream, caller) = match accepted {
-            Ok((stream, address)) => (undelayed(stream), Caller::from(address.ip())),
+            Ok((stream, address)) => (with_nodelay(stream), Caller::from(address.ip())),
             Err(why) => {
                 warn!(%why, "cannot accept an HTTP connection");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
-        if let Some(place) = places.take(caller) {
+        if let Some(slot) = slots.take(caller) {
             let stream = WriteTimeout::new(stream, limits.write_stall);
             let read_timeout = ReadTimeout {
                 idle,
                 header: limits.header_read,
-                heard: stream.heard(),
-                places: Arc::clone(&places),
-                places_max: limits.connections_max,
+                has_input: stream.has_input(),
+                slots: Arc::clone(&slots),
+                slots_max: limits.connections_max,
             };
-            let (handler, closing) = (handler.clone(), closing.clone());
-            open.spawn(connection(stream, place, handler, read_timeout, closing));
-        } else if let Ok(place) = turned_away.clone().try_acquire_owned() {
-            open.spawn(turn_away(stream, place, limits.connections_max));
+            let (router, state) = (router.clone(), Arc::clone(&state));
+            open.spawn(connection(stream, slot, read_timeout, router, state));
+        } else if let Ok(permit) = turned_away.clone().try_acquire_owned() {
+            open.spawn(turn_away(stream, permit, limits.connections_max));
         }
     }
     drop(listener);
-    close.send_replace(true);
+    state.closing.send_replace(true);
     let all = async { while open.join_next().await.is_some() {} };
     if timeout(limits.drain, all).await.is_err() {
         open.shutdown().await;
     }
 }
 
-fn undelayed(stream: TcpStream) -> TcpStream {
+fn with_nodelay(stream: TcpStream) -> TcpStream {
     if let Err(why) = stream.set_nodelay(true) {
         debug!(%why, "cannot set TCP_NODELAY on a connection");
     }
     stream
 }
 
-/// The checks and the router that every request passes through, during and after startup.
-#[derive(Clone)]
-struct Handler {
-    router: Router,
-    hosts: Arc<AllowedHosts>,
-    budget: ResponseBudget,
-}
-
-impl Handler {
-    async fn respond(
-        self,
-        caller: Caller,
-        request: Request<Incoming>,
-    ) -> Result<Response, Problem> {
-        self.hosts.check(request.method(), request.headers())?;
-        let is_read = request.method().is_safe();
-        let Ok(response) = TowerToHyperService::new(self.router).call(request).await;
-        if is_read {
-            self.budget.charge(caller, response).await
-        } else {
-            Ok(response)
-        }
-    }
-}
-
 /// Serves one connection until it ends, fails or loses its slot, or the server shuts down.
 async fn connection(
     stream: WriteTimeout<TcpStream>,
-    mut place: Slot,
-    handler: Handler,
+    mut slot: Slot,
     read_timeout: ReadTimeout,
-    mut closing: watch::Receiver<bool>,
+    router: Router,
+    state: Arc<AppState>,
 ) {
-    let (idle, caller) = (read_timeout.idle, place.caller());
+    let (idle, caller) = (read_timeout.idle, slot.caller());
+    let router = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(caller);
-        let response = handler.clone().respond(caller, request);
-        async move {
-            Ok::<_, Infallible>(match response.await {
-                Ok(response) => response,
-                Err(problem) => uncached(problem.into_response()).await,
-            })
-        }
+        router.call(request)
     });
     let serving = http1::Builder::new()
         .timer(read_timeout)
@@ -225,8 +209,8 @@ async fn connection(
     tokio::pin!(serving);
     let ended = tokio::select! {
         ended = serving.as_mut() => ended,
-        () = place.revoked() => return debug!("connection closed to make room for another caller"),
-        () = closed(&mut closing) => {
+        () = slot.revoked() => return debug!("connection closed to make room for another caller"),
+        () = state.closed() => {
             serving.as_mut().graceful_shutdown();
             serving.as_mut().await
         }
@@ -237,9 +221,9 @@ async fn connection(
 }
 
 /// Tells the client that there are too many connections, and closes the connection.
-async fn turn_away(mut stream: TcpStream, _place: OwnedSemaphorePermit, most: usize) {
-    let problem = Problem::too_many_connections(most);
-    let told = async {
+async fn turn_away(mut stream: TcpStream, _permit: OwnedSemaphorePermit, limit: usize) {
+    let problem = Problem::too_many_connections(limit);
+    let respond = async {
         // Read and discard the request before responding, for two reasons. A client ignores a
         // response that arrives before it has sent its request. Also, closing a socket with unread
         // data resets the connection, so the client might never see the response.
@@ -248,24 +232,24 @@ async fn turn_away(mut stream: TcpStream, _place: OwnedSemaphorePermit, most: us
         if count == 0 {
             return Ok(());
         }
-        let text = farewell(&problem, &dropped[..count]);
+        let text = busy_response(&problem, &dropped[..count]);
         stream.write_all(text.as_bytes()).await?;
         stream.shutdown().await?;
         while stream.read(&mut dropped).await? > 0 {}
         Ok::<_, std::io::Error>(())
     };
-    if !matches!(timeout(TURN_AWAY, told).await, Ok(Ok(()))) {
+    if !matches!(timeout(TURN_AWAY, respond).await, Ok(Ok(()))) {
         debug!("could not tell a caller that the connection limit was reached");
     }
 }
 
 /// Returns the raw HTTP response for a connection beyond the limit. `request` contains the first
 /// bytes that the client sent.
-fn farewell(problem: &Problem, request: &[u8]) -> String {
+fn busy_response(problem: &Problem, request: &[u8]) -> String {
     let wants_stream = String::from_utf8_lossy(request).contains(events::MEDIA);
     let (status, media, body) = if wants_stream {
         // An `EventSource` reconnects only after status 200.
-        ("200 OK", events::MEDIA, events::come_again(problem))
+        ("200 OK", events::MEDIA, events::retry_stream(problem))
     } else {
         let body = serde_json::to_string(problem);
         let body = body.expect("an error response should serialize to JSON");

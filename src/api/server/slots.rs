@@ -37,12 +37,12 @@ pub(super) struct Slots {
 struct State {
     next_id: u64,
     /// The slots of each caller by id. Dropping a sender revokes its slot.
-    held: BTreeMap<Caller, BTreeMap<u64, watch::Sender<()>>>,
+    by_caller: BTreeMap<Caller, BTreeMap<u64, watch::Sender<()>>>,
 }
 
 impl State {
     fn count(&self) -> usize {
-        self.held.values().map(BTreeMap::len).sum()
+        self.by_caller.values().map(BTreeMap::len).sum()
     }
 }
 
@@ -70,8 +70,11 @@ impl Slots {
     pub(super) fn take(self: &Arc<Self>, caller: Caller) -> Option<Slot> {
         let mut state = self.state();
         if state.count() == self.capacity {
-            let own = state.held.get(&caller).map_or(0, BTreeMap::len);
-            let largest = state.held.values_mut().max_by_key(|slots| slots.len())?;
+            let own = state.by_caller.get(&caller).map_or(0, BTreeMap::len);
+            let largest = state
+                .by_caller
+                .values_mut()
+                .max_by_key(|slots| slots.len())?;
             // Take a slot from another caller only if it holds at least two more slots than this
             // caller. Otherwise the two would keep taking the same slot from each other.
             if largest.len() <= own + 1 {
@@ -81,7 +84,11 @@ impl Slots {
         }
         let (id, (sender, revoked)) = (state.next_id, watch::channel(()));
         state.next_id += 1;
-        state.held.entry(caller).or_default().insert(id, sender);
+        state
+            .by_caller
+            .entry(caller)
+            .or_default()
+            .insert(id, sender);
         Some(Slot {
             slots: Arc::clone(self),
             caller,
@@ -109,10 +116,10 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         let mut state = self.slots.state();
-        if let Some(slots) = state.held.get_mut(&self.caller) {
+        if let Some(slots) = state.by_caller.get_mut(&self.caller) {
             slots.remove(&self.id);
             if slots.is_empty() {
-                state.held.remove(&self.caller);
+                state.by_caller.remove(&self.caller);
             }
         }
     }
@@ -142,7 +149,7 @@ mod tests {
         assert_eq!(slots.free(), 0, "a revoked slot is not released twice");
         drop((first, second));
         assert_eq!(slots.free(), 5);
-        assert!(slots.state().held.is_empty());
+        assert!(slots.state().by_caller.is_empty());
     }
 
     #[test]

@@ -12,18 +12,14 @@ use consortium_committee::{Height, ViewId};
 use consortium_crypto::PublicKey;
 use futures_util::{Stream, TryStreamExt};
 
-use super::checkpoints::{Checkpoints, Snapshot};
-use super::clocks::Clocks;
-use super::data::{
-    About, Answers, Block, Event, Faults, Membership, Operation, Page, ReadyCheck, Status,
-    Transaction, Value, Views, Wait,
-};
 use super::deferred::DeferredAnswers;
-use super::detailed::{Chosen, DetailedBlock, EventFilter};
-use super::problem::Refusal;
-use super::proofs::StateProofs;
-use super::proved::ProvedAnswers;
-use super::records::{Records, RecordsQuery};
+use super::forgettable::ForgettableHost;
+use crate::{
+    About, Answers, Block, Checkpoints, Chosen, Clocks, DetailedBlock, Event, EventFilter,
+    EventProof, Faults, Membership, Operation, OverlayStatus, Page, ProvedAnswers, ReadyCheck,
+    Records, RecordsQuery, Refusal, Signers, Snapshot, Starting, StateProofs, Status, Transaction,
+    UserEventOrder, UserEvents, Value, Views, Wait,
+};
 
 /// The future that a [`Host`] method returns.
 ///
@@ -43,6 +39,15 @@ pub type Events = Pin<Box<dyn Stream<Item = Result<Event, Refusal>> + Send>>;
 /// The stream reports skipped events as [`Chosen::Passed`], at least once for each batch of events
 /// that the member reads. The client therefore sees progress even if no event matches.
 pub type ChosenEvents = Pin<Box<dyn Stream<Item = Result<Chosen, Refusal>> + Send>>;
+
+/// The operations that the HTTP server needs from a starting member. They must not block.
+pub trait StartupHost: Send + Sync + 'static {
+    /// Returns the member's identity and the progress of its startup.
+    fn starting(&self) -> Starting;
+
+    /// Returns the startup metrics in the OpenMetrics text format.
+    fn metrics(&self) -> String;
+}
 
 /// The operations that the HTTP server needs from a running member.
 ///
@@ -156,21 +161,21 @@ pub trait Host: Send + Sync + 'static {
     }
 
     /// Returns the names and public keys of the members and of their registered clients.
-    fn signers(&self) -> Answer<'_, super::Signers> {
+    fn signers(&self) -> Answer<'_, Signers> {
         let what = "a list of signers".into();
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
     /// Returns what this member knows about its peers through gossip. Must respond from memory.
-    fn overlay(&self) -> Answer<'_, super::OverlayStatus> {
+    fn overlay(&self) -> Answer<'_, OverlayStatus> {
         let what = "an overlay".into();
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
     /// Returns the recent user events (messages that operators broadcast by gossip), starting at
     /// the given event number. Must respond from memory.
-    fn user_events(&self, _from: u64) -> super::UserEvents {
-        super::UserEvents::default()
+    fn user_events(&self, _from: u64) -> UserEvents {
+        UserEvents::default()
     }
 
     /// Broadcasts a user event through the overlay. Must not block.
@@ -180,7 +185,7 @@ pub trait Host: Send + Sync + 'static {
     /// - [`Refusal::BadSignature`] if the member's own identity key did not sign the request.
     /// - [`Refusal::Invalid`] if the event breaks a limit, or this member cannot send events.
     /// - [`Refusal::Busy`] if the member cannot accept the event now.
-    fn send_user_event(&self, _order: &super::UserEventOrder) -> Result<(), Refusal> {
+    fn send_user_event(&self, _order: &UserEventOrder) -> Result<(), Refusal> {
         let reason = "this member cannot send user events".into();
         Err(Refusal::Invalid { reason })
     }
@@ -197,7 +202,7 @@ pub trait Host: Send + Sync + 'static {
     }
 
     /// Returns the store of forgettable (erasable) values, if this member has one.
-    fn forgettable(&self) -> Option<&dyn super::ForgettableHost> {
+    fn forgettable(&self) -> Option<&dyn ForgettableHost> {
         None
     }
 
@@ -243,7 +248,7 @@ pub trait Host: Send + Sync + 'static {
     ///
     /// [`Refusal::NotFound`] if the first event is not certified, and [`Refusal::Pruned`] if its
     /// block was pruned.
-    fn event_proof(&self, _sequences: Vec<u64>) -> Answer<'_, super::EventProof> {
+    fn event_proof(&self, _sequences: Vec<u64>) -> Answer<'_, EventProof> {
         let what = "a proof of events".into();
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }

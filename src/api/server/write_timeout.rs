@@ -20,7 +20,7 @@ pub(super) struct WriteTimeout<S> {
     /// Runs while a write is pending.
     timer: Pin<Box<Sleep>>,
     is_waiting: bool,
-    heard: Arc<AtomicBool>,
+    has_input: Arc<AtomicBool>,
 }
 
 impl<S> WriteTimeout<S> {
@@ -30,13 +30,13 @@ impl<S> WriteTimeout<S> {
             limit,
             timer: Box::pin(sleep(limit)),
             is_waiting: false,
-            heard: Arc::default(),
+            has_input: Arc::default(),
         }
     }
 
     /// Returns a flag that is set whenever bytes are read from the peer.
-    pub(super) fn heard(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.heard)
+    pub(super) fn has_input(&self) -> Arc<AtomicBool> {
+        Arc::clone(&self.has_input)
     }
 
     /// Returns `written`, or a timeout error if writes have been pending for too long.
@@ -67,7 +67,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.stream).poll_read(cx, buffer);
         if buffer.filled().len() > before {
-            self.heard.store(true, Ordering::Relaxed);
+            self.has_input.store(true, Ordering::Relaxed);
         }
         read
     }

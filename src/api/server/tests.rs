@@ -15,7 +15,7 @@ use serde_json::{Value as Json, json};
 
 use self::fake::{Running, Script, check, golden, group, secret, submitted};
 use super::extract::read_group;
-use super::*;
+use crate::*;
 
 const OCTETS: &str = "application/octet-stream";
 const JSON: &str = "application/json; charset=utf-8";
@@ -41,9 +41,9 @@ async fn problem(response: reqwest::Response, status: u16, code: &str) -> Proble
 
 #[tokio::test]
 async fn a_group_reaches_the_host_as_it_was_signed_and_waits_for_durable() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     let sent = group(&[1, 2, 3], 100);
-    let answer = door
+    let answer = server
         .post("/v1/transactions", OCTETS, codec::encode(&sent))
         .await;
     let (status, body) = json(answer).await;
@@ -51,12 +51,12 @@ async fn a_group_reaches_the_host_as_it_was_signed_and_waits_for_durable() {
     let answers: Answers = serde_json::from_value(body).expect("answers read back");
     let done = |s| Settled::Done(Box::new(submitted(secret().public(), s, Wait::Durable)));
     assert_eq!(answers.transactions, [done(1), done(2), done(3)]);
-    assert_eq!(door.host.asked().groups, [(sent, Wait::Durable)]);
+    assert_eq!(server.host.asked().groups, [(sent, Wait::Durable)]);
 }
 
 #[tokio::test]
 async fn the_caller_says_for_what_to_wait() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     for (text, wait) in [
         ("ordered", Wait::Ordered),
         ("executed", Wait::Executed),
@@ -64,12 +64,12 @@ async fn the_caller_says_for_what_to_wait() {
     ] {
         let path = format!("/v1/transactions?wait={text}&timeout_ms=1000");
         let body = codec::encode(&group(&[1], 10));
-        let (_, body) = json(door.post(&path, OCTETS, body).await).await;
+        let (_, body) = json(server.post(&path, OCTETS, body).await).await;
         let first = &body["transactions"][0];
         assert_eq!(first["persistence"], text);
         assert_eq!(first["result"].is_null(), wait == Wait::Ordered);
         assert_eq!(first["reply"].is_null(), wait == Wait::Ordered);
-        assert_eq!(door.host.asked().groups.last().map(|g| g.1), Some(wait));
+        assert_eq!(server.host.asked().groups.last().map(|g| g.1), Some(wait));
     }
 }
 
@@ -95,9 +95,9 @@ proptest! {
 
 #[tokio::test]
 async fn garbage_is_malformed() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     for body in [vec![], vec![0; 103], vec![0xff; 4096]] {
-        let answer = door.post("/v1/transactions", OCTETS, body).await;
+        let answer = server.post("/v1/transactions", OCTETS, body).await;
         problem(answer, 400, "malformed").await;
     }
     for body in [
@@ -108,7 +108,7 @@ async fn garbage_is_malformed() {
         r#"{"operation": 1, "more": 2}"#,
         r#"{"operation": {"put": {"key": "a", "key": "b", "value": "c"}}}"#,
     ] {
-        let answer = door.post("/v1/transactions", JSON, body).await;
+        let answer = server.post("/v1/transactions", JSON, body).await;
         problem(answer, 400, "malformed").await;
     }
     let deep = format!(
@@ -117,7 +117,7 @@ async fn garbage_is_malformed() {
         "]".repeat(2000)
     );
     problem(
-        door.post("/v1/transactions", JSON, deep).await,
+        server.post("/v1/transactions", JSON, deep).await,
         400,
         "malformed",
     )
@@ -138,17 +138,17 @@ async fn garbage_is_malformed() {
         "/v1/events?from=x",
         "/readyz?verbos",
     ] {
-        let response = door.get(path).await;
+        let response = server.get(path).await;
         problem(response, 400, "malformed").await;
     }
-    assert!(door.host.asked().groups.is_empty());
+    assert!(server.host.asked().groups.is_empty());
 }
 
 #[tokio::test]
 async fn an_operation_is_signed_by_the_member_where_it_allows_that() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     let body = r#"{"id": "a", "operation": {"put": {"key": "k", "value": "v"}}}"#;
-    let (status, answer) = json(door.post("/v1/transactions", JSON, body).await).await;
+    let (status, answer) = json(server.post("/v1/transactions", JSON, body).await).await;
     assert_eq!(status, 200);
     let answer: Submitted = serde_json::from_value(answer).expect("one transaction");
     assert_eq!(answer, submitted(secret().public(), 1, Wait::Durable));
@@ -156,42 +156,45 @@ async fn an_operation_is_signed_by_the_member_where_it_allows_that() {
         id: Some("a".into()),
         operation: json!({"put": {"key": "k", "value": "v"}}),
     };
-    assert_eq!(door.host.asked().operations, [(asked, Wait::Durable)]);
+    assert_eq!(server.host.asked().operations, [(asked, Wait::Durable)]);
 
     let long = json!({"id": "i".repeat(129), "operation": 1}).to_string();
     problem(
-        door.post("/v1/transactions", JSON, long).await,
+        server.post("/v1/transactions", JSON, long).await,
         422,
         "invalid",
     )
     .await;
 
-    let page = door.client.post(door.url("/v1/transactions")).body(body);
+    let page = server
+        .client
+        .post(server.url("/v1/transactions"))
+        .body(body);
     let page = page
         .header("content-type", JSON)
         .header("origin", "http://evil");
-    let page = page.send().await.expect("the door answers");
+    let page = page.send().await.expect("the server responds");
     problem(page, 403, "not_allowed").await;
 
     let script = Script {
         signs_operations: false,
         ..Script::default()
     };
-    let door = Running::start(script, Limits::default()).await;
-    let answer = door.post("/v1/transactions", JSON, body).await;
+    let server = Running::start(script, Limits::default()).await;
+    let answer = server.post("/v1/transactions", JSON, body).await;
     problem(answer, 403, "not_allowed").await;
-    assert!(door.host.asked().operations.is_empty());
+    assert!(server.host.asked().operations.is_empty());
 }
 
 #[tokio::test]
 async fn other_content_types_are_not_taken() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     for media in ["text/plain", "application/x-www-form-urlencoded", ""] {
-        let answer = door.post("/v1/transactions", media, "x").await;
+        let answer = server.post("/v1/transactions", media, "x").await;
         problem(answer, 415, "media_type").await;
     }
-    let request = door.client.post(door.url("/v1/transactions")).body("x");
-    let bare = request.send().await.expect("the door answers");
+    let request = server.client.post(server.url("/v1/transactions")).body("x");
+    let bare = request.send().await.expect("the server responds");
     problem(bare, 415, "media_type").await;
 }
 
@@ -233,7 +236,7 @@ async fn every_refusal_has_its_status_its_code_and_its_help() {
             refusal: Some(refusal),
             ..Script::default()
         };
-        let door = Running::start(script, Limits::default()).await;
+        let server = Running::start(script, Limits::default()).await;
         let path = format!("/v1/transactions/{}/1", secret().public());
         let paths = [
             "/v1/status",
@@ -243,11 +246,11 @@ async fn every_refusal_has_its_status_its_code_and_its_help() {
             "/v1/events",
         ];
         for path in paths.into_iter().chain(["/v1/membership", "/readyz"]) {
-            problem(door.get(path).await, status, code).await;
+            problem(server.get(path).await, status, code).await;
         }
         let octets = codec::encode(&group(&[1], 10));
         for (media, body) in [(OCTETS, octets), (JSON, br#"{"operation":1}"#.to_vec())] {
-            let answer = door.post("/v1/transactions", media, body).await;
+            let answer = server.post("/v1/transactions", media, body).await;
             problem(answer, status, code).await;
         }
     }
@@ -261,8 +264,8 @@ async fn busy_says_when_to_try_again_in_whole_seconds() {
         }),
         ..Script::default()
     };
-    let door = Running::start(script, Limits::default()).await;
-    let answer = door
+    let server = Running::start(script, Limits::default()).await;
+    let answer = server
         .post("/v1/transactions", OCTETS, codec::encode(&group(&[1], 1)))
         .await;
     assert_eq!(answer.headers()["retry-after"], "2");
@@ -287,10 +290,10 @@ async fn a_group_is_refused_as_a_whole_only_when_nothing_of_it_is_done() {
         refused,
         ..Script::default()
     };
-    let door = Running::start(script, Limits::default()).await;
+    let server = Running::start(script, Limits::default()).await;
     let post = |sequences: &[u64]| {
         let body = codec::encode(&group(sequences, 10));
-        door.post("/v1/transactions", OCTETS, body)
+        server.post("/v1/transactions", OCTETS, body)
     };
     let (status, body) = json(post(&[1, 2]).await).await;
     assert_eq!((status, &body["code"]), (409, &json!("conflict")));
@@ -300,7 +303,7 @@ async fn a_group_is_refused_as_a_whole_only_when_nothing_of_it_is_done() {
     assert_eq!(status, 200);
     assert_eq!(body["transactions"][0]["error"]["status"], 409);
     assert_eq!(body["transactions"][1]["height"], 9);
-    let operation = door
+    let operation = server
         .post("/v1/transactions", JSON, r#"{"operation":1}"#)
         .await;
     problem(operation, 409, "conflict").await;
@@ -315,20 +318,25 @@ async fn who_is_behind_calls_nothing_absent() {
             behind: behind.clone(),
             ..Script::default()
         };
-        let door = Running::start(script, Limits::default()).await;
+        let server = Running::start(script, Limits::default()).await;
         let (status, code) = match &behind {
             None => (404, "not_found"),
             Some(_) => (503, "behind"),
         };
         for path in [&transaction, "/v1/kv/a"] {
-            let told = problem(door.get(path).await, status, code).await;
+            let told = problem(server.get(path).await, status, code).await;
             assert!(
                 behind.iter().all(|why| told.message.contains(why)),
                 "{told:?}"
             );
         }
         // A proof says as of when it holds.
-        problem(door.get("/v1/kv/a?certified=true").await, 404, "not_found").await;
+        problem(
+            server.get("/v1/kv/a?certified=true").await,
+            404,
+            "not_found",
+        )
+        .await;
     }
 }
 
@@ -342,9 +350,9 @@ async fn a_wait_that_runs_out_says_that_it_may_still_commit() {
         read: std::time::Duration::from_millis(5),
         ..Limits::default()
     };
-    let door = Running::start(script, limits).await;
+    let server = Running::start(script, limits).await;
     let body = codec::encode(&group(&[1], 10));
-    let answer = door
+    let answer = server
         .post("/v1/transactions?timeout_ms=5", OCTETS, body.clone())
         .await;
     let problem_found = problem(answer, 504, "timed_out").await;
@@ -358,24 +366,24 @@ async fn a_wait_that_runs_out_says_that_it_may_still_commit() {
             .contains("/v1/transactions/{client}/{sequence}")
     );
     assert_eq!(
-        door.host.asked().groups.len(),
+        server.host.asked().groups.len(),
         1,
         "the host keeps what it was given"
     );
     for bad in ["0", "120001", "x"] {
         let path = format!("/v1/transactions?timeout_ms={bad}");
         problem(
-            door.post(&path, OCTETS, body.clone()).await,
+            server.post(&path, OCTETS, body.clone()).await,
             400,
             "malformed",
         )
         .await;
     }
     for path in ["/v1/status", "/v1/kv/a", "/v1/events", "/readyz"] {
-        problem(door.get(path).await, 504, "timed_out").await;
+        problem(server.get(path).await, 504, "timed_out").await;
     }
     assert_eq!(
-        door.get("/livez").await.status(),
+        server.get("/livez").await.status(),
         200,
         "alive, though nothing answers"
     );
@@ -383,7 +391,7 @@ async fn a_wait_that_runs_out_says_that_it_may_still_commit() {
 
 #[tokio::test]
 async fn unknown_paths_and_methods_are_problems_too() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     for path in [
         "/page/",
         "/v1",
@@ -392,18 +400,18 @@ async fn unknown_paths_and_methods_are_problems_too() {
         "/v1/status/",
         "/%00",
     ] {
-        problem(door.get(path).await, 404, "unknown_path").await;
+        problem(server.get(path).await, 404, "unknown_path").await;
     }
-    let delete = door.client.delete(door.url("/v1/status")).send().await;
-    let delete = delete.expect("the door answers");
+    let delete = server.client.delete(server.url("/v1/status")).send().await;
+    let delete = delete.expect("the server responds");
     assert_eq!(delete.headers()["allow"], "GET,HEAD");
     problem(delete, 405, "unknown_method").await;
-    problem(door.get("/v1/transactions").await, 405, "unknown_method").await;
+    problem(server.get("/v1/transactions").await, 405, "unknown_method").await;
 }
 
 #[tokio::test]
 async fn keys_are_text_or_hex_and_may_hold_anything() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     for (path, key) in [
         ("/v1/kv/plain", &b"plain"[..]),
         ("/v1/kv/a%2Fb%20c%3F", b"a/b c?"),
@@ -418,57 +426,57 @@ async fn keys_are_text_or_hex_and_may_hold_anything() {
         ("/v1/kv/00ff2f?encoding=hex", &[0x00, 0xff, 0x2f]),
         ("/v1/kv/00FF?encoding=hex&certified", &[0x00, 0xff]),
     ] {
-        let (status, body) = json(door.get(path).await).await;
+        let (status, body) = json(server.get(path).await).await;
         assert_eq!((status, &body["value"]), (200, &json!("hello")), "{path}");
         let is_certified = path.contains("certified");
         assert_eq!(body["proof"].is_null(), !is_certified);
-        let asked = door.host.asked().keys.pop().expect("the host was asked");
+        let asked = server.host.asked().keys.pop().expect("the host was asked");
         assert_eq!(asked, (Bytes::copy_from_slice(key), is_certified));
     }
 }
 
 #[tokio::test]
 async fn an_absent_key_is_not_found_and_proved_absent_where_asked() {
-    let door = Running::start(Script::default(), Limits::default()).await;
-    let (status, body) = json(door.get("/v1/kv/absent").await).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
+    let (status, body) = json(server.get("/v1/kv/absent").await).await;
     assert_eq!((status, &body["code"]), (404, &json!("absent")));
-    let (status, body) = json(door.get("/v1/kv/absent?certified=true").await).await;
+    let (status, body) = json(server.get("/v1/kv/absent?certified=true").await).await;
     assert_eq!((status, &body["certified"]), (404, &json!(true)));
     assert!(body["value"].is_null() && body["proof"].is_object());
 }
 
 #[tokio::test]
 async fn blocks_are_asked_for_page_by_page() {
-    let door = Running::start(Script::default(), Limits::default()).await;
-    let (_, body) = json(door.get("/v1/blocks/7?first=10&limit=5").await).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
+    let (_, body) = json(server.get("/v1/blocks/7?first=10&limit=5").await).await;
     assert_eq!(body["height"], 7);
     assert_eq!(body["transactions"][0]["result"]["encoding"], "hex");
-    json(door.get("/v1/blocks/8").await).await;
+    json(server.get("/v1/blocks/8").await).await;
     let page = |first, limit| Page { first, limit };
     let asked = [(Height(7), page(10, 5)), (Height(8), page(0, 1000))];
-    assert_eq!(door.host.asked().pages, asked);
+    assert_eq!(server.host.asked().pages, asked);
 }
 
 #[tokio::test]
 async fn a_proof_comes_through_as_the_file_that_it_is() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     let path = format!("/v1/transactions/{}/1?proof=true", secret().public());
-    let (_, body) = json(door.get(&path).await).await;
+    let (_, body) = json(server.get(&path).await).await;
     let found: Transaction = serde_json::from_value(body).expect("a transaction reads back");
     assert_eq!(found.proof, Some(golden("transaction")));
-    let (_, body) = json(door.get("/v1/kv/a?certified").await).await;
+    let (_, body) = json(server.get("/v1/kv/a?certified").await).await;
     let found: Value = serde_json::from_value(body).expect("a value reads back");
     assert_eq!(found.proof, Some(golden("state")));
 }
 
 #[tokio::test]
 async fn ready_names_what_is_missing() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     assert_eq!(
-        door.get("/readyz").await.text().await.expect("text"),
+        server.get("/readyz").await.text().await.expect("text"),
         "ok\n"
     );
-    let (status, body) = json(door.get("/readyz?verbose").await).await;
+    let (status, body) = json(server.get("/readyz?verbose").await).await;
     assert_eq!((status, &body["ready"]), (200, &json!(true)));
     assert!(body.get("code").is_none());
 
@@ -476,18 +484,18 @@ async fn ready_names_what_is_missing() {
         checks: vec![check("log", true), check("links", false)],
         ..Script::default()
     };
-    let door = Running::start(script, Limits::default()).await;
-    let found = problem(door.get("/readyz").await, 503, "not_ready").await;
+    let server = Running::start(script, Limits::default()).await;
+    let found = problem(server.get("/readyz").await, 503, "not_ready").await;
     assert_eq!(found.message, "not ready: links");
-    let (status, body) = json(door.get("/readyz?verbose=true").await).await;
+    let (status, body) = json(server.get("/readyz?verbose=true").await).await;
     assert_eq!((status, &body["code"]), (503, &json!("not_ready")));
     assert_eq!(body["checks"][1]["ok"], false);
 }
 
 #[tokio::test]
 async fn metrics_say_which_format_they_have() {
-    let door = Running::start(Script::default(), Limits::default()).await;
-    let metrics = door.get("/metrics").await;
+    let server = Running::start(Script::default(), Limits::default()).await;
+    let metrics = server.get("/metrics").await;
     let media = metrics.headers()["content-type"]
         .to_str()
         .expect("text")
@@ -498,11 +506,11 @@ async fn metrics_say_which_format_they_have() {
 
 #[tokio::test]
 async fn the_host_hears_how_every_request_was_answered() {
-    let door = Running::start(Script::default(), Limits::default()).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
     for path in ["/livez", "/nowhere", "/v1/status", "/v1/blocks/high"] {
-        door.get(path).await;
+        server.get(path).await;
     }
-    assert_eq!(door.host.asked().statuses, [200, 404, 200, 400]);
+    assert_eq!(server.host.asked().statuses, [200, 404, 200, 400]);
 }
 
 #[test]

@@ -34,23 +34,23 @@ pub(super) struct ReadTimeout {
     /// is short of free connections, this limit also replaces `idle`.
     pub(super) header: Duration,
     /// Set by the socket when bytes arrive.
-    pub(super) heard: Arc<AtomicBool>,
+    pub(super) has_input: Arc<AtomicBool>,
     /// The server's connection slots.
-    pub(super) places: Arc<Slots>,
+    pub(super) slots: Arc<Slots>,
     /// The total number of slots.
-    pub(super) places_max: usize,
+    pub(super) slots_max: usize,
 }
 
 impl ReadTimeout {
     fn is_crowded(&self) -> bool {
-        self.places.free() * SCARCE < self.places_max
+        self.slots.free() * SCARCE < self.slots_max
     }
 }
 
 impl Timer for ReadTimeout {
     fn sleep(&self, _: Duration) -> Pin<Box<dyn Sleep>> {
         // Bytes that arrived earlier belong to the previous request.
-        self.heard.store(false, Ordering::Relaxed);
+        self.has_input.store(false, Ordering::Relaxed);
         let now = Instant::now();
         Box::pin(Wait {
             read_timeout: self.clone(),
@@ -83,19 +83,19 @@ impl Future for Wait {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let wait = &mut *self;
-        if !wait.has_begun && wait.read_timeout.heard.load(Ordering::Relaxed) {
+        if !wait.has_begun && wait.read_timeout.has_input.load(Ordering::Relaxed) {
             (wait.has_begun, wait.since) = (true, Instant::now());
             let end = wait.since + wait.read_timeout.header;
             wait.timer.as_mut().reset(end.into());
         }
         loop {
             ready!(wait.timer.as_mut().poll(cx));
-            let most = if wait.has_begun || wait.read_timeout.is_crowded() {
+            let limit = if wait.has_begun || wait.read_timeout.is_crowded() {
                 wait.read_timeout.header
             } else {
                 wait.read_timeout.idle
             };
-            let left = most.saturating_sub(wait.since.elapsed());
+            let left = limit.saturating_sub(wait.since.elapsed());
             if left.is_zero() {
                 return Poll::Ready(());
             }

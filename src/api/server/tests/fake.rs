@@ -19,7 +19,7 @@ use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::super::*;
+use crate::*;
 
 pub(super) fn chain() -> Digest {
     Digest::of(Domain::Chain, b"a test")
@@ -42,7 +42,7 @@ pub(super) fn group(sequences: &[u64], bytes: usize) -> SignedGroup {
 
 /// A proof that another test freezes.
 pub(super) fn golden(kind: &str) -> Proof {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden");
     let text = std::fs::read_to_string(format!("{folder}/{kind}.proof.json"));
     Proof::from_json(&text.expect("the file is there")).expect("it is a proof")
 }
@@ -530,7 +530,7 @@ impl Host for Fake {
     }
 }
 
-/// A door that is open.
+/// A server that is open.
 pub(super) struct Running {
     pub(super) host: Arc<Fake>,
     pub(super) address: std::net::SocketAddr,
@@ -566,7 +566,7 @@ impl Running {
 
     pub(super) async fn get(&self, path: &str) -> reqwest::Response {
         let sent = self.client.get(self.url(path)).send().await;
-        sent.expect("the door answers")
+        sent.expect("the server responds")
     }
 
     /// Posts `body` as `media`.
@@ -578,7 +578,7 @@ impl Running {
     ) -> reqwest::Response {
         let request = self.client.post(self.url(path)).body(body);
         let sent = request.header("content-type", media).send().await;
-        sent.expect("the door answers")
+        sent.expect("the server responds")
     }
 }
 

@@ -12,6 +12,7 @@
 //! - When the server ends a stream, it first sends an `error` event that says why.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 
 use axum::Extension;
 use axum::body::Body;
@@ -26,19 +27,15 @@ use futures_util::{FutureExt, StreamExt, stream};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use super::cloud_event::CloudEvent;
-use super::data::Encoding;
-use super::detailed::{Chosen, DetailedEvent, EventFilter, Whose};
 use super::extract::Ask;
 use super::host::ChosenEvents;
-use super::problem::{Problem, Refusal};
-use super::reads::within;
-use super::routes::{Door, closed};
 use super::slots::{Caller, Slot};
+use super::state::{AppState, Member};
+use crate::{Chosen, CloudEvent, DetailedEvent, Encoding, EventFilter, Problem, Refusal, Whose};
 
 /// If several events are ready at the same time, they are sent together in chunks of about this
 /// size.
-const PIECE_BYTES: usize = 16 << 10;
+const CHUNK_BYTES: usize = 16 << 10;
 /// The first chunk. It shows that the stream is open and sets a browser's reconnection delay.
 const OPENING: &str = "retry: 1000\n\n";
 
@@ -51,7 +48,7 @@ const HEADERS: [(HeaderName, &str); 3] = [
     (HeaderName::from_static("x-accel-buffering"), "no"),
 ];
 /// The delay in milliseconds before a client reconnects, if the error does not specify a delay.
-const AGAIN_MS: u64 = 1_000;
+const RETRY_MS: u64 = 1_000;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -76,17 +73,19 @@ enum Format {
 }
 
 pub(super) async fn events(
-    State(door): State<Door>,
+    State(state): State<Arc<AppState>>,
     Extension(caller): Extension<Caller>,
-    Ask(query): Ask<EventsQuery>,
+    query: Result<Ask<EventsQuery>, Problem>,
     headers: HeaderMap,
 ) -> Response {
-    let opened = open(door, caller, &query, &headers).await;
-    opened.unwrap_or_else(|problem| refuse(&headers, problem))
+    let opened = async { open(state.member()?, caller, &query?.0, &headers).await };
+    opened
+        .await
+        .unwrap_or_else(|problem| refuse(&headers, problem))
 }
 
 async fn open(
-    door: Door,
+    member: Member,
     caller: Caller,
     query: &EventsQuery,
     headers: &HeaderMap,
@@ -95,21 +94,24 @@ async fn open(
     let prefix = query.encoding.read(&query.prefix);
     let prefix = prefix.ok_or_else(|| Problem::malformed("the prefix is not valid hex"))?;
     let filter = EventFilter::new(prefix, query.signer.clone());
-    let slot = door.readers.take(caller);
-    let slot = slot.ok_or_else(|| Problem::too_many_readers(door.limits.readers_max))?;
-    let events = within(door.limits.read, door.host.chosen_events(from, filter)).await?;
-    let reader = Reader {
-        chain: door.host.about().chain,
-        door,
+    let slot = member.state.readers.take(caller);
+    let slot = slot.ok_or_else(|| Problem::too_many_readers(member.state.limits.readers_max))?;
+    let events = member
+        .state
+        .read(member.host.chosen_events(from, filter))
+        .await?;
+    let reader = OpenStream {
+        chain: member.host.about().chain,
+        member,
         events,
         format: query.format,
         next: from,
-        taken: None,
+        sent_at: None,
         ended: false,
         slot,
     };
-    let pieces = stream::unfold(reader, Reader::piece).map(Ok::<_, Infallible>);
-    Ok((HEADERS, Body::from_stream(pieces)).into_response())
+    let chunks = stream::unfold(reader, OpenStream::next_chunk).map(Ok::<_, Infallible>);
+    Ok((HEADERS, Body::from_stream(chunks)).into_response())
 }
 
 /// Returns the error response for a stream that cannot be opened.
@@ -117,9 +119,9 @@ async fn open(
 /// A browser's `EventSource` reconnects when a 200 response ends, but gives up permanently after
 /// any other status. To make such a client retry after a temporary error, the server responds with
 /// status 200 and a short stream that contains the error.
-pub(super) fn refuse(headers: &HeaderMap, problem: Problem) -> Response {
+fn refuse(headers: &HeaderMap, problem: Problem) -> Response {
     if wants_stream(headers) && problem.passes() {
-        (HEADERS, come_again(&problem)).into_response()
+        (HEADERS, retry_stream(&problem)).into_response()
     } else {
         problem.into_response()
     }
@@ -133,14 +135,14 @@ fn wants_stream(headers: &HeaderMap) -> bool {
 }
 
 /// Returns a complete stream that contains only a reconnection delay and the error.
-pub(super) fn come_again(problem: &Problem) -> String {
-    let ms = problem.retry_after_ms.unwrap_or(AGAIN_MS);
-    format!("retry: {ms}\n{}", ending(problem))
+pub(super) fn retry_stream(problem: &Problem) -> String {
+    let ms = problem.retry_after_ms.unwrap_or(RETRY_MS);
+    format!("retry: {ms}\n{}", error_event(problem))
 }
 
 /// Formats an `error` event. The event has no ID, so a client that reconnects resumes after the
 /// last ID that it received.
-fn ending(problem: &Problem) -> String {
+fn error_event(problem: &Problem) -> String {
     let json = serde_json::to_string(problem);
     let json = json.expect("an error response should serialize to JSON");
     format!("event: error\ndata: {json}\n\n")
@@ -160,58 +162,58 @@ fn first_sequence(query: &EventsQuery, headers: &HeaderMap) -> Result<u64, Probl
 }
 
 /// The state of one open stream.
-struct Reader {
-    door: Door,
+struct OpenStream {
+    member: Member,
     events: ChosenEvents,
     format: Format,
     chain: Digest,
     /// The sequence number that the next event must have.
     next: u64,
     /// When the previous chunk was handed to the connection, or `None` before the first.
-    taken: Option<Instant>,
+    sent_at: Option<Instant>,
     ended: bool,
     slot: Slot,
 }
 
-impl Reader {
+impl OpenStream {
     /// Returns the next chunk, or `None` after the stream has ended.
     ///
     /// The connection asks for a chunk only after it has written the previous one, so the time
     /// between two calls measures how slow the client is.
-    async fn piece(mut self) -> Option<(Bytes, Self)> {
+    async fn next_chunk(mut self) -> Option<(Bytes, Self)> {
         if self.ended {
             return None;
         }
-        let text = match self.taken {
+        let text = match self.sent_at {
             None => OPENING.to_owned(),
-            Some(taken) if taken.elapsed() > self.door.limits.reader_slow => {
+            Some(sent_at) if sent_at.elapsed() > self.member.state.limits.reader_slow => {
                 self.end(Problem::slow_reader())
             }
             Some(_) => self.wait().await,
         };
-        self.taken = Some(Instant::now());
+        self.sent_at = Some(Instant::now());
         Some((Bytes::from(text), self))
     }
 
     async fn wait(&mut self) -> String {
-        let keep_alive = self.door.limits.keep_alive;
+        let keep_alive = self.member.state.limits.keep_alive;
         let event = tokio::select! {
             biased;
-            () = closed(&mut self.door.closing) => {
+            () = self.member.state.closed() => {
                 return self.end(Problem::closing());
             }
             () = self.slot.revoked() => {
-                return self.end(Problem::too_many_readers(self.door.limits.readers_max));
+                return self.end(Problem::too_many_readers(self.member.state.limits.readers_max));
             }
             event = self.events.next() => event,
             () = sleep(keep_alive) => return ":\n\n".to_owned(),
         };
         let mut text = String::with_capacity(512);
-        let chance = self.door.host.chance();
+        let chance = self.member.host.chance();
         let mut event = Some(event);
         while let Some(found) = event.take() {
             text += &self.write(found, chance);
-            if !self.ended && text.len() < PIECE_BYTES {
+            if !self.ended && text.len() < CHUNK_BYTES {
                 event = self.events.next().now_or_never();
             }
         }
@@ -248,6 +250,6 @@ impl Reader {
     /// Marks the stream as ended and returns its last chunk.
     fn end(&mut self, problem: Problem) -> String {
         self.ended = true;
-        ending(&problem)
+        error_event(&problem)
     }
 }

@@ -5,22 +5,22 @@ use std::collections::BTreeSet;
 use super::super::routes::ROUTES;
 use super::*;
 
-async fn document(door: &Running) -> Json {
-    json(door.get("/v1/openapi.json").await).await.1
+async fn document(server: &Running) -> Json {
+    json(server.get("/v1/openapi.json").await).await.1
 }
 
 #[tokio::test]
 async fn the_document_has_the_routes_and_the_methods_and_nothing_else() {
-    let door = Running::start(Script::default(), Limits::default()).await;
-    let document = document(&door).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
+    let document = document(&server).await;
     assert_eq!(document["openapi"], "3.1.0");
     let paths = document["paths"].as_object().expect("paths");
     let described: BTreeSet<_> = paths.keys().map(String::as_str).collect();
     let served: BTreeSet<_> = ROUTES.iter().map(|route| route.path).collect();
     assert_eq!(described, served);
     for (path, item) in paths {
-        let unknown = door.client.patch(door.url(path)).send().await;
-        let unknown = unknown.expect("the door answers");
+        let unknown = server.client.patch(server.url(path)).send().await;
+        let unknown = unknown.expect("the server responds");
         let allowed = unknown.headers()["allow"]
             .to_str()
             .expect("text")
@@ -34,8 +34,8 @@ async fn the_document_has_the_routes_and_the_methods_and_nothing_else() {
 
 #[tokio::test]
 async fn every_parameter_of_a_path_is_described_and_every_reference_leads_somewhere() {
-    let door = Running::start(Script::default(), Limits::default()).await;
-    let document = document(&door).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
+    let document = document(&server).await;
     for (path, item) in document["paths"].as_object().expect("paths") {
         for (method, operation) in item.as_object().expect("methods") {
             let parameters = operation["parameters"].as_array().expect("a list");
@@ -72,8 +72,8 @@ fn references(document: &Json, at: &Json) {
 
 #[tokio::test]
 async fn described_parameters_are_taken() {
-    let door = Running::start(Script::default(), Limits::default()).await;
-    let document = document(&door).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
+    let document = document(&server).await;
     for route in ROUTES {
         let Some(parameters) = document["paths"][route.path]["get"]["parameters"].as_array() else {
             continue;
@@ -91,7 +91,7 @@ async fn described_parameters_are_taken() {
         let required: String = required.map(given).collect();
         for parameter in queries().filter(|parameter| parameter["required"] != true) {
             let query = format!("{path}?{}{required}", &given(parameter)[1..]);
-            assert_eq!(door.get(&query).await.status(), 200, "{query}");
+            assert_eq!(server.get(&query).await.status(), 200, "{query}");
         }
     }
 }
@@ -105,8 +105,8 @@ fn filled(path: &str) -> String {
 
 #[tokio::test]
 async fn answers_have_the_fields_that_the_document_names() {
-    let door = Running::start(Script::default(), Limits::default()).await;
-    let document = document(&door).await;
+    let server = Running::start(Script::default(), Limits::default()).await;
+    let document = document(&server).await;
     let client = secret().public();
     for (path, schema) in [
         ("/v1/status".to_owned(), "Status"),
@@ -125,7 +125,7 @@ async fn answers_have_the_fields_that_the_document_names() {
         ("/readyz?verbose".to_owned(), "Readiness"),
         ("/v1/nothing".to_owned(), "Problem"),
     ] {
-        let (_, body) = json(door.get(&path).await).await;
+        let (_, body) = json(server.get(&path).await).await;
         fits(
             &document,
             &document["components"]["schemas"][schema],
@@ -134,7 +134,7 @@ async fn answers_have_the_fields_that_the_document_names() {
         );
     }
     let body = codec::encode(&group(&[1, 2], 10));
-    let (_, body) = json(door.post("/v1/transactions", OCTETS, body).await).await;
+    let (_, body) = json(server.post("/v1/transactions", OCTETS, body).await).await;
     let schemas = &document["components"]["schemas"];
     fits(&document, &schemas["Answers"], &body, "a group");
     fits(

@@ -1,5 +1,5 @@
-//! Serves a web page that shows the ledger. Also serves the genesis file, which the page needs to
-//! verify proofs.
+//! Serves a web page that shows the ledger. Also serves the OpenAPI description, and the genesis
+//! file, which the page needs to verify proofs.
 //!
 //! All files are compiled into the program. The page displays data that any client can write, so it
 //! has a Content Security Policy with Trusted Types. The policy allows only the built-in scripts,
@@ -7,7 +7,6 @@
 
 use std::sync::LazyLock;
 
-use axum::extract::State;
 use axum::http::header::{
     CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
@@ -16,12 +15,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use consortium_crypto::sha256;
 
-use super::extract::{Ask, Named};
-use super::problem::{Problem, Refusal};
-use super::reads::NoQuery;
-use super::routes::Door;
+use super::extract::{Ask, Named, NoQuery};
+use super::state::Member;
+use crate::{Problem, Refusal};
 
-const INDEX: &str = include_str!("page/index.html");
+/// The OpenAPI description of the API. A test compares it with the routes.
+const OPENAPI: &str = include_str!("../openapi.json");
+const INDEX: &str = include_str!("../page/index.html");
 
 /// Embeds files, grouped by directory, as pairs of name and content.
 macro_rules! files {
@@ -33,10 +33,10 @@ macro_rules! files {
 /// The files served under `/page/`: those of the web page itself, and the JavaScript client modules
 /// that the page imports.
 const FILES: &[(&str, &str)] = files! {
-    "page/":
+    "../page/":
         "page.css" "app.js" "blocks.js" "dom.js" "entries.js" "member.js" "overview.js"
         "places.js" "search.js" "shown.js" "transaction.js" "trust.js";
-    "../../clients/javascript/":
+    "../../../clients/javascript/":
         "arguments.js" "bytes.js" "ed25519.js" "errors.js" "forgettable.js" "freshness.js"
         "genesis.js" "hashes.js" "members.js" "operations.js" "proofs.js" "queries.js" "records.js"
         "trees.js" "views.js";
@@ -73,13 +73,14 @@ pub(super) async fn file(Named(name): Named<String>) -> Result<Response, Problem
     })
 }
 
-pub(super) async fn genesis(
-    State(door): State<Door>,
-    Ask(NoQuery {}): Ask<NoQuery>,
-) -> Result<Response, Problem> {
+pub(super) async fn genesis(member: Member, _: Ask<NoQuery>) -> Result<Response, Problem> {
     let what = "the genesis document".into();
-    let genesis = door.host.genesis().ok_or(Refusal::NotFound { what })?;
+    let genesis = member.host.genesis().ok_or(Refusal::NotFound { what })?;
     Ok(([(CONTENT_TYPE, "application/json")], genesis.to_json()).into_response())
+}
+
+pub(super) async fn openapi() -> Response {
+    ([(CONTENT_TYPE, "application/json")], OPENAPI).into_response()
 }
 
 fn served(media: &'static str, text: &'static str) -> Response {

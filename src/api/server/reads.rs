@@ -1,0 +1,214 @@
+//! Handlers for the basic read routes, such as blocks, values and members.
+//!
+//! Each handler passes its request to the member, and responds with 504 if that takes too long.
+
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use consortium_blocks::WithChance;
+use consortium_committee::{Height, ViewId};
+use consortium_crypto::PublicKey;
+use serde::{Deserialize, Serialize};
+
+use super::errors::respond;
+use super::extract::{Ask, Named, NoQuery, switch};
+use super::state::Member;
+use crate::{
+    Checkpoints, DetailedBlock, Encoding, Faults, Membership, PAGE_SEGMENTS_MAX,
+    PAGE_TRANSACTIONS_MAX, PAGE_VIEWS_MAX, Page, Problem, Signers, Snapshot, Transaction, Value,
+    Views,
+};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct PageQuery {
+    #[serde(default)]
+    first: u32,
+    limit: Option<u32>,
+}
+
+impl PageQuery {
+    /// Returns the requested page, which has `limit_max` items unless the request asks for fewer.
+    fn page(&self, limit_max: u32) -> Result<Page, Problem> {
+        let limit = self.limit.unwrap_or(limit_max);
+        if limit > limit_max {
+            let message = format!("limit must be at most {limit_max}");
+            return Err(Problem::malformed(message));
+        }
+        let first = self.first;
+        Ok(Page { first, limit })
+    }
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ViewsQuery {
+    from: Option<u64>,
+    limit: Option<u32>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ProofQuery {
+    #[serde(default, deserialize_with = "switch")]
+    proof: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ValueQuery {
+    /// The key to read. Clients use this parameter if the key cannot be written in a URL path.
+    key: Option<String>,
+    #[serde(default, deserialize_with = "switch")]
+    certified: bool,
+    #[serde(default)]
+    encoding: Encoding,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct MembershipQuery {
+    #[serde(default, deserialize_with = "switch")]
+    history: bool,
+}
+
+/// The response for a key that does not exist. It is a 404 error, but it also has the fields of a
+/// value so that it can carry a proof of absence.
+#[derive(Serialize)]
+struct Absent<'a> {
+    #[serde(flatten)]
+    problem: &'a Problem,
+    #[serde(flatten)]
+    value: &'a Value,
+}
+
+pub(super) async fn block(
+    member: Member,
+    Named(height): Named<u64>,
+    Ask(query): Ask<PageQuery>,
+) -> Result<Json<WithChance<DetailedBlock>>, Problem> {
+    let page = query.page(PAGE_TRANSACTIONS_MAX)?;
+    let block = member.host.detailed_block(Height(height), page);
+    member.read_with_chance(block).await
+}
+
+pub(super) async fn transaction(
+    member: Member,
+    Named((client, sequence)): Named<(String, u64)>,
+    Ask(query): Ask<ProofQuery>,
+) -> Result<Json<WithChance<Transaction>>, Problem> {
+    let client: PublicKey = client
+        .parse()
+        .map_err(|why| Problem::malformed(format!("client: {why}")))?;
+    let ask = || {
+        let found = member.host.transaction(client, sequence, query.proof);
+        member.state.read(found)
+    };
+    let was_behind = member.host.behind().is_some();
+    let mut found = ask().await;
+    if was_behind && matches!(&found, Err(problem) if problem.status == 404) {
+        // Catch up before responding with 404, because the transaction may be in a block that this
+        // member lacks. If the member wrongly responded with 404, the client might submit the
+        // operation as a new transaction, and the operation would execute twice.
+        member.catch_up().await?;
+        found = ask().await;
+    }
+    Ok(Json(member.with_chance(found?)))
+}
+
+pub(super) async fn value_of_path(
+    member: Member,
+    Named(key): Named<String>,
+    Ask(query): Ask<ValueQuery>,
+) -> Result<Response, Problem> {
+    match query.key {
+        Some(_) => Err(Problem::malformed(
+            "give the key in the path or in the query, but not in both",
+        )),
+        None => value(&member, &key, &query).await,
+    }
+}
+
+pub(super) async fn value_of_query(
+    member: Member,
+    Ask(query): Ask<ValueQuery>,
+) -> Result<Response, Problem> {
+    match &query.key {
+        Some(key) => value(&member, key, &query).await,
+        None => Err(Problem::malformed(
+            "the key is missing; use /v1/kv/KEY or /v1/kv?key=KEY",
+        )),
+    }
+}
+
+async fn value(member: &Member, key: &str, query: &ValueQuery) -> Result<Response, Problem> {
+    let key = query.encoding.read(key);
+    let key = key.ok_or_else(|| Problem::malformed("the key is not valid hex"))?;
+    if !query.certified {
+        member.catch_up().await?;
+    }
+    let value = member.host.value(Bytes::from(key), query.certified);
+    let value = member.state.read(value).await?;
+    if value.value.is_some() {
+        return Ok(Json(member.with_chance(value)).into_response());
+    }
+    let help = "The key was never written, or it was deleted.";
+    let problem = Problem::new(404, "absent", "this key is absent", help);
+    let absent = Absent {
+        problem: &problem,
+        value: &value,
+    };
+    Ok(respond(&problem, &member.with_chance(absent)))
+}
+
+pub(super) async fn membership(
+    member: Member,
+    Ask(query): Ask<MembershipQuery>,
+) -> Result<Json<Membership>, Problem> {
+    let membership = member.host.membership(query.history);
+    member.state.read(membership).await.map(Json)
+}
+
+pub(super) async fn views(
+    member: Member,
+    Ask(query): Ask<ViewsQuery>,
+) -> Result<Json<Views>, Problem> {
+    let limit = query.limit.unwrap_or(PAGE_VIEWS_MAX);
+    if limit == 0 || limit > PAGE_VIEWS_MAX {
+        let message = format!("limit must be between 1 and {PAGE_VIEWS_MAX}");
+        return Err(Problem::malformed(message));
+    }
+    let views = member.host.views(ViewId(query.from.unwrap_or(1)), limit);
+    member.state.read(views).await.map(Json)
+}
+
+pub(super) async fn faults(
+    member: Member,
+    Ask(query): Ask<PageQuery>,
+) -> Result<Json<Faults>, Problem> {
+    let limit = query.limit.unwrap_or(PAGE_TRANSACTIONS_MAX);
+    let first = query.first;
+    let faults = member.host.faults(Page { first, limit });
+    member.state.read(faults).await.map(Json)
+}
+
+pub(super) async fn signers(member: Member, _: Ask<NoQuery>) -> Result<Json<Signers>, Problem> {
+    member.state.read(member.host.signers()).await.map(Json)
+}
+
+pub(super) async fn checkpoints(
+    member: Member,
+    _: Ask<NoQuery>,
+) -> Result<Json<Checkpoints>, Problem> {
+    member.state.read(member.host.checkpoints()).await.map(Json)
+}
+
+pub(super) async fn checkpoint(
+    member: Member,
+    Named(height): Named<u64>,
+    Ask(query): Ask<PageQuery>,
+) -> Result<Json<Snapshot>, Problem> {
+    let page = query.page(PAGE_SEGMENTS_MAX)?;
+    let snapshot = member.host.checkpoint(Height(height), page);
+    member.state.read(snapshot).await.map(Json)
+}

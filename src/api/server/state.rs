@@ -1,0 +1,211 @@
+//! The state that all handlers share, and their access to the member.
+//!
+//! The server starts before the member runs. A handler that needs a running member takes a
+//! [`Member`] as its first parameter, which rejects the request until then.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use axum::Json;
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use consortium_blocks::WithChance;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::allowed_hosts::AllowedHosts;
+use super::host::{Answer, Host, StartupHost};
+use super::response_budget::ResponseBudget;
+use super::slots::Slots;
+use crate::Problem;
+
+/// How long a read waits for the member to catch up. This avoids errors from a member that is only
+/// slightly behind, for example just after it has started.
+const CATCH_UP_WAIT: Duration = Duration::from_millis(500);
+/// How often a waiting read checks whether the member has caught up.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(20);
+
+/// Limits on the connections and the time that clients can use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Limits {
+    /// The maximum number of open connections. At the limit, the server makes room for a new
+    /// connection by closing one from the IP address that has the most. If the new client's IP
+    /// address already has its fair share of connections, the server responds with 503 instead.
+    pub connections_max: usize,
+    /// The maximum number of open event streams. They are shared fairly between IP addresses. At
+    /// the limit, an address that already has its share gets a 429.
+    pub readers_max: usize,
+    /// The time allowed from the first byte of a request to the end of its header. When more than
+    /// three quarters of the connection slots are in use, idle connections are also closed after
+    /// this time.
+    pub header_read: Duration,
+    /// The time allowed from the end of the header to the end of the body.
+    pub body_read: Duration,
+    /// If a client reads no bytes of a pending response for this long, its connection is closed.
+    pub write_stall: Duration,
+    /// How long the member may take to respond to a read.
+    pub read: Duration,
+    /// How long a submission waits if the request has no `timeout_ms`.
+    pub wait: Duration,
+    /// The largest `timeout_ms` that a submission may request.
+    pub wait_max: Duration,
+    /// How long a client may take to accept one chunk of an event stream. After that, the stream
+    /// ends and the client must resume it.
+    pub reader_slow: Duration,
+    /// The interval between keep-alive comments on an idle event stream.
+    pub keep_alive: Duration,
+    /// How long open requests may take to finish during shutdown.
+    pub drain: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            connections_max: 256,
+            readers_max: 32,
+            header_read: Duration::from_secs(5),
+            body_read: Duration::from_secs(5),
+            write_stall: Duration::from_secs(15),
+            read: Duration::from_secs(10),
+            wait: Duration::from_secs(30),
+            wait_max: Duration::from_secs(120),
+            reader_slow: Duration::from_secs(10),
+            keep_alive: Duration::from_secs(10),
+            drain: Duration::from_secs(5),
+        }
+    }
+}
+
+/// The host that currently responds to requests.
+pub(super) enum Phase {
+    Starting(Arc<dyn StartupHost>),
+    Running(Arc<dyn Host>),
+}
+
+/// Passes requests to a [`StartupHost`] while the member starts, and to its [`Host`] afterwards.
+pub struct HostSwitch {
+    initial: Phase,
+    opened: OnceLock<Phase>,
+    pub(super) allowed_hosts: AllowedHosts,
+}
+
+impl HostSwitch {
+    /// Creates a switch that uses `startup` until [`HostSwitch::open`] is called.
+    pub fn new(startup: Arc<dyn StartupHost>) -> Self {
+        Self::for_hosts(startup, AllowedHosts::default())
+    }
+
+    /// Like [`HostSwitch::new`], but checks every request against `allowed_hosts`.
+    #[doc(hidden)]
+    pub fn for_hosts(startup: Arc<dyn StartupHost>, allowed_hosts: AllowedHosts) -> Self {
+        Self {
+            initial: Phase::Starting(startup),
+            opened: OnceLock::new(),
+            allowed_hosts,
+        }
+    }
+
+    pub(super) fn running(host: Arc<dyn Host>) -> Arc<Self> {
+        Arc::new(Self {
+            initial: Phase::Running(host),
+            opened: OnceLock::new(),
+            allowed_hosts: AllowedHosts::default(),
+        })
+    }
+
+    /// Passes all further requests to `host`. Only the first call has an effect.
+    pub fn open(&self, host: Arc<dyn Host>) {
+        self.opened.get_or_init(|| Phase::Running(host));
+    }
+
+    pub(super) fn phase(&self) -> &Phase {
+        self.opened.get().unwrap_or(&self.initial)
+    }
+}
+
+/// The state of one server.
+pub(super) struct AppState {
+    pub(super) switch: Arc<HostSwitch>,
+    pub(super) limits: Limits,
+    /// One slot for each event stream.
+    pub(super) readers: Arc<Slots>,
+    pub(super) budget: ResponseBudget,
+    /// Becomes true when the server begins to shut down.
+    pub(super) closing: watch::Sender<bool>,
+}
+
+impl AppState {
+    pub(super) fn new(switch: Arc<HostSwitch>, limits: Limits) -> Arc<Self> {
+        Arc::new(Self {
+            switch,
+            limits,
+            readers: Slots::new(limits.readers_max),
+            budget: ResponseBudget::default(),
+            closing: watch::Sender::new(false),
+        })
+    }
+
+    /// Completes when the server begins to shut down.
+    pub(super) async fn closed(&self) {
+        let mut closing = self.closing.subscribe();
+        closing.wait_for(|is_closing| *is_closing).await.ok();
+    }
+
+    /// Awaits `answer`, and fails with a timeout error if it takes longer than [`Limits::read`].
+    pub(super) async fn read<T>(&self, answer: Answer<'_, T>) -> Result<T, Problem> {
+        let answer = timeout(self.limits.read, answer).await;
+        Ok(answer.map_err(|_| Problem::timed_out(self.limits.read.as_millis()))??)
+    }
+
+    /// Returns the running member, or the error `bootstrapping` while it is still starting.
+    pub(super) fn member(self: &Arc<Self>) -> Result<Member, Problem> {
+        match self.switch.phase() {
+            Phase::Starting(startup) => Err(Problem::bootstrapping(&startup.starting().bootstrap)),
+            Phase::Running(host) => Ok(Member {
+                host: Arc::clone(host),
+                state: Arc::clone(self),
+            }),
+        }
+    }
+}
+
+/// A member that has finished starting, with the state of its server.
+pub(super) struct Member {
+    pub(super) host: Arc<dyn Host>,
+    pub(super) state: Arc<AppState>,
+}
+
+impl FromRequestParts<Arc<AppState>> for Member {
+    type Rejection = Problem;
+    async fn from_request_parts(_: &mut Parts, state: &Arc<AppState>) -> Result<Self, Problem> {
+        state.member()
+    }
+}
+
+impl Member {
+    /// Adds the error probability to a response, if the ledger's finality is probabilistic.
+    pub(super) fn with_chance<T>(&self, answer: T) -> WithChance<T> {
+        WithChance::new(answer, self.host.chance())
+    }
+
+    /// Combines [`AppState::read`] and [`Member::with_chance`] into a JSON response.
+    pub(super) async fn read_with_chance<T>(
+        &self,
+        answer: Answer<'_, T>,
+    ) -> Result<Json<WithChance<T>>, Problem> {
+        Ok(Json(self.with_chance(self.state.read(answer).await?)))
+    }
+
+    /// Waits briefly for the member to catch up with the others. If it does not, fails with 503 so
+    /// that the client asks another member instead of reading stale state.
+    pub(super) async fn catch_up(&self) -> Result<(), Problem> {
+        let since = Instant::now();
+        while let Some(why) = self.host.behind() {
+            if since.elapsed() >= CATCH_UP_WAIT {
+                return Err(Problem::behind(&why));
+            }
+            sleep(CATCH_UP_PAUSE).await;
+        }
+        Ok(())
+    }
+}
