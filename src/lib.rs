@@ -79,6 +79,8 @@ pub use consortium_blocks as blocks;
 #[doc(inline)]
 pub use consortium_client as client;
 #[doc(inline)]
+pub use consortium_client::crypto;
+#[doc(inline)]
 pub use consortium_committee as committee;
 #[doc(inline)]
 pub use consortium_consensus as consensus;
@@ -102,16 +104,6 @@ pub use {
     consortium_machine::mutants, consortium_net as net, consortium_replica as consortium,
     consortium_storage as storage,
 };
-
-/// Digests, keys and signatures.
-pub mod crypto {
-    // The items are listed, so that `consortium_crypto::internal` stays out of reach.
-    #[doc(inline)]
-    pub use consortium_crypto::{
-        Check, Digest, Domain, Hasher, ParseDigestError, PublicKey, SIGN_VERSION, SecretKey,
-        SignBytes, Signature, Tag, UnpackedKeys, Verified, Verifier, sha256, threshold,
-    };
-}
 
 /// A member as a process, and the tools that verify and archive its data.
 ///

@@ -193,7 +193,7 @@ pub(super) async fn bytes_of(
         return Ok(held);
     }
     let (members, rules) = (targets.asks(), targets.rules().await?);
-    let spaces = members.forgettable_spaces((Bytes::copy_from_slice(key), height), &rules);
+    let spaces = members.forgettable_spaces(Bytes::copy_from_slice(key), height, &rules);
     let spaces = spaces
         .await
         .map_err(|error| targets.request_failed(&error))?;

@@ -92,8 +92,10 @@ pub(crate) async fn run(common: &Common, args: &SubmitArgs) -> Result<ExitCode, 
         None => args.wait.into(),
     };
     let spaces = forgettable::spaces_of(&client, &operation).await?;
-    let how = (&spaces[..], keystore.as_ref().zip(args.id.as_deref()));
-    let submitted = client.submit_salting(how, operation.clone(), wait).await?;
+    let named = keystore.as_ref().zip(args.id.as_deref());
+    let submitted = client
+        .submit_salting(&spaces, named, operation.clone(), wait)
+        .await?;
     if let Some(path) = &args.proof {
         let genesis = targets.genesis.as_ref();
         let proof = client.prove(&submitted, genesis, targets.limit).await?;

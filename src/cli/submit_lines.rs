@@ -49,10 +49,10 @@ impl Sender {
     async fn send(&self, line: Line, wait: Wait) -> (Line, Result<Submitted, ClientError>) {
         let (keystore, id) = self.named.as_ref().map(|(keys, id)| (keys, id)).unzip();
         let id = id.map(|id| format!("{id}:{}", line.number));
-        let how = (&line.spaces[..], keystore.zip(id.as_deref()));
+        let named = keystore.zip(id.as_deref());
         let result = self
             .client
-            .submit_salting(how, line.operation.clone(), wait)
+            .submit_salting(&line.spaces, named, line.operation.clone(), wait)
             .await;
         (line, result)
     }

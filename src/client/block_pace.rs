@@ -14,7 +14,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// The intended lifetime of a transaction.
 const EXPIRY: Duration = Duration::from_secs(60);
 /// The minimum lifetime in blocks, because a quiet ledger may become busy at any moment.
-const EXPIRY_BLOCKS_LEAST: u64 = 3_000;
+const EXPIRY_BLOCKS_MIN: u64 = 3_000;
 
 /// An estimate of the block rate.
 #[derive(Debug, Default)]
@@ -27,7 +27,7 @@ pub(super) struct BlockPace {
 
 impl BlockPace {
     /// Records that the chain has reached `height`.
-    pub(super) fn saw(&mut self, height: Height, now: Instant) {
+    pub(super) fn note_height(&mut self, height: Height, now: Instant) {
         let (from, since) = *self.since.get_or_insert((height, now));
         let took = now - since;
         if took >= WINDOW {
@@ -38,11 +38,11 @@ impl BlockPace {
         }
     }
 
-    /// Returns the lifetime of a new transaction in blocks. It is at most `most`, which is also the
-    /// default until the rate is known.
-    pub(super) fn expiry_blocks(&self, most: u64) -> u64 {
-        let blocks = self.blocks.map(|blocks| blocks.max(EXPIRY_BLOCKS_LEAST));
-        blocks.unwrap_or(most).min(most)
+    /// Returns the lifetime of a new transaction in blocks. It is at most `blocks_max`, which is
+    /// also the default until the rate is known.
+    pub(super) fn expiry_blocks(&self, blocks_max: u64) -> u64 {
+        let blocks = self.blocks.map(|blocks| blocks.max(EXPIRY_BLOCKS_MIN));
+        blocks.unwrap_or(blocks_max).min(blocks_max)
     }
 }
 
@@ -50,19 +50,19 @@ impl BlockPace {
 mod tests {
     use super::*;
 
-    /// Blocks until expiry where 5,000 are the most, after a window of so many blocks.
+    /// Returns the lifetime, at most 5,000 blocks, after `blocks` blocks were made in one window.
     fn expiry(blocks: u64) -> u64 {
         let (mut pace, now) = (BlockPace::default(), Instant::now());
-        pace.saw(Height(7), now);
+        pace.note_height(Height(7), now);
         assert_eq!(pace.expiry_blocks(5_000), 5_000, "nothing is known yet");
-        pace.saw(Height(7 + blocks), now + WINDOW);
+        pace.note_height(Height(7 + blocks), now + WINDOW);
         pace.expiry_blocks(5_000)
     }
 
     #[test]
     fn a_transaction_expires_after_a_minute_or_so() {
         assert_eq!(expiry(700), 4_200);
-        assert_eq!(expiry(3), EXPIRY_BLOCKS_LEAST, "a quiet ledger wakes up");
+        assert_eq!(expiry(3), EXPIRY_BLOCKS_MIN, "a quiet ledger wakes up");
         assert_eq!(expiry(10_000), 5_000, "no more than asked for");
     }
 }

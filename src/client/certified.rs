@@ -7,16 +7,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Condition, Problem};
+use consortium_api::Condition;
 use consortium_blocks::Genesis;
 use consortium_blocks::proof::Proof;
 use consortium_committee::{Height, Sizes};
 use consortium_crypto::Digest;
 use tokio::time::Instant;
 
+use super::error::{malformed, timed_out, unproved};
 use super::freshness::{Proved, Read, State, read};
-use super::hedge::is_no;
-use super::rules::{Shown, check_proof, unproved};
+use super::rules::{Shown, check_proof};
 use super::{AskError, Client, ClientError, Members, Shared};
 
 /// The value of a key at a certified height, verified against the genesis file.
@@ -72,9 +72,8 @@ impl CertifiedValue {
         key: &[u8],
         check: impl Fn(&Proof) -> Result<Shown, ClientError>,
     ) -> Result<Self, AskError> {
-        let bad = |reason: &str| AskError::Malformed(reason.to_owned());
-        let proof = proof.ok_or_else(|| bad("it contains no proof"))?;
-        match check(&proof).map_err(|error| bad(&error.to_string()))? {
+        let proof = proof.ok_or_else(|| malformed("it contains no proof"))?;
+        match check(&proof).map_err(malformed)? {
             Shown::State {
                 key: proved,
                 value,
@@ -88,7 +87,7 @@ impl CertifiedValue {
                 proof,
                 stale_for: None,
             }),
-            Shown::State { .. } | Shown::Transaction(_) => Err(bad(
+            Shown::State { .. } | Shown::Transaction(_) => Err(malformed(
                 "the member responded, but its proof does not match the request",
             )),
         }
@@ -109,7 +108,7 @@ impl Members {
         genesis: &Genesis,
     ) -> Result<CertifiedValue, AskError> {
         let prove = |member: usize, limit| async move {
-            let answer = self.doors[member].value(key, true, limit).await?;
+            let answer = self.apis[member].value(key, true, limit).await?;
             CertifiedValue::of(answer.proof, key, |proof| check_proof(proof, genesis))
         };
         let faults = Sizes::of(genesis.founders.len().max(1)).f;
@@ -126,14 +125,14 @@ impl Members {
     where
         F: Future<Output = Result<T, AskError>>,
     {
-        let how = Read {
+        let options = Read {
             hedge: &self.hedge,
             limit: self.limit,
             faults,
             state,
         };
-        let is_in_contact = |member: usize| self.doors[member].is_ready(CONTACT_LIMIT);
-        let found = read(how, prove, is_in_contact).await;
+        let is_in_contact = |member: usize| self.apis[member].is_ready(CONTACT_LIMIT);
+        let found = read(options, prove, is_in_contact).await;
         found.map_err(|errors| errors.into_iter().next().unwrap_or(AskError::Silent))
     }
 }
@@ -197,7 +196,7 @@ impl Client {
                     };
                     let values = proofs.each(keys).zip(keys).map(value);
                     let values = values.collect::<Result<Vec<_>, _>>()?;
-                    let none = || AskError::Malformed("it contains no proof".into());
+                    let none = || malformed("it contains no proof");
                     (!values.is_empty())
                         .then_some(Several(values))
                         .ok_or_else(none)
@@ -215,7 +214,7 @@ impl Client {
     }
 
     pub(super) fn newest_state(&self) -> State {
-        State::Newest(self.shared.present())
+        State::Newest(self.shared.known_height())
     }
 
     /// Calls `prove` for several members, and returns the newest verified answer (see `freshness`).
@@ -235,13 +234,13 @@ impl Client {
             )
         };
         shared.rules.genesis().ok_or_else(none)?;
-        let how = Read {
+        let options = Read {
             hedge: &shared.hedge,
             limit: shared.options.limit,
             faults: shared.rules.faults(),
             state,
         };
-        let heard = match read(how, prove, |member| shared.is_in_contact(member)).await {
+        let errors = match read(options, prove, |member| shared.is_in_contact(member)).await {
             Ok(found) => {
                 // Remember the height, so that later reads can detect an older state.
                 shared
@@ -249,34 +248,22 @@ impl Client {
                     .fetch_max(found.header().height.0, Ordering::Relaxed);
                 return Ok(found);
             }
-            Err(heard) => heard,
+            Err(errors) => errors,
         };
-        // Counts the members that rejected the request with the same code.
-        let count = |said: &Problem| {
-            let is_same = |other: &&AskError| {
-                is_no(other) && matches!(other, AskError::Problem(other) if other.code == said.code)
-            };
-            heard.iter().filter(is_same).count()
-        };
-        let refused = heard.iter().find_map(|heard| match heard {
-            AskError::Problem(said) if count(said) > shared.rules.faults() => Some(said.clone()),
-            AskError::Problem(_)
-            | AskError::Broken(_)
-            | AskError::Malformed(_)
-            | AskError::Silent => None,
-        });
-        if let Some(problem) = refused {
-            return Err(ClientError::Refused { problem });
+        // A rejection counts only if f + 1 members give the same code.
+        for error in &errors {
+            if let AskError::Problem(problem) = error {
+                let is_same = |it: &&AskError| it.is_rejection() && it.has_code(&problem.code);
+                if errors.iter().filter(is_same).count() > shared.rules.faults() {
+                    let problem = problem.clone();
+                    return Err(ClientError::Refused { problem });
+                }
+            }
         }
-        let timed_out = |last| ClientError::TimedOut {
-            after_ms: u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX),
-            last,
-        };
-        Err(match heard.into_iter().next().unwrap_or(AskError::Silent) {
-            AskError::Silent => timed_out("no response".into()),
-            AskError::Broken(reason) => ClientError::Unreachable { reason },
-            AskError::Malformed(reason) => ClientError::Unproved { reason },
-            AskError::Problem(problem) => timed_out(problem.message),
-        })
+        let first = errors.into_iter().next().unwrap_or(AskError::Silent);
+        if let AskError::Problem(problem) = first {
+            return Err(timed_out(start.elapsed(), problem.message));
+        }
+        Err(first.into_client_error(start.elapsed()))
     }
 }

@@ -4,31 +4,32 @@
 //! only once. Failures are never cached.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use consortium_crypto::Digest;
 
+use super::lock;
+
 /// The size of the cache, which is enough for the newest certificates of several members.
-const NAMES_MAX: usize = 32;
+const DIGESTS_MAX: usize = 32;
 
 /// The digests of recently verified data. Clones share the cache.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Checked(Arc<Mutex<VecDeque<Digest>>>);
+pub(super) struct VerifiedCache(Arc<Mutex<VecDeque<Digest>>>);
 
-impl Checked {
-    /// Runs `check` unless it has already passed for `name`, which must be a digest of everything
+impl VerifiedCache {
+    /// Runs `check` unless it has already passed for `digest`, which must be a digest of everything
     /// that `check` depends on.
     pub(super) fn once<E>(
         &self,
-        name: Digest,
+        digest: Digest,
         check: impl FnOnce() -> Result<(), E>,
     ) -> Result<(), E> {
-        let names = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if !names().contains(&name) {
+        if !lock(&self.0).contains(&digest) {
             check()?;
-            let mut names = names();
-            names.push_front(name);
-            names.truncate(NAMES_MAX);
+            let mut digests = lock(&self.0);
+            digests.push_front(digest);
+            digests.truncate(DIGESTS_MAX);
         }
         Ok(())
     }
@@ -43,7 +44,7 @@ mod tests {
     use crate::{Rules, check_proof};
 
     #[test]
-    fn a_proof_that_was_checked_vouches_for_no_other() {
+    fn a_cached_proof_does_not_make_an_altered_one_pass() {
         let genesis =
             Genesis::from_json(include_str!("../../tests/golden/proof-genesis.json")).unwrap();
         let proof = Proof::from_json(include_str!("../../tests/golden/state.proof.json"));

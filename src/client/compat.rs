@@ -1,5 +1,30 @@
-//! The old names of public items, which keep existing programs compiling.
+//! Old names, and the methods that return the types that richer ones have replaced. They keep
+//! existing programs compiling.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_api::{Answers, Block, Wait};
+
+use crate::{Api, AskError};
 
 /// The old name of [`crate::Keystore`].
 #[deprecated(note = "renamed to `Keystore`")]
 pub type Home = crate::Keystore;
+
+impl Api {
+    /// Like [`Api::detailed_block`], but without the time and the signers' names.
+    pub async fn block(&self, height: u64, first: u32, limit: Duration) -> Result<Block, AskError> {
+        Ok(self.detailed_block(height, first, limit).await?.into())
+    }
+
+    /// Like [`Api::submit_proved`], but without the proof.
+    pub async fn submit(
+        &self,
+        group: Bytes,
+        wait: Wait,
+        limit: Duration,
+    ) -> Result<Answers, AskError> {
+        Ok(self.submit_proved(group, wait, limit).await?.into())
+    }
+}

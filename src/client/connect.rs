@@ -29,8 +29,8 @@ use tokio::net::TcpStream;
 use tower_service::Service;
 use url::Url;
 
+use super::AskError;
 use super::roots::Roots;
-use super::transport::AskError;
 
 /// The timeout for connecting. It is short because another member can be tried instead.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,14 +43,14 @@ const REDIRECTIONS_MAX: usize = 10;
 
 /// A connection pool for one address.
 #[derive(Clone, Debug)]
-pub(super) struct Line {
+pub(super) struct ConnectionPool {
     /// The address without credentials and without a trailing slash.
     base: String,
     authorization: Option<HeaderValue>,
-    client: Client<HttpsConnector<Dial>, Full<Bytes>>,
+    client: Client<HttpsConnector<Connector>, Full<Bytes>>,
 }
 
-impl Line {
+impl ConnectionPool {
     /// Creates a pool for `address`, or returns the reason why the address is invalid. `roots` is
     /// called only for an `https` address.
     pub(super) fn new(address: &str, roots: impl FnOnce() -> Roots) -> Result<Self, String> {
@@ -72,7 +72,7 @@ impl Line {
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE)
-            .build(https.wrap_connector(Dial::new()));
+            .build(https.wrap_connector(Connector::new()));
         Ok(Self {
             base: url.as_str().trim_end_matches('/').to_owned(),
             authorization,
@@ -84,48 +84,27 @@ impl Line {
         &self.base
     }
 
-    /// Sends a `GET` request for `path`, relative to the address.
-    pub(super) async fn get(&self, path: &str) -> Result<Response<Incoming>, AskError> {
-        self.send(&Method::GET, path, Bytes::new()).await
-    }
-
-    /// Sends a `POST` request with a binary body.
-    pub(super) async fn post(
-        &self,
-        path: &str,
-        body: Bytes,
-    ) -> Result<Response<Incoming>, AskError> {
-        self.send(&Method::POST, path, body).await
-    }
-
-    /// Sends a `PUT` request with a binary body.
-    pub(super) async fn put(
-        &self,
-        path: &str,
-        body: Bytes,
-    ) -> Result<Response<Incoming>, AskError> {
-        self.send(&Method::PUT, path, body).await
-    }
-
-    /// Sends a request, and follows redirects that stay on the same host.
-    async fn send(
+    /// Requests `path`, relative to the address, and follows redirects that stay on the same host.
+    pub(super) async fn send(
         &self,
         method: &Method,
         path: &str,
         body: Bytes,
     ) -> Result<Response<Incoming>, AskError> {
-        let mut place = format!("{}{path}", self.base);
+        let mut address = format!("{}{path}", self.base);
         for _ in 0..=REDIRECTIONS_MAX {
-            let answer = self.ask(method, &place, body.clone()).await?;
+            let answer = self.send_once(method, &address, body.clone()).await?;
             if !answer.status().is_redirection() {
                 return Ok(answer);
             }
-            let led = answer.headers().get(LOCATION);
-            let led = led.and_then(|led| led.to_str().ok()).unwrap_or_default();
-            place = match redirected(&place, led, method, answer.status()) {
+            let location = answer.headers().get(LOCATION);
+            let location = location
+                .and_then(|location| location.to_str().ok())
+                .unwrap_or_default();
+            address = match redirected(&address, location, method, answer.status()) {
                 Some(next) => next,
                 None => {
-                    let to = led.strip_suffix(path).unwrap_or(led);
+                    let to = location.strip_suffix(path).unwrap_or(location);
                     let to = if to.is_empty() { "elsewhere" } else { to };
                     let reason =
                         format!("{} redirects to {to}; use that address instead", self.base);
@@ -134,19 +113,19 @@ impl Line {
             };
         }
         let reason = format!(
-            "{} redirects too many times; the last redirect was to {place}",
+            "{} redirects too many times; the last redirect was to {address}",
             self.base
         );
         Err(AskError::Broken(reason))
     }
 
-    async fn ask(
+    async fn send_once(
         &self,
         method: &Method,
-        place: &str,
+        address: &str,
         body: Bytes,
     ) -> Result<Response<Incoming>, AskError> {
-        let mut request = Request::builder().method(method).uri(place);
+        let mut request = Request::builder().method(method).uri(address);
         if method != Method::GET {
             request = request.header(CONTENT_TYPE, "application/octet-stream");
         }
@@ -155,7 +134,7 @@ impl Line {
         let headers = request.headers_mut();
         headers.insert(ACCEPT, HeaderValue::from_static("*/*"));
         if let Some(authorization) = &self.authorization
-            && is_one_site(&self.base, place)
+            && is_same_origin(&self.base, address)
         {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
@@ -165,21 +144,29 @@ impl Line {
 }
 
 /// Returns whether two URLs have the same scheme, host and port.
-fn is_one_site(one: &str, other: &str) -> bool {
+fn is_same_origin(one: &str, other: &str) -> bool {
     let origin = |address: &str| Url::parse(address).ok().map(|url| url.origin());
     origin(one) == origin(other)
 }
 
-/// Returns the URL to request after the URL `place` has redirected to `led`. Returns `None` if the
-/// redirect should be reported to the user instead.
+/// Returns the URL to request after the URL `address` has redirected to `location`. Returns
+/// `None` if the redirect should be reported to the user instead.
 ///
 /// A redirect to another host is not followed, because that host may belong to another
 /// organisation. A redirect between `http` and `https` is not followed either, because one of the
 /// two requests would be unencrypted.
-fn redirected(place: &str, led: &str, method: &Method, status: StatusCode) -> Option<String> {
-    let place = Url::parse(place).ok()?;
-    let next = place.join(led).ok().filter(|_| !led.is_empty())?;
-    let is_near = next.scheme() == place.scheme() && next.host() == place.host();
+fn redirected(
+    address: &str,
+    location: &str,
+    method: &Method,
+    status: StatusCode,
+) -> Option<String> {
+    let address = Url::parse(address).ok()?;
+    let next = address
+        .join(location)
+        .ok()
+        .filter(|_| !location.is_empty())?;
+    let is_same_host = next.scheme() == address.scheme() && next.host() == address.host();
     // Repeating a POST is safe, because a signed transaction executes only once. However, 303 asks
     // for a GET instead, which would not submit anything.
     let is_same_request = match status {
@@ -190,7 +177,7 @@ fn redirected(place: &str, led: &str, method: &Method, status: StatusCode) -> Op
         StatusCode::SEE_OTHER => method == Method::GET,
         _ => false,
     };
-    (is_near && is_same_request).then(|| next.into())
+    (is_same_host && is_same_request).then(|| next.into())
 }
 
 /// Returns a basic authentication header for the credentials in `url`, which a reverse proxy may
@@ -245,12 +232,12 @@ fn untrusted(error: &rustls::Error) -> Option<&'static str> {
 
 /// Opens TCP connections. For an `https` address, it tunnels through the proxy in the environment.
 #[derive(Clone, Debug)]
-struct Dial {
+struct Connector {
     sockets: HttpConnector,
     proxies: Arc<Matcher>,
 }
 
-impl Dial {
+impl Connector {
     fn new() -> Self {
         let mut sockets = HttpConnector::new();
         sockets.enforce_http(false);
@@ -268,12 +255,12 @@ impl Dial {
     }
 }
 
-type Dialled = Result<TokioIo<TcpStream>, Box<dyn Error + Send + Sync>>;
+type Connected = Result<TokioIo<TcpStream>, Box<dyn Error + Send + Sync>>;
 
-impl Service<Uri> for Dial {
+impl Service<Uri> for Connector {
     type Response = TokioIo<TcpStream>;
     type Error = Box<dyn Error + Send + Sync>;
-    type Future = Pin<Box<dyn Future<Output = Dialled> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = Connected> + Send>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         self.sockets.poll_ready(cx).map_err(Into::into)
@@ -281,8 +268,8 @@ impl Service<Uri> for Dial {
 
     fn call(&mut self, to: Uri) -> Self::Future {
         let Some(proxy) = self.proxy(&to) else {
-            let dialled = self.sockets.call(to);
-            return Box::pin(async move { Ok(dialled.await?) });
+            let connected = self.sockets.call(to);
+            return Box::pin(async move { Ok(connected.await?) });
         };
         if proxy.uri().scheme_str() != Some("http") {
             let reason = "HTTPS_PROXY must be an http:// address";
@@ -292,11 +279,14 @@ impl Service<Uri> for Dial {
         if let Some(authorization) = proxy.basic_auth() {
             tunnel = tunnel.with_auth(authorization.clone());
         }
-        let dialled = tunnel.call(to);
+        let connected = tunnel.call(to);
         Box::pin(async move {
-            dialled.await.map_err(|error| {
-                let place = proxy.uri().authority().map_or("", |place| place.as_str());
-                let reason = format!("the proxy {place}: {}", innermost(&error));
+            connected.await.map_err(|error| {
+                let address = proxy
+                    .uri()
+                    .authority()
+                    .map_or("", |address| address.as_str());
+                let reason = format!("the proxy {address}: {}", innermost(&error));
                 io::Error::other(reason).into()
             })
         })
@@ -308,12 +298,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_is_led_on_along_one_host_and_never_out_of_tls() {
-        let led = |place: &str, to: &str| {
+    fn a_redirect_is_followed_only_with_the_same_host_and_scheme() {
+        let location = |address: &str, to: &str| {
             let status = StatusCode::TEMPORARY_REDIRECT;
-            redirected(place, to, &Method::POST, status)
+            redirected(address, to, &Method::POST, status)
         };
-        for (place, to, next) in [
+        for (address, to, next) in [
             ("http://a:1/b", "/c?d=e", Some("http://a:1/c?d=e")),
             ("http://a:1/b", "http://a:2/b", Some("http://a:2/b")),
             ("https://a/b/", "c", Some("https://a/b/c")),
@@ -323,20 +313,20 @@ mod tests {
             ("http://a/b", "//c/b", None),
             ("http://a/b", "", None),
         ] {
-            assert_eq!(led(place, to).as_deref(), next, "{place} to {to}");
+            assert_eq!(location(address, to).as_deref(), next, "{address} to {to}");
         }
     }
 
     #[test]
-    fn a_group_is_not_lost_where_its_answer_is_said_to_be_elsewhere() {
+    fn see_other_does_not_turn_a_submission_into_a_read() {
         let seen = |method| redirected("http://a/b", "/c", &method, StatusCode::SEE_OTHER);
         assert_eq!(seen(Method::GET).as_deref(), Some("http://a/c"));
         assert_eq!(seen(Method::POST), None);
     }
 
     #[test]
-    fn a_password_goes_to_its_own_port_alone() {
-        assert!(is_one_site("http://a/b", "http://a:80/c"));
-        assert!(!is_one_site("http://a/b", "http://a:8080/b"));
+    fn a_password_is_not_sent_to_another_port() {
+        assert!(is_same_origin("http://a/b", "http://a:80/c"));
+        assert!(!is_same_origin("http://a/b", "http://a:8080/b"));
     }
 }

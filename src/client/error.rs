@@ -1,8 +1,9 @@
-//! The errors of a [`Client`](super::Client).
+//! The errors of a whole operation, and of one request to one member.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
-use consortium_api::Problem;
+use consortium_api::{Problem, Refusal};
 
 /// The reason why a submission or a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -83,4 +84,67 @@ pub enum ClientError {
     /// The client shut down while the submission was waiting.
     #[error("the client was shut down")]
     Closed,
+}
+
+pub(crate) fn unproved(reason: impl ToString) -> ClientError {
+    ClientError::Unproved {
+        reason: reason.to_string(),
+    }
+}
+
+pub(crate) fn invalid(reason: impl ToString) -> ClientError {
+    let reason = reason.to_string();
+    let problem = Refusal::Invalid { reason }.into();
+    ClientError::Refused { problem }
+}
+
+pub(crate) fn timed_out(after: Duration, last: impl ToString) -> ClientError {
+    ClientError::TimedOut {
+        after_ms: u64::try_from(after.as_millis()).unwrap_or(u64::MAX),
+        last: last.to_string(),
+    }
+}
+
+/// The reason why a request to a member failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AskError {
+    /// The connection could not be opened, or it broke.
+    #[error("{0}")]
+    Broken(String),
+    /// The member did not respond in time.
+    #[error("no answer in time")]
+    Silent,
+    /// The member responded with an error.
+    #[error("{0}")]
+    Problem(#[source] Problem),
+    /// The response cannot be parsed, or it failed verification.
+    #[error("invalid response: {0}")]
+    Malformed(String),
+}
+
+impl AskError {
+    /// Returns whether this is a rejection, as opposed to a temporary failure. A lagging member may
+    /// wrongly reject a request for something that it does not have yet.
+    pub(crate) fn is_rejection(&self) -> bool {
+        matches!(self, Self::Problem(it) if it.status >= 400 && !it.passes())
+    }
+
+    /// Returns whether the member responded with the error `code`.
+    pub(crate) fn has_code(&self, code: &str) -> bool {
+        matches!(self, Self::Problem(problem) if problem.code == code)
+    }
+
+    /// Returns the error of an operation that ended with this error after waiting for `waited`.
+    pub(crate) fn into_client_error(self, waited: Duration) -> ClientError {
+        match self {
+            Self::Silent => timed_out(waited, "no response"),
+            Self::Broken(reason) => ClientError::Unreachable { reason },
+            Self::Malformed(reason) => ClientError::Unproved { reason },
+            Self::Problem(problem) => ClientError::Refused { problem },
+        }
+    }
+}
+
+pub(crate) fn malformed(reason: impl ToString) -> AskError {
+    AskError::Malformed(reason.to_string())
 }

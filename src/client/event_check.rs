@@ -22,7 +22,7 @@ use consortium_membership::register::describe::{operation_json, operation_keys};
 use consortium_membership::register::is_own;
 use serde_json::Value;
 
-use super::rules::unproved;
+use super::error::unproved;
 use super::{ClientError, Rules};
 
 /// What a certified header proves about one event.

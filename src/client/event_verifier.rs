@@ -13,20 +13,22 @@
 //! none of them disagrees.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consortium_api::{Block, Chosen, DetailedBlock, DetailedEvent, EventFilter};
+use consortium_api::{Chosen, DetailedBlock, DetailedEvent, EventFilter};
 use consortium_blocks::Header;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::receipts::Receipt;
 use consortium_committee::Sizes;
 use consortium_crypto::PublicKey;
 
+use super::error::malformed;
 use super::event_check::{CheckedEvent, EventChecker, Fact};
 use super::hedge::Hedge;
+use super::lock;
 use super::witnesses::{Tally, Vote, contains, events_of, poll};
-use super::{AskError, ClientError, Doors, Members, Rules, Shown, views};
+use super::{Api, AskError, ClientError, Doors, Members, Rules, Shown, views};
 
 /// The timeout of one request for evidence. A member waits up to 5 s for a certificate.
 const EVIDENCE_LIMIT: Duration = Duration::from_secs(10);
@@ -39,6 +41,9 @@ const CONFIRM_LIMIT: Duration = Duration::from_secs(2);
 const NAME_LIFETIME_US: u64 = 60_000_000;
 /// The maximum number of cached signer names. At this limit, the cache is cleared.
 const NAMES_MAX: usize = 4096;
+
+/// The error code of a member that does not have a route, because it runs an earlier release.
+const UNKNOWN_PATH: &str = "unknown_path";
 
 /// Why the events that a member streamed could not be verified.
 #[derive(Clone, Debug)]
@@ -56,14 +61,15 @@ impl From<ClientError> for Rejected {
 }
 
 impl From<Rejected> for AskError {
-    fn from((Rejected::False(reason) | Rejected::Unsupported(reason)): Rejected) -> Self {
+    fn from(rejected: Rejected) -> Self {
+        let (Rejected::False(reason) | Rejected::Unsupported(reason)) = rejected;
         Self::Malformed(reason)
     }
 }
 
 /// Verifies streamed events, using evidence from any of the members that the client knows.
 pub(super) struct EventVerifier {
-    doors: Doors,
+    apis: Arc<[Api]>,
     /// Chooses the member that is asked for a proof.
     hedge: Hedge,
     rules: Rules,
@@ -88,12 +94,12 @@ struct Name {
 }
 
 impl EventVerifier {
-    pub(super) fn new(doors: Doors, rules: Rules) -> Self {
+    pub(super) fn new(apis: Arc<[Api]>, rules: Rules) -> Self {
         Self {
-            hedge: Hedge::new(doors.0.len()),
+            hedge: Hedge::new(apis.len()),
             checker: EventChecker::new(rules.clone()),
             memory: Mutex::default(),
-            doors,
+            apis,
             rules,
         }
     }
@@ -147,9 +153,7 @@ impl EventVerifier {
                 let rejected = |error| match refusal {
                     // The client knows only one member, so the invalid proof came from the member
                     // that streamed the events.
-                    AskError::Malformed(reason) if self.doors.0.len() == 1 => {
-                        Rejected::False(reason)
-                    }
+                    AskError::Malformed(reason) if self.apis.len() == 1 => Rejected::False(reason),
                     AskError::Malformed(_)
                     | AskError::Broken(_)
                     | AskError::Silent
@@ -178,9 +182,9 @@ impl EventVerifier {
 
     async fn batch_proof(&self, sequences: &[u64]) -> Result<Vec<Fact>, AskError> {
         let prove = |member: usize, limit| async move {
-            let proof = self.doors.0[member].event_proof(sequences, limit).await?;
+            let proof = self.apis[member].event_proof(sequences, limit).await?;
             if self.rules.is_behind(proof.certificate.ballot.view) {
-                views::follow(&self.rules, &self.doors, member).await?;
+                views::follow(&self.rules, &Doors(self.apis.to_vec()), member).await?;
             }
             let facts = self.checker.facts(&proof, sequences).map_err(malformed)?;
             self.note_events_count(proof.headers.last().map_or(0, |it| it.receipts.size));
@@ -195,7 +199,7 @@ impl EventVerifier {
         &self,
         claims: &[&DetailedEvent],
     ) -> Result<Option<Vec<CheckedEvent>>, Rejected> {
-        let (listed, needed) = (self.doors.0.len(), self.faults() + 1);
+        let (listed, needed) = (self.apis.len(), self.faults() + 1);
         if listed < needed {
             return Ok(None);
         }
@@ -205,7 +209,7 @@ impl EventVerifier {
         // The members must also agree on the header, so collect the header that each one returns.
         let headers = &Mutex::new(Vec::new());
         let vote = |member: usize| async move {
-            let block = self.doors.0[member].whole_block(height.0, EVIDENCE_LIMIT);
+            let block = self.apis[member].whole_block(height.0, EVIDENCE_LIMIT);
             Vote::on(block.await, |block| {
                 let agrees = block.header.chain == *self.rules.chain() && contains(&block, claims);
                 lock(headers).extend(agrees.then_some(block.header));
@@ -226,7 +230,7 @@ impl EventVerifier {
     }
 
     async fn offline_proof(&self, member: usize, claim: &DetailedEvent) -> Result<Fact, AskError> {
-        let (api, event) = (&self.doors.0[member], &claim.event);
+        let (api, event) = (&self.apis[member], &claim.event);
         let found = api.transaction((&event.client, event.client_sequence), true, EVIDENCE_LIMIT);
         let proof = found.await?.proof;
         let proof = proof.ok_or_else(|| malformed("the response contains no proof"))?;
@@ -260,7 +264,7 @@ impl EventVerifier {
         })?;
         while header.height.0 > height {
             let path = format!("/v1/blocks/{}?limit=0", header.height.0 - 1);
-            let parent: Block = self.doors.0[member].get(&path, EVIDENCE_LIMIT).await?;
+            let parent: DetailedBlock = self.apis[member].get(&path, EVIDENCE_LIMIT).await?;
             if parent.header.digest() != header.previous {
                 return Err(malformed(
                     "a block header is not in the hash chain of the certified \
@@ -292,7 +296,7 @@ impl EventVerifier {
         let height = events[0].header.height.0;
         let claims: &Vec<&DetailedEvent> = &events.iter().map(|it| &it.event).collect();
         let vote = |other: usize| async move {
-            let block = self.doors.0[other].whole_block(height, CONFIRM_LIMIT);
+            let block = self.apis[other].whole_block(height, CONFIRM_LIMIT);
             Vote::on(block.await, |block| contains(&block, claims))
         };
         let tally = self.poll_others(member, vote).await;
@@ -314,7 +318,8 @@ impl EventVerifier {
     }
 
     /// Returns whether the event's signer name matches the genesis file or was confirmed recently.
-    fn is_named(&self, CheckedEvent { event, header, .. }: &CheckedEvent) -> bool {
+    fn is_named(&self, checked: &CheckedEvent) -> bool {
+        let CheckedEvent { event, header, .. } = checked;
         let (client, signer) = (&event.event.client, &event.signer);
         let mut founders = self.rules.genesis().into_iter().flat_map(|it| &it.founders);
         let is_current = |it: &Name| it.signer == *signer && header.timestamp_us <= it.until_us;
@@ -331,7 +336,7 @@ impl EventVerifier {
             return Ok(());
         }
         let vote = |other: usize| async move {
-            match self.doors.0[other].status(CONFIRM_LIMIT).await {
+            match self.apis[other].status(CONFIRM_LIMIT).await {
                 Ok(status) if status.tip.sequence > last => Vote::Agrees,
                 Ok(_) => Vote::Lags,
                 Err(_) => Vote::Abstains,
@@ -347,7 +352,7 @@ impl EventVerifier {
         // A member that runs an earlier release may be unable to prove that the event exists,
         // because it serves no batch proofs and possibly no state proofs. We believe such a member
         // unless another member lacks the event.
-        let is_undisputed = is_unknown_path(&refusal) && tally.lag == 0;
+        let is_undisputed = refusal.has_code(UNKNOWN_PATH) && tally.lag == 0;
         if is_undisputed || self.certified_events_count(member).await > Some(last) {
             return Ok(());
         }
@@ -358,7 +363,7 @@ impl EventVerifier {
     /// Asks `member` to prove its newest certified state, and returns the number of events that had
     /// executed by then.
     async fn certified_events_count(&self, member: usize) -> Option<u64> {
-        let value = self.doors.0[member].value(b"any", true, CONFIRM_LIMIT);
+        let value = self.apis[member].value(b"any", true, CONFIRM_LIMIT);
         let proof = value.await.ok()?.proof?;
         self.rules.check_proof(&proof).ok()?;
         match proof {
@@ -382,7 +387,7 @@ impl EventVerifier {
             rest = &rest[checked.len()..];
         }
         let vote = |other: usize| async move {
-            let theirs = self.doors.0[other].whole_block(height, CONFIRM_LIMIT);
+            let theirs = self.apis[other].whole_block(height, CONFIRM_LIMIT);
             // Do not compare the certificate's signers. Each member keeps the votes that it
             // received first, so correct members can list different signers.
             Vote::on(theirs.await, |it| {
@@ -402,7 +407,7 @@ impl EventVerifier {
     where
         F: Future<Output = Vote>,
     {
-        let others = (0..self.doors.0.len()).filter(|other| *other != member);
+        let others = (0..self.apis.len()).filter(|other| *other != member);
         let others: Vec<usize> = others.collect();
         poll(others, self.faults(), CONFIRM_LIMIT, vote).await
     }
@@ -419,7 +424,7 @@ impl EventVerifier {
     /// Returns the fault threshold f, but at least 1. We do not rely on f = 0, because the
     /// committee may have grown and a faulty member may be hiding that change from us.
     pub(super) fn faults(&self) -> usize {
-        let listed = Sizes::of(self.doors.0.len().max(1)).f;
+        let listed = Sizes::of(self.apis.len().max(1)).f;
         self.rules.faults().max(listed).max(1)
     }
 
@@ -454,9 +459,9 @@ impl Members {
         height: u64,
         rules: &Rules,
     ) -> Result<CheckedBlock, AskError> {
-        let verifier = &EventVerifier::new(Doors(self.doors.to_vec()), rules.clone());
+        let verifier = &EventVerifier::new(Arc::clone(&self.apis), rules.clone());
         let fetch = |member: usize, limit| async move {
-            let block = self.doors[member].whole_block(height, limit).await?;
+            let block = self.apis[member].whole_block(height, limit).await?;
             if block.header.chain != *rules.chain() {
                 return Err(super::tail::other_ledger());
             }
@@ -483,7 +488,7 @@ fn unsupported(claim: &DetailedEvent, batch: AskError, offline: AskError) -> Rej
     let sequence = claim.event.sequence;
     match (batch, offline) {
         (_, AskError::Malformed(reason)) => Rejected::False(format!("event {sequence}: {reason}")),
-        (batch, offline) if is_unknown_path(&batch) => Rejected::Unsupported(format!(
+        (batch, offline) if batch.has_code(UNKNOWN_PATH) => Rejected::Unsupported(format!(
             "event {sequence} cannot be verified ({offline}): the member runs an earlier release, \
              which proves only recent events, so list more members or upgrade it"
         )),
@@ -491,22 +496,8 @@ fn unsupported(claim: &DetailedEvent, batch: AskError, offline: AskError) -> Rej
     }
 }
 
-/// Returns whether `error` means that the member does not have the route, because it runs an
-/// earlier release.
-fn is_unknown_path(error: &AskError) -> bool {
-    matches!(error, AskError::Problem(problem) if problem.code == "unknown_path")
-}
-
 fn contradicted(height: u64) -> Rejected {
     Rejected::False(format!(
         "other members contradict what one member says about block {height}"
     ))
-}
-
-fn malformed(reason: impl ToString) -> AskError {
-    AskError::Malformed(reason.to_string())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

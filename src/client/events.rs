@@ -10,6 +10,7 @@ use futures_util::stream::BoxStream;
 use tokio::time::Instant;
 
 use super::AskError;
+use super::error::malformed;
 
 /// The maximum size of one stream message. It leaves room for the largest operation in hex and for
 /// the event's other fields.
@@ -20,22 +21,22 @@ const EVENT_BYTES_MAX: usize = 8 << 20;
 /// To verify events and survive the failure of a member, use
 /// [`Members::events`](super::Members::events) with [`Tail::verified`](super::Tail::verified).
 pub struct EventStream {
-    pieces: BoxStream<'static, Result<Bytes, AskError>>,
+    chunks: BoxStream<'static, Result<Bytes, AskError>>,
     text: Vec<u8>,
     next: u64,
-    heard: Instant,
+    last_input_at: Instant,
     received_bytes: u64,
     /// Whether we asked the member to filter the stream. It may skip events only if we did.
     is_filtered: bool,
 }
 
 impl EventStream {
-    pub(super) fn new(from: u64, pieces: BoxStream<'static, Result<Bytes, AskError>>) -> Self {
+    pub(super) fn new(from: u64, chunks: BoxStream<'static, Result<Bytes, AskError>>) -> Self {
         Self {
-            pieces,
+            chunks,
             text: Vec::new(),
             next: from,
-            heard: Instant::now(),
+            last_input_at: Instant::now(),
             received_bytes: 0,
             is_filtered: false,
         }
@@ -50,8 +51,8 @@ impl EventStream {
     }
 
     /// Returns when bytes last arrived, including keep-alives.
-    pub(super) fn heard(&self) -> Instant {
-        self.heard
+    pub(super) fn last_input_at(&self) -> Instant {
+        self.last_input_at
     }
 
     /// Returns the number of bytes that the member has sent.
@@ -77,7 +78,7 @@ impl EventStream {
     /// that the filter skipped.
     pub async fn step(&mut self) -> Result<Chosen, AskError> {
         loop {
-            if let Some(message) = self.cut_message() {
+            if let Some(message) = self.take_message() {
                 let Some(step) = read_message(&message)? else {
                     continue;
                 };
@@ -92,15 +93,13 @@ impl EventStream {
                 return Ok(step);
             }
             if self.text.len() > EVENT_BYTES_MAX {
-                return Err(AskError::Malformed(
-                    "an event exceeds the size limit".into(),
-                ));
+                return Err(malformed("an event exceeds the size limit"));
             }
-            match self.pieces.next().await {
-                Some(Ok(piece)) => {
-                    self.heard = Instant::now();
-                    self.received_bytes += piece.len() as u64;
-                    self.text.extend_from_slice(&piece);
+            match self.chunks.next().await {
+                Some(Ok(chunk)) => {
+                    self.last_input_at = Instant::now();
+                    self.received_bytes += chunk.len() as u64;
+                    self.text.extend_from_slice(&chunk);
                 }
                 Some(Err(error)) => return Err(error),
                 None => return Err(AskError::Broken("the stream ended".into())),
@@ -109,7 +108,7 @@ impl EventStream {
     }
 
     /// Removes the first complete message, which ends with an empty line, from the buffer.
-    fn cut_message(&mut self) -> Option<Vec<u8>> {
+    fn take_message(&mut self) -> Option<Vec<u8>> {
         let end = self.text.windows(2).position(|pair| pair == b"\n\n")?;
         let rest = self.text.split_off(end + 2);
         Some(std::mem::replace(&mut self.text, rest))
@@ -118,7 +117,6 @@ impl EventStream {
 
 /// Parses a message. Returns `None` if it has only comments or a `retry` field.
 pub(super) fn read_message(message: &[u8]) -> Result<Option<Chosen>, AskError> {
-    let malformed = |error: serde_json::Error| AskError::Malformed(error.to_string());
     let text = String::from_utf8_lossy(message);
     let field = |name: &str| {
         let mut lines = text.lines();

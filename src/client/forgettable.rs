@@ -13,33 +13,34 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{ForgettableValue, Problem, Refusal, Submitted, Wait};
+use consortium_api::{ForgettableValue, Problem, Submitted, Wait};
 use consortium_application::kv;
-use consortium_application::records::wanted::plain_keys;
 use consortium_application::records::{
     self, LIMIT_MAX, Operation, Query, Range, Space, Version, digest_in, stand_in,
 };
 use consortium_blocks::Genesis;
 use consortium_committee::Height;
+use consortium_util::Backoff;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use hyper::Method;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::result_quorum::is_temporary;
-use super::salting::{Salted, needs_salt};
+use super::error::{invalid, malformed, timed_out};
+use super::salting::Salted;
 use super::{Api, AskError, Client, ClientError, Keystore, Members, Rules};
 
 /// The maximum number of values that one client uploads at once. Further uploads wait.
-pub(super) const DELIVERIES_MAX: usize = 8;
+pub(super) const UPLOADS_MAX: usize = 8;
 /// The client looks up which key prefixes have erasable values, and gives up after this many failed
 /// connections. It retries because, after a member restarts, the first attempts may reuse dead
 /// connections to the old process.
 const LOOKUP_BREAKS_MAX: usize = 8;
 /// The pause before the client retries looking up which key prefixes have erasable values.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
-/// The initial and the maximum pause before retrying an upload. The pause doubles after each retry.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+/// The pauses between the attempts to upload a value to one member.
+const UPLOAD_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 /// How long the remaining uploads may continue once enough members have the value. Members that
 /// miss it fetch it from the others later.
 const GRACE: Duration = Duration::from_millis(200);
@@ -57,17 +58,16 @@ pub enum Forgettable {
 }
 
 impl Members {
-    /// Downloads the forgettable value of `key`. `held` is the salted digest that the ledger stores
-    /// in its place, as a query or an event shows it. Returns `None` if the value was erased.
+    /// Downloads the forgettable value of `key`. `stored` is the salted digest that the ledger
+    /// has in its place, as a query or an event shows it. Returns `None` if the value was erased.
     ///
     /// # Errors
     ///
-    /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if `held` is not a salted
+    /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if `stored` is not a salted
     /// digest or the members return bytes that do not match it.
-    pub async fn forgettable(&self, key: &[u8], held: &[u8]) -> Result<Option<Bytes>, AskError> {
-        let bad = |reason: &str| AskError::Malformed(reason.to_owned());
-        let digest = digest_in(held).ok_or_else(|| {
-            bad(
+    pub async fn forgettable(&self, key: &[u8], stored: &[u8]) -> Result<Option<Bytes>, AskError> {
+        let digest = digest_in(stored).ok_or_else(|| {
+            malformed(
                 "the value is not a salted digest, which the ledger should hold in place of a \
                  forgettable (erasable) value",
             )
@@ -78,12 +78,14 @@ impl Members {
             let salt = hex::decode(&given.salt).ok();
             let salt: Option<[u8; 32]> = salt.and_then(|salt| salt.try_into().ok());
             let both = salt.zip(given.encoding.read(&given.value));
-            let both = both.filter(|(salt, value)| stand_in(key, salt, value) == held);
-            both.ok_or_else(|| bad("the value does not match its salted digest on the ledger"))
+            let both = both.filter(|(salt, value)| stand_in(key, salt, value) == stored);
+            both.ok_or_else(|| {
+                malformed("the value does not match its salted digest on the ledger")
+            })
         });
         match asked.await {
             Ok((_, value)) => Ok(Some(value.into())),
-            Err(AskError::Problem(problem)) if problem.code == "forgotten" => Ok(None),
+            Err(error) if error.has_code("forgotten") => Ok(None),
             Err(error) => Err(error),
         }
     }
@@ -94,11 +96,13 @@ impl Members {
     #[doc(hidden)]
     pub async fn forgettable_spaces(
         &self,
-        (prefix, known): (Bytes, Height),
+        prefix: Bytes,
+        known: Height,
         rules: &Rules,
     ) -> Result<Vec<Space>, AskError> {
         let is_other = |genesis: &Genesis| genesis.parameters.application != records::PLUGIN.name;
-        if rules.genesis().is_some_and(is_other) || known == Height(0) && self.is_bare(rules).await
+        if rules.genesis().is_some_and(is_other)
+            || known == Height(0) && self.is_empty_ledger(rules).await
         {
             return Ok(Vec::new());
         }
@@ -107,11 +111,13 @@ impl Members {
             limit,
             ..Range::of(prefix)
         });
-        let has_none = |said: &Problem| ["invalid", "unknown_path"].contains(&&*said.code);
+        let has_none = |problem: &Problem| ["invalid", "unknown_path"].contains(&&*problem.code);
         let mut next = match self.query_since(known, query, rules).await {
             // The members say that the ledger does not support this query. Without a genesis file
             // we cannot verify anything, so we believe them.
-            Err(AskError::Problem(said)) if rules.genesis().is_none() && has_none(&said) => None,
+            Err(AskError::Problem(problem)) if rules.genesis().is_none() && has_none(&problem) => {
+                None
+            }
             first => Some(first?),
         };
         while let Some(page) = next {
@@ -124,14 +130,14 @@ impl Members {
 
     /// Returns whether the ledger is still empty, according to the members' status. No proof is
     /// requested, because a member would have to create a block for it.
-    async fn is_bare(&self, rules: &Rules) -> bool {
-        let told = self.ask_all(|api, limit| async move { api.status(limit).await });
-        let heights: Vec<_> = told.await.into_iter().flatten().collect();
+    async fn is_empty_ledger(&self, rules: &Rules) -> bool {
+        let statuses = self.ask_all(|api, limit| async move { api.status(limit).await });
+        let heights: Vec<_> = statuses.await.into_iter().flatten().collect();
         // Require f + 1 responses. Otherwise one lying member could claim that the ledger is empty.
         // The caller would then assume that no key needs an erasable value, and would write the
         // plain value into a block, where it stays forever.
-        let needed = self.doors.len().clamp(1, rules.faults() + 1);
-        if heights.len() < needed || heights.iter().any(|told| told.tip.height > Height(0)) {
+        let needed = self.apis.len().clamp(1, rules.faults() + 1);
+        if heights.len() < needed || heights.iter().any(|status| status.tip.height > Height(0)) {
             return false;
         }
         if let Some(genesis) = rules.genesis() {
@@ -198,14 +204,14 @@ impl Client {
         let page = self.query(Query::Get(Bytes::copy_from_slice(key), None));
         let entry = page.await?.answer.entries.pop();
         let version = entry.and_then(|entry| entry.version);
-        let held = match version.map(|it| (it.value, it.is_forgotten)) {
+        let stored = match version.map(|it| (it.value, it.is_forgotten)) {
             Some((Some(_), true)) => return Ok(Forgettable::Forgotten),
-            Some((Some(held), false)) if digest_in(&held).is_some() => held,
+            Some((Some(stored), false)) if digest_in(&stored).is_some() => stored,
             Some((Some(_), false)) => return Err(invalid(NO_SPACE)),
             Some((None, _)) | None => return Ok(Forgettable::Absent),
         };
-        let value = self.members()?.forgettable(key, &held).await;
-        let value = value.map_err(|heard| self.failed(heard))?;
+        let value = self.members()?.forgettable(key, &stored).await;
+        let value = value.map_err(|error| self.failed(error))?;
         Ok(value.map_or(Forgettable::Forgotten, Forgettable::Value))
     }
 
@@ -226,13 +232,13 @@ impl Client {
     #[doc(hidden)]
     pub async fn forgettable_spaces(&self, prefix: Bytes) -> Result<Vec<Space>, ClientError> {
         self.shared.refresh_height().await?;
-        let (members, known) = (self.members()?, self.shared.present());
+        let (members, known) = (self.members()?, self.shared.known_height());
         // A write depends on this lookup. Writes survive a member's restart, so the lookup must be
         // retried too.
         let deadline = Instant::now() + self.shared.options.limit;
         let mut breaks = 0;
         loop {
-            let spaces = members.forgettable_spaces((prefix.clone(), known), &self.shared.rules);
+            let spaces = members.forgettable_spaces(prefix.clone(), known, &self.shared.rules);
             let error = match spaces.await {
                 Ok(spaces) => return Ok(spaces),
                 Err(error) => error,
@@ -242,7 +248,7 @@ impl Client {
                     breaks += 1;
                     breaks < LOOKUP_BREAKS_MAX
                 }
-                AskError::Problem(problem) => is_temporary(problem),
+                AskError::Problem(problem) => problem.passes(),
                 AskError::Silent | AskError::Malformed(_) => false,
             };
             if !may_recover || Instant::now() + LOOKUP_PAUSE >= deadline {
@@ -250,30 +256,6 @@ impl Client {
             }
             sleep(LOOKUP_PAUSE).await;
         }
-    }
-
-    /// Fails if `operation` would write a value to a forgettable space directly, instead of its
-    /// salted digest. The ledger would reject it too, but only after storing it in a block
-    /// permanently.
-    pub(super) async fn keep_out_plain_values(&self, operation: &[u8]) -> Result<(), ClientError> {
-        let keys = plain_keys(operation);
-        let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else {
-            return Ok(());
-        };
-        // A custom transport has no HTTP addresses, so it cannot look up which keys need erasable
-        // values.
-        if self.shared.transport.doors().is_empty() {
-            return Ok(());
-        }
-        let shared = first.iter().zip(last.iter()).take_while(|(a, b)| a == b);
-        let prefix = first.slice(..shared.count());
-        if needs_salt(&self.forgettable_spaces(prefix).await?, operation) {
-            return Err(invalid(
-                "the transaction has a plain value for a forgettable space, so nothing was sent; \
-                 write the value with put_forgettable",
-            ));
-        }
-        Ok(())
     }
 
     async fn put_salted(
@@ -287,9 +269,9 @@ impl Client {
         let spaces = self.forgettable_spaces(Bytes::copy_from_slice(key)).await?;
         let space = spaces.iter().find(|space| key.starts_with(&space.prefix));
         let space = space.ok_or_else(|| invalid(NO_SPACE))?;
-        let salted = self.salt((space, named.map(|(_, id)| id)), key, value)?;
-        let held = salted.stand_in.clone();
-        let operation = put(&held).map_err(invalid)?;
+        let salted = self.salt(space, named.map(|(_, id)| id), key, value)?;
+        let stored = salted.stand_in.clone();
+        let operation = put(&stored).map_err(invalid)?;
         self.submit_with(named, operation.into(), &[salted]).await
     }
 
@@ -306,7 +288,7 @@ impl Client {
             // A write to a write-once key is rejected if an earlier attempt already committed the
             // digest. That attempt may have stopped before its upload, so upload the value anyway.
             if is_done || salted.is_once && self.is_wanted(salted, submitted.height).await? {
-                self.deliver(salted, submitted.height).await?;
+                self.upload(salted, submitted.height).await?;
             }
         }
         Ok(submitted)
@@ -314,22 +296,27 @@ impl Client {
 
     /// Uploads the value in `salted`, whose digest was committed at `height`. Stops when enough
     /// members have the value or the ledger no longer needs it.
-    async fn deliver(&self, salted: &Salted, height: Height) -> Result<(), ClientError> {
+    async fn upload(&self, salted: &Salted, height: Height) -> Result<(), ClientError> {
         let (shared, limit) = (&self.shared, self.shared.options.limit);
-        let _place = shared.deliveries.acquire().await;
-        let doors = shared.transport.doors();
-        let needed = doors.len().min(shared.rules.faults() + 1);
+        let _permit = shared.uploads.acquire().await;
+        let apis = shared.transport.doors();
+        let needed = apis.len().min(shared.rules.faults() + 1);
         let is_enough = watch::Sender::new(false);
-        let mut offers = FuturesUnordered::new();
-        for api in doors {
-            offers.push(offer(api, salted, (limit, is_enough.subscribe())));
+        let mut uploads = FuturesUnordered::new();
+        for api in apis {
+            uploads.push(upload_until_stored(
+                api,
+                salted,
+                limit,
+                is_enough.subscribe(),
+            ));
         }
         let (mut holders, mut last) = (0, AskError::Silent);
         let gathered = async {
             while holders < needed {
-                match offers.next().await {
+                match uploads.next().await {
                     Some(Ok(())) => holders += 1,
-                    Some(Err(heard)) => last = heard,
+                    Some(Err(error)) => last = error,
                     None => break,
                 }
             }
@@ -337,13 +324,12 @@ impl Client {
         // During the upload, a later write may push this version out of the key's history, or the
         // owner may erase the value. Members would then reject the upload forever, so stop trying.
         let unwanted = async {
-            let mut pause = GRACE;
+            let mut backoff = Backoff::new(GRACE, Duration::MAX);
             loop {
-                sleep(pause).await;
+                sleep(backoff.next_delay()).await;
                 if self.is_wanted(salted, height).await == Ok(false) {
                     return;
                 }
-                pause *= 2;
             }
         };
         tokio::select! {
@@ -352,16 +338,14 @@ impl Client {
         }
         if holders >= needed {
             is_enough.send_replace(true);
-            timeout(GRACE, offers.count()).await.ok();
+            timeout(GRACE, uploads.count()).await.ok();
             return Ok(());
         }
-        Err(ClientError::TimedOut {
-            after_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
-            last: format!(
-                "the value's salted digest is in block {height}, but only {holders} of the \
-                 required {needed} members stored the value ({last}); write the value again"
-            ),
-        })
+        let last = format!(
+            "the value's salted digest is in block {height}, but only {holders} of the required \
+             {needed} members stored the value ({last}); write the value again"
+        );
+        Err(timed_out(limit, last))
     }
 
     /// Returns whether the value still has to be uploaded. That is the case if its salted digest is
@@ -384,37 +368,27 @@ impl Client {
         let (key, from, limit) = (key.clone(), None, LIMIT_MAX);
         let (members, query) = (self.members()?, Query::History { key, from, limit });
         let page = members.query_since(known, query, &self.shared.rules).await;
-        let page = page.map_err(|heard| self.failed(heard))?;
+        let page = page.map_err(|error| self.failed(error))?;
         let is_whole = page.answer.next.is_none() && page.height >= known;
         let entries = page.answer.entries.into_iter();
         Ok((entries.filter_map(|it| it.version).collect(), is_whole))
     }
 
     pub(super) fn members(&self) -> Result<Members, ClientError> {
-        let doors = self.shared.transport.doors().to_vec();
+        let apis = self.shared.transport.doors().to_vec();
         let reason =
             "this transport does not support forgettable values (values that can be erased \
              later)"
                 .into();
-        if doors.is_empty() {
+        if apis.is_empty() {
             Err(ClientError::Unreachable { reason })
         } else {
-            Ok(Members::new(doors, self.shared.options.limit))
+            Ok(Members::new(apis, self.shared.options.limit))
         }
     }
 
-    pub(super) fn failed(&self, heard: AskError) -> ClientError {
-        let limit = self.shared.options.limit;
-        let timed_out = |last| ClientError::TimedOut {
-            after_ms: u64::try_from(limit.as_millis()).unwrap_or(u64::MAX),
-            last,
-        };
-        match heard {
-            AskError::Silent => timed_out("no response".into()),
-            AskError::Broken(reason) => ClientError::Unreachable { reason },
-            AskError::Malformed(reason) => ClientError::Unproved { reason },
-            AskError::Problem(problem) => ClientError::Refused { problem },
-        }
+    pub(super) fn failed(&self, error: AskError) -> ClientError {
+        error.into_client_error(self.shared.options.limit)
     }
 }
 
@@ -422,33 +396,31 @@ const NO_SPACE: &str = "the key is not in a forgettable space";
 
 /// Retries the upload to one member until it succeeds, `limit` has passed, or enough other members
 /// have the value.
-async fn offer(
+async fn upload_until_stored(
     api: &Api,
     salted: &Salted,
-    (limit, mut is_enough): (Duration, watch::Receiver<bool>),
+    limit: Duration,
+    mut is_enough: watch::Receiver<bool>,
 ) -> Result<(), AskError> {
     let body = Bytes::from([&salted.salt[..], &salted.value].concat());
-    let (path, mut pause, mut last) = (path(&salted.key), PAUSES.0, AskError::Silent);
-    let offers = async {
-        while let Err(heard) = api.put(&path, body.clone(), limit).await {
-            last = heard;
-            if timeout(pause, is_enough.changed()).await.is_ok() {
+    let path = path(&salted.key);
+    let (mut backoff, mut last) = (UPLOAD_BACKOFF, AskError::Silent);
+    let uploads = async {
+        while let Err(error) = api.upload(Method::PUT, &path, body.clone(), limit).await {
+            last = error;
+            if timeout(backoff.next_delay(), is_enough.changed())
+                .await
+                .is_ok()
+            {
                 return false;
             }
-            pause = PAUSES.1.min(pause * 2);
         }
         true
     };
-    let is_taken = timeout(limit, offers).await == Ok(true);
-    is_taken.then_some(()).ok_or(last)
+    let is_stored = timeout(limit, uploads).await == Ok(true);
+    is_stored.then_some(()).ok_or(last)
 }
 
 fn path(key: &[u8]) -> String {
     format!("/v1/forgettable?key={}&encoding=hex", hex::encode(key))
-}
-
-pub(super) fn invalid(reason: impl ToString) -> ClientError {
-    let reason = reason.to_string();
-    let problem = Refusal::Invalid { reason }.into();
-    ClientError::Refused { problem }
 }

@@ -14,12 +14,13 @@ use std::time::{Duration, SystemTime};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Header, Step};
 use consortium_committee::{Height, Sizes};
+use consortium_util::Backoff;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
 use super::AskError;
-use super::hedge::{Hedge, is_no, others_until};
+use super::hedge::{Hedge, others_until};
 
 /// How long a read keeps waiting after the first answer, if it still needs an answer from a correct
 /// member ([`Need::Required`]). The wait is long enough for correct members to answer under load,
@@ -170,7 +171,7 @@ pub(super) enum State {
 /// If no member gives a valid proof, returns the members' errors. Invalid proofs are listed first,
 /// and rejections next.
 pub(super) async fn read<T: Proved, F, C>(
-    how: Read<'_>,
+    options: Read<'_>,
     prove: impl Fn(usize, Duration) -> F,
     is_in_contact: impl FnOnce(usize) -> C,
 ) -> Result<T, Vec<AskError>>
@@ -178,18 +179,18 @@ where
     F: Future<Output = Result<T, AskError>>,
     C: Future<Output = bool>,
 {
-    let State::Newest(known) = how.state else {
-        let first = how.hedge.first(how.limit, prove).await;
+    let State::Newest(known) = options.state else {
+        let first = options.hedge.first(options.limit, prove).await;
         return first.map(|(_, found)| found).map_err(|error| vec![error]);
     };
-    let mut freshest = Freshest::new(how.hedge.count(), how.faults, known);
-    let Gathered { member, mut errors } = gather(how, &mut freshest, prove).await;
+    let mut freshest = Freshest::new(options.hedge.count(), options.faults, known);
+    let Gathered { member, mut errors } = gather(options, &mut freshest, prove).await;
     let is_confirmed = freshest.answers >= freshest.confirming();
     let could_be_confirmed = freshest.listed >= freshest.confirming();
     let Some(mut newest) = freshest.into_newest() else {
         errors.sort_by_key(|error| match error {
             AskError::Malformed(_) => 0,
-            AskError::Problem(_) if is_no(error) => 1,
+            AskError::Problem(_) if error.is_rejection() => 1,
             AskError::Problem(_) => 2,
             AskError::Silent => 3,
             AskError::Broken(_) => 4,
@@ -220,8 +221,10 @@ async fn gather<T: Proved, F>(
 where
     F: Future<Output = Result<T, AskError>>,
 {
-    let (mut unasked, mut wait) = (hedge.order(), hedge.wait());
-    let (deadline, mut hedge_at) = (Instant::now() + limit, Instant::now() + wait);
+    let mut unasked = hedge.order();
+    let mut wait = Backoff::new(hedge.wait(), Duration::MAX);
+    let deadline = Instant::now() + limit;
+    let mut hedge_at = Instant::now() + wait.next_delay();
     let (mut ends_at, mut refusals) = (deadline, 0);
     let (mut asks, mut pending, mut written_off) = (FuturesUnordered::new(), Vec::new(), 0);
     let (mut newest_member, mut errors) = (0, Vec::new());
@@ -242,8 +245,7 @@ where
             },
             () = sleep_until(hedge_at), if !unasked.is_empty() => {
                 written_off = asks.len();
-                wait *= 2;
-                hedge_at = Instant::now() + wait;
+                hedge_at = Instant::now() + wait.next_delay();
                 continue;
             }
             () = sleep_until(ends_at) => {
@@ -262,7 +264,7 @@ where
             }
             Err(error) => {
                 hedge.ask_last(member);
-                refusals += usize::from(is_no(&error));
+                refusals += usize::from(error.is_rejection());
                 errors.push(error);
             }
         }

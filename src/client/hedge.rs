@@ -8,28 +8,30 @@
 //! members are then asked, and the rejection is returned only if none of them succeeds soon.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
+use consortium_util::Backoff;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
-use super::transport::AskError;
+use super::AskError;
+use super::lock;
 
 /// The delay before a second member is asked, until a response time has been measured. The delay
 /// doubles for each further member.
 const FIRST_WAIT: Duration = Duration::from_millis(100);
 /// The minimum delay before a second member is asked, so that jitter on a fast network does not
 /// cause extra requests.
-const WAIT_LEAST: Duration = Duration::from_millis(50);
+const WAIT_MIN: Duration = Duration::from_millis(50);
 /// The maximum delay before a second member is asked.
-const WAIT_MOST: Duration = Duration::from_secs(1);
+const WAIT_MAX: Duration = Duration::from_secs(1);
 /// A request waits at least this long, counted from its start, before it gives up on members that
 /// have not responded.
-const OTHERS_LEAST: Duration = Duration::from_millis(350);
+const OTHERS_WAIT_MIN: Duration = Duration::from_millis(350);
 /// A member counts as slow if its response time exceeds that of other members by this factor.
-const TIMES: u32 = 4;
+const SLOW_FACTOR: u32 = 4;
 
 /// What the client has learned from earlier requests: which member to ask first, and how long
 /// responses take.
@@ -90,13 +92,13 @@ impl Hedge {
                         self.answered(member, asked.elapsed());
                         return Ok((member, answer));
                     }
-                    Err(error) => round.hear(error, start, asked.elapsed()),
+                    Err(error) => round.on_error(error, start, asked.elapsed()),
                 },
                 () = sleep_until(round.next_at), if !round.waiting.is_empty() => {}
                 () = sleep_until(round.ends_at), if !asks.is_empty() => {
-                    return Err(round.heard.unwrap_or(AskError::Silent));
+                    return Err(round.best_error.unwrap_or(AskError::Silent));
                 }
-                else => return Err(round.heard.unwrap_or(AskError::Silent)),
+                else => return Err(round.best_error.unwrap_or(AskError::Silent)),
             }
         }
     }
@@ -189,19 +191,19 @@ impl Hedge {
     pub(super) fn wait(&self) -> Duration {
         match self.learned().mean {
             None => FIRST_WAIT,
-            Some(mean) => (mean * TIMES).clamp(WAIT_LEAST, WAIT_MOST),
+            Some(mean) => (mean * SLOW_FACTOR).clamp(WAIT_MIN, WAIT_MAX),
         }
     }
 
     fn learned(&self) -> MutexGuard<'_, Learned> {
-        self.learned.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.learned)
     }
 }
 
 /// Returns the deadline for the remaining members once one member has responded. `took` is that
 /// member's response time, and `start` is when the request began.
 pub(super) fn others_until(start: Instant, took: Duration) -> Instant {
-    (start + OTHERS_LEAST).max(Instant::now() + took * TIMES)
+    (start + OTHERS_WAIT_MIN).max(Instant::now() + took * SLOW_FACTOR)
 }
 
 /// The state of one hedged request.
@@ -210,7 +212,7 @@ struct Round {
     waiting: VecDeque<usize>,
     /// The hedging delay: after asking a member, the client waits this long before it also asks
     /// another.
-    wait: Duration,
+    wait: Backoff,
     /// When the next member is asked.
     next_at: Instant,
     deadline: Instant,
@@ -218,58 +220,46 @@ struct Round {
     /// request.
     ends_at: Instant,
     /// The most informative error so far.
-    heard: Option<AskError>,
+    best_error: Option<AskError>,
 }
 
 impl Round {
     fn new(waiting: VecDeque<usize>, wait: Duration, deadline: Instant) -> Self {
         Self {
             waiting,
-            wait,
+            wait: Backoff::new(wait, Duration::MAX),
             next_at: Instant::now(),
             deadline,
             ends_at: deadline,
-            heard: None,
+            best_error: None,
         }
     }
 
     /// Returns the next member to ask, if it is time to ask another one.
     fn next(&mut self, now: Instant) -> Option<usize> {
-        let is_denied = self.heard.as_ref().is_some_and(is_no);
+        let is_denied = self.best_error.as_ref().is_some_and(AskError::is_rejection);
         if now < self.next_at && !is_denied {
             return None;
         }
         let member = self.waiting.pop_front()?;
-        self.next_at = now + self.wait;
-        self.wait *= 2;
+        self.next_at = now + self.wait.next_delay();
         Some(member)
     }
 
     /// Records an error that arrived after `took`, in a request that began at `start`. The next
     /// member is then asked at once. If the error is a rejection, all remaining members are asked.
-    fn hear(&mut self, error: AskError, start: Instant, took: Duration) {
+    fn on_error(&mut self, error: AskError, start: Instant, took: Duration) {
         self.next_at = Instant::now();
-        if is_no(&error) && self.ends_at == self.deadline {
+        if error.is_rejection() && self.ends_at == self.deadline {
             self.ends_at = others_until(start, took).min(self.deadline);
         }
         if self
-            .heard
+            .best_error
             .as_ref()
-            .is_none_or(|heard| weight(&error) > weight(heard))
+            .is_none_or(|best_error| weight(&error) > weight(best_error))
         {
-            self.heard = Some(error);
+            self.best_error = Some(error);
         }
-    }
-}
-
-/// Returns whether the error is a rejection, as opposed to a temporary failure. A lagging member
-/// may wrongly reject a request for something that it does not have yet.
-pub(super) fn is_no(error: &AskError) -> bool {
-    match error {
-        AskError::Problem(problem) => {
-            matches!(problem.status, 400..=499) && !matches!(problem.status, 408 | 429)
-        }
-        AskError::Broken(_) | AskError::Silent | AskError::Malformed(_) => false,
     }
 }
 
@@ -279,7 +269,7 @@ fn weight(error: &AskError) -> u8 {
     match error {
         // "Pruned" or "forgotten" says more than "not found".
         AskError::Problem(problem) if problem.status == 410 => 5,
-        AskError::Problem(_) if is_no(error) => 4,
+        AskError::Problem(_) if error.is_rejection() => 4,
         AskError::Problem(_) => 3,
         AskError::Malformed(_) => 2,
         AskError::Silent => 1,

@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, Domain, Hasher, PublicKey, SecretKey};
+use consortium_util::fs::sync_parent;
 use rand::TryRng;
 use rand::rngs::SysRng;
 use serde::{Deserialize, Serialize};
@@ -87,8 +88,12 @@ impl Keystore {
     /// [`ClientError::Home`] if the name is invalid, or the file is inaccessible, damaged or
     /// readable by other users.
     pub fn key(&self, name: &str) -> Result<SecretKey, ClientError> {
-        let fits = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
-        if name.is_empty() || name.len() > 64 || name.starts_with('.') || !name.chars().all(fits) {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
+        if name.is_empty()
+            || name.len() > 64
+            || name.starts_with('.')
+            || !name.chars().all(is_allowed)
+        {
             let reason =
                 "a key name must have 1 to 64 letters, digits or - _ . @, and not begin with a dot"
                     .into();
@@ -103,7 +108,7 @@ impl Keystore {
             drawn.map_err(|error| failed(&path)(io::Error::other(error.to_string())))?;
             let digits = Zeroizing::new(hex::encode(*seed));
             let text = Zeroizing::new(format!("{KEY_HEAD}\nsecret {}\n", *digits));
-            place(&path, text.as_bytes()).map_err(failed(&path))?;
+            create_if_absent(&path, text.as_bytes())?;
         }
         read_key(&path)
     }
@@ -147,7 +152,7 @@ impl Keystore {
     /// Saves the transaction `fresh` under its id, unless another one is already saved there.
     /// Returns whichever transaction is saved under that id afterwards.
     ///
-    /// `present` is the chain's current height. If the directory is full, it is used to find
+    /// `height` is the chain's current height. If the directory is full, it is used to find
     /// expired transactions to delete.
     ///
     /// # Errors
@@ -159,7 +164,7 @@ impl Keystore {
         chain: &Digest,
         client: &PublicKey,
         fresh: Kept,
-        present: Height,
+        height: Height,
     ) -> Result<Kept, ClientError> {
         make_private(&self.folder)?;
         let path = self.id_path(chain, client, &fresh.id);
@@ -167,10 +172,10 @@ impl Keystore {
             .parent()
             .expect("the file of a saved transaction id must have a parent directory");
         make_private(folder)?;
-        self.make_room(folder, present)?;
+        self.make_room(folder, height)?;
         let text = serde_json::to_string_pretty(&fresh);
         let text = text.expect("a saved transaction should serialize to JSON") + "\n";
-        place(&path, text.as_bytes()).map_err(failed(&path))?;
+        create_if_absent(&path, text.as_bytes())?;
         let kept = self.kept(chain, client, &fresh.id)?;
         Ok(kept.unwrap_or(fresh))
     }
@@ -181,7 +186,7 @@ impl Keystore {
         ids.join(format!("{name}.json"))
     }
 
-    fn make_room(&self, folder: &Path, present: Height) -> Result<(), ClientError> {
+    fn make_room(&self, folder: &Path, height: Height) -> Result<(), ClientError> {
         let paths: Vec<PathBuf> = fs::read_dir(folder)
             .map_err(failed(folder))?
             .filter_map(|entry| entry.ok().map(|entry| entry.path()))
@@ -196,7 +201,7 @@ impl Keystore {
                 .and_then(|text| serde_json::from_str(&text).ok());
             // Delete the file if its transaction has expired, because the ledger then no longer
             // detects a retry anyway. Also delete files that cannot be read.
-            if kept.is_none_or(|kept| kept.expiry < present) {
+            if kept.is_none_or(|kept| kept.expiry < height) {
                 fs::remove_file(&path).map_err(failed(&path))?;
                 freed = true;
             }
@@ -228,13 +233,14 @@ fn id_digest(client: &PublicKey, id: &str) -> Digest {
     hasher.update(id.as_bytes()).finish()
 }
 
-/// Returns a random sequence number. Several processes can then sign with one key without
-/// coordinating their numbers.
-pub(crate) fn random_sequence() -> io::Result<u64> {
-    let mut bytes = [0; 8];
+/// Returns random bytes from the operating system.
+pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], ClientError> {
+    let mut bytes = [0; N];
     let drawn = SysRng.try_fill_bytes(&mut bytes);
-    drawn.map_err(|error| io::Error::other(error.to_string()))?;
-    Ok(u64::from_le_bytes(bytes))
+    drawn.map(|()| bytes).map_err(|error| ClientError::Home {
+        path: "random numbers".into(),
+        reason: error.to_string(),
+    })
 }
 
 impl Kept {
@@ -280,8 +286,8 @@ fn read_key(path: &Path) -> Result<SecretKey, ClientError> {
 }
 
 /// Atomically creates a file at `path`. An existing file is left unchanged.
-fn place(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let number = random_sequence()?;
+fn create_if_absent(path: &Path, bytes: &[u8]) -> Result<(), ClientError> {
+    let number = u64::from_le_bytes(random_bytes()?);
     let draft = path.with_extension(format!("{number:016x}.draft"));
     let write = || {
         let opened = OpenOptions::new()
@@ -301,12 +307,8 @@ fn place(path: &Path, bytes: &[u8]) -> io::Result<()> {
     };
     let written = write();
     let removed = fs::remove_file(&draft);
-    written?;
-    removed?;
-    match path.parent() {
-        Some(folder) => File::open(folder)?.sync_all(),
-        None => Ok(()),
-    }
+    let synced = written.and(removed).and_then(|()| sync_parent(path));
+    synced.map_err(failed(path))
 }
 
 /// Creates `folder` with access for its owner only. Fails if it exists with wider permissions.

@@ -13,8 +13,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
-use super::liveness::is_fit;
-use super::transport::AskError;
+use super::AskError;
+use super::liveness::is_healthy;
 use super::{ClientError, Shared, views};
 
 /// How long to wait for further responses while fewer than f + 1 members have responded.
@@ -26,7 +26,7 @@ struct Survey {
     until: Instant,
     heights: Vec<Height>,
     /// The members that responded and can reach a quorum.
-    awake: Vec<usize>,
+    responsive: Vec<usize>,
     last: Option<ClientError>,
 }
 
@@ -38,7 +38,7 @@ impl Shared {
         let count = transport.members_count();
         let ask = async |member| {
             let status = transport.status(member).await;
-            self.known.liveness().note(member, start, &status);
+            self.stats.liveness().note(member, start, &status);
             let status = status?;
             if self.rules.is_behind(status.order.view) {
                 // Catch up on the committee changes. If the member cannot prove them, carry on with
@@ -51,29 +51,29 @@ impl Shared {
         let mut survey = Survey {
             until: start + self.options.limit,
             heights: Vec::new(),
-            awake: Vec::new(),
+            responsive: Vec::new(),
             last: None,
         };
         let enough = self.rules.faults().min(count.saturating_sub(1)) + 1;
         loop {
-            let first = self.known.member_order().preferred();
-            if survey.heights.len() >= enough && survey.awake.contains(&first) {
+            let first = self.stats.member_order().preferred();
+            if survey.heights.len() >= enough && survey.responsive.contains(&first) {
                 break;
             }
             tokio::select! {
                 biased;
                 asked = asks.next() => match asked {
-                    Some(asked) => self.take(asked, enough, &mut survey),
+                    Some(asked) => self.on_status(asked, enough, &mut survey),
                     None => break,
                 },
                 () = sleep_until(survey.until) => break,
             }
         }
-        self.known.member_order().prefer_among(&survey.awake);
+        self.stats.member_order().prefer_among(&survey.responsive);
         // The lowest of f + 1 heights is no higher than that of a correct member.
         match survey.heights.into_iter().min() {
             Some(height) => {
-                self.saw(height);
+                self.note_height(height);
                 Ok(())
             }
             None => Err(survey.last.unwrap_or_else(|| ClientError::Unreachable {
@@ -85,14 +85,19 @@ impl Shared {
         }
     }
 
-    fn take(&self, asked: Result<(usize, Status), AskError>, enough: usize, survey: &mut Survey) {
-        let told = asked.map_err(|error| ClientError::Unreachable {
+    fn on_status(
+        &self,
+        asked: Result<(usize, Status), AskError>,
+        enough: usize,
+        survey: &mut Survey,
+    ) {
+        let status = asked.map_err(|error| ClientError::Unreachable {
             reason: error.to_string(),
         });
-        let height = told.and_then(|(member, status)| {
+        let height = status.and_then(|(member, status)| {
             let height = self.height_of(&status)?;
-            if is_fit(&status) {
-                survey.awake.push(member);
+            if is_healthy(&status) {
+                survey.responsive.push(member);
             }
             Ok(height)
         });
@@ -102,7 +107,7 @@ impl Shared {
         }
         let patience = match survey.heights.len() {
             0 => return,
-            have if have >= enough => self.known.liveness().patience(),
+            have if have >= enough => self.stats.liveness().patience(),
             _ => PATIENCE_ALONE,
         };
         survey.until = survey.until.min(Instant::now() + patience);

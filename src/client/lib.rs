@@ -10,9 +10,33 @@
 //! which has a single signature. If a member fails, the client sends the same signed bytes to
 //! another one. The ledger recognises the duplicate, so a transaction executes at most once.
 //!
-//! See `docs/use/write-a-client.md` for a complete example.
+//! The crate contains no server code. It re-exports the types that its functions take and return in
+//! [`api`], [`application`], [`blocks`], [`committee`] and [`crypto`], so a program needs only this
+//! crate and a Tokio runtime:
+//!
+//! ```no_run
+//! use std::sync::Arc;
+//!
+//! use consortium_client::application::records::Transaction;
+//! use consortium_client::blocks::Genesis;
+//! use consortium_client::{Api, Client, Doors, Keystore, Options, Rules};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let genesis = Genesis::from_json(&std::fs::read_to_string("genesis.json")?)?;
+//! let members = Arc::new(Doors(vec![Api::new("http://127.0.0.1:7200")?]));
+//! let key = Keystore::from_environment()?.key("default")?;
+//! let rules = Rules::of(&genesis)?;
+//! let client = Client::new(members, rules, &genesis.parameters, key, Options::default());
+//!
+//! client.transact(Transaction::default().put("order/17", "paid")).await?;
+//! let order = client.get(b"order/17").await?; // verified against the genesis file
+//! println!("{:?} at height {}", order.value, order.height);
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! `docs/use/write-a-client.md` is the full guide.
 
-mod backoff;
 mod block_pace;
 mod certified;
 mod checked;
@@ -30,12 +54,13 @@ mod hedge;
 mod keystore;
 mod ledger_height;
 mod liveness;
+mod member_api;
 mod member_order;
 mod members;
 mod missing_proofs;
-mod overlay;
 mod prove;
 mod records;
+mod resend_timer;
 mod result_quorum;
 mod roots;
 mod route;
@@ -51,34 +76,43 @@ mod writes;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
+#[doc(no_inline)]
+pub use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_blocks::{Bounds, Parameters, SignedGroup, Transaction, codec};
 use consortium_committee::Height;
 use consortium_crypto::{Digest, PublicKey, SecretKey};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
+#[doc(no_inline)]
+pub use {
+    consortium_api as api, consortium_application as application, consortium_blocks as blocks,
+    consortium_committee as committee, serde_json,
+};
 
-pub use self::backoff::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 use self::block_pace::BlockPace;
 pub use self::certified::CertifiedValue;
 pub use self::compat::*;
-pub use self::error::ClientError;
+pub use self::error::{AskError, ClientError};
 pub use self::events::EventStream;
 pub use self::forgettable::Forgettable;
 #[doc(hidden)]
 pub use self::freshness::Proved;
 use self::hedge::Hedge;
 pub use self::keystore::{ID_BYTES_MAX, IDS_MAX, Kept, Keystore, sequence_of};
+pub use self::member_api::Api;
+#[doc(hidden)]
+pub use self::member_api::Surroundings;
 pub use self::members::Members;
 pub use self::records::Page;
-use self::result_quorum::ResultQuorum;
+pub use self::resend_timer::{TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
+use self::result_quorum::{ResultQuorum, TransactionResult};
 pub use self::roots::Roots;
-use self::route::{Known, Parcel, route};
+use self::route::{MemberStats, Submission, route};
 pub use self::rules::{Rules, Shown, check_proof};
 #[doc(hidden)]
 pub use self::salting::needs_salt;
@@ -86,10 +120,18 @@ use self::session::{Job, Session};
 pub use self::tail::Tail;
 #[doc(hidden)]
 pub use self::tail::{OTHER_LEDGER_CODE, other_ledger};
-#[doc(hidden)]
-pub use self::transport::Surroundings;
-pub use self::transport::{Api, AskError, Asked, Doors, Transport};
+pub use self::transport::{Asked, Doors, Transport};
 pub use self::views::walk_views;
+
+/// Digests, keys and signatures.
+pub mod crypto {
+    // The items are listed, so that `consortium_crypto::internal` stays out of reach.
+    #[doc(inline)]
+    pub use consortium_crypto::{
+        Check, Digest, Domain, Hasher, ParseDigestError, PublicKey, SIGN_VERSION, SecretKey,
+        SignBytes, Signature, Tag, UnpackedKeys, Verified, Verifier, sha256, threshold,
+    };
+}
 
 /// The default number of blocks after which a transaction expires.
 ///
@@ -133,17 +175,17 @@ pub(crate) struct Shared {
     transport: Arc<dyn Transport>,
     rules: Rules,
     secret: SecretKey,
-    known: Known,
+    stats: MemberStats,
     /// Chooses the members for reads.
     hedge: Hedge,
     /// One permit for each forgettable value that is being uploaded.
-    deliveries: Semaphore,
+    uploads: Semaphore,
     bounds: Bounds,
     options: Options,
     height: AtomicU64,
-    height_at: std::sync::Mutex<Option<Instant>>,
+    height_at: Mutex<Option<Instant>>,
     /// The block rate estimate, or `None` if the caller chose a fixed expiry.
-    pace: Option<std::sync::Mutex<BlockPace>>,
+    pace: Option<Mutex<BlockPace>>,
 }
 
 /// A client that signs transactions with one key, and verifies results and reads.
@@ -178,19 +220,19 @@ impl Client {
         // clients start with different members.
         let [a, b, c, d, e, f, g, h, ..] = *secret.public().as_bytes();
         let seed = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
-        let known = Known::new(Arc::clone(&transport), seed);
+        let stats = MemberStats::new(Arc::clone(&transport), seed);
         let hedge = Hedge::new(transport.members_count());
         let shared = Arc::new(Shared {
             transport,
             rules,
             secret,
-            known,
+            stats,
             hedge,
-            deliveries: Semaphore::new(forgettable::DELIVERIES_MAX),
+            uploads: Semaphore::new(forgettable::UPLOADS_MAX),
             bounds: parameters.bounds(),
             options,
             height: AtomicU64::new(0),
-            height_at: std::sync::Mutex::new(None),
+            height_at: Mutex::new(None),
             pace,
         });
         let (queue, jobs) = mpsc::channel(QUEUE_MAX);
@@ -213,8 +255,8 @@ impl Client {
     /// See [`ClientError`]. After a timeout or a lost connection, the transaction may still
     /// execute. Use [`Client::submit_named`] if you need to retry safely.
     pub async fn submit(&self, operation: Bytes, wait: Wait) -> Result<Submitted, ClientError> {
-        let told = self.enqueue(operation, wait).await?;
-        let submitted = told.await.map_err(|_| ClientError::Closed)??;
+        let receiver = self.enqueue(operation, wait).await?;
+        let submitted = receiver.await.map_err(|_| ClientError::Closed)??;
         Ok(*submitted)
     }
 
@@ -227,14 +269,14 @@ impl Client {
         wait: Wait,
     ) -> Result<oneshot::Receiver<Result<Box<Submitted>, ClientError>>, ClientError> {
         self.shared.check_length(&operation)?;
-        let (tell, told) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         let job = Job {
             operation,
             wait,
-            tell,
+            reply,
         };
         let queued = self.queue.send(job).await;
-        queued.map(|()| told).map_err(|_| ClientError::Closed)
+        queued.map(|()| receiver).map_err(|_| ClientError::Closed)
     }
 
     /// Submits `operation` with the idempotency key `id`.
@@ -273,18 +315,16 @@ impl Client {
                 let group =
                     SignedGroup::sign(&chain, &shared.secret, std::slice::from_ref(&transaction));
                 let fresh = Kept::new(id, &transaction, group);
-                keystore.keep(&chain, &client, fresh, shared.present())?
+                keystore.keep(&chain, &client, fresh, shared.known_height())?
             }
         };
         let digest = Digest::of(consortium_crypto::Domain::Operation, &operation);
         if kept.operation != digest || kept.group.client != client {
             return Err(ClientError::Conflict);
         }
-        let told = shared
-            .send(&kept.group, std::iter::once(kept.sequence), wait, start)
-            .await;
-        let told = told.into_iter().next();
-        told.unwrap_or(Err(ClientError::Closed)).map(|told| *told)
+        let sequences = std::iter::once(kept.sequence);
+        let mut results = shared.send(&kept.group, sequences, wait, start).await;
+        Ok(*results.pop().ok_or(ClientError::Closed)??)
     }
 }
 
@@ -299,39 +339,31 @@ impl Shared {
     }
 
     /// Returns the highest height that this client has seen.
-    fn present(&self) -> Height {
+    fn known_height(&self) -> Height {
         Height(self.height.load(Ordering::Relaxed))
     }
 
     /// Records that the chain has reached `height`.
-    fn saw(&self, height: Height) {
+    fn note_height(&self, height: Height) {
         self.height.fetch_max(height.0, Ordering::Relaxed);
         let now = Instant::now();
-        *self.height_at() = Some(now);
+        *lock(&self.height_at) = Some(now);
         if let Some(pace) = &self.pace {
-            let mut pace = pace.lock().expect("the lock should not be poisoned");
-            pace.saw(self.present(), now);
+            lock(pace).note_height(self.known_height(), now);
         }
     }
 
     /// Returns the lifetime of a new transaction in blocks.
     fn expiry_blocks(&self) -> u64 {
         let most = self.options.expiry_blocks;
-        self.pace.as_ref().map_or(most, |pace| {
-            let pace = pace.lock().expect("the lock should not be poisoned");
-            pace.expiry_blocks(most)
-        })
-    }
-
-    fn height_at(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        self.height_at
-            .lock()
-            .expect("the lock should not be poisoned")
+        self.pace
+            .as_ref()
+            .map_or(most, |pace| lock(pace).expiry_blocks(most))
     }
 
     /// Asks the members for the height, unless the known height is recent.
     async fn refresh_height(&self) -> Result<(), ClientError> {
-        let seen = *self.height_at();
+        let seen = *lock(&self.height_at);
         if seen.is_none_or(|seen| seen.elapsed() > HEIGHT_AGE) {
             self.ask_height().await
         } else {
@@ -348,7 +380,7 @@ impl Shared {
         self.refresh_height().await?;
         Ok(Transaction {
             sequence,
-            expiry: self.present().plus(self.expiry_blocks()),
+            expiry: self.known_height().plus(self.expiry_blocks()),
             operation: operation.clone(),
         })
     }
@@ -361,21 +393,26 @@ impl Shared {
         sequences: impl Iterator<Item = u64>,
         wait: Wait,
         start: Instant,
-    ) -> Vec<self::result_quorum::Told> {
-        let parcel = Parcel {
+    ) -> Vec<TransactionResult> {
+        let submission = Submission {
             group: group.clone(),
             bytes: Bytes::from(codec::encode(group)),
             bounds: self.bounds,
             wait,
             limit: self.options.limit.saturating_sub(start.elapsed()),
         };
-        let count = self.known.member_order().len();
-        let result_quorum = ResultQuorum::new(&self.rules, &parcel, sequences, count);
-        let told = route(&*self.transport, &self.known, &parcel, result_quorum).await;
-        let heights = told.iter().filter_map(|told| told.as_ref().ok());
+        let count = self.stats.member_order().len();
+        let result_quorum = ResultQuorum::new(&self.rules, &submission, sequences, count);
+        let results = route(&*self.transport, &self.stats, &submission, result_quorum).await;
+        let heights = results.iter().flatten();
         if let Some(height) = heights.map(|submitted| submitted.height).max() {
-            self.saw(height);
+            self.note_height(height);
         }
-        told
+        results
     }
+}
+
+/// Locks `mutex`. The client's shared values stay usable even if another thread has panicked.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

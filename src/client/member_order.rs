@@ -1,33 +1,39 @@
 //! Chooses the member to which a submission goes next.
 //!
 //! The member that responded last is preferred. After a member fails, the client avoids it for a
-//! while (the member *rests*). The delay is the one that the member requested, or otherwise an
-//! exponential backoff. Up to 50% of random jitter is added, so that clients that were rejected
-//! together do not retry together.
+//! while. The delay is the one that the member requested, or otherwise an exponential backoff. Up
+//! to 50% of random jitter is added, so that clients rejected together do not retry together.
 
 use std::time::Duration;
 
+use consortium_util::Backoff;
 use tokio::time::Instant;
 
-/// The backoff after a member's first failure, in milliseconds.
-const REST_MS_FIRST: u64 = 50;
-/// The longest backoff before jitter, in milliseconds, even if a member requests a longer one.
-const REST_MS_MAX: u64 = 5_000;
+/// The backoff after a member's first failure.
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+/// The longest backoff before jitter, even if a member requests a longer one.
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
 /// The preferred member, and the backoff of each member.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberOrder {
     preferred: usize,
-    members: Vec<Standing>,
+    members: Vec<RetryState>,
     /// The state of the random number generator for jitter.
     rng: u64,
 }
 
-#[derive(Clone, Debug, Default)]
-struct Standing {
-    rests_until: Option<Instant>,
-    failures: u32,
+#[derive(Clone, Debug)]
+struct RetryState {
+    retry_at: Option<Instant>,
+    backoff: Backoff,
 }
+
+/// The state of a member that has not failed since its last response.
+const HEALTHY: RetryState = RetryState {
+    retry_at: None,
+    backoff: Backoff::new(BACKOFF_MIN, BACKOFF_MAX),
+};
 
 impl MemberOrder {
     /// Creates an order of `count` members. `seed` selects the first member and the jitter, which
@@ -36,13 +42,13 @@ impl MemberOrder {
         let preferred = seed.checked_rem(count as u64).unwrap_or(0);
         Self {
             preferred: usize::try_from(preferred).unwrap_or(0),
-            members: vec![Standing::default(); count],
+            members: vec![HEALTHY; count],
             rng: seed,
         }
     }
 
     /// Returns a pseudo-random number below `end` using SplitMix64, or 0 if `end` is 0.
-    fn chance(&mut self, end: u64) -> u64 {
+    fn random_below(&mut self, end: u64) -> u64 {
         self.rng = self.rng.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.rng ^ (self.rng >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -60,15 +66,15 @@ impl MemberOrder {
         let order = (0..count).map(|step| (self.preferred + step) % count);
         order
             .filter(|member| !busy.contains(member))
-            .find(|member| self.members[*member].rests_until.is_none_or(|t| t <= now))
+            .find(|member| self.members[*member].retry_at.is_none_or(|t| t <= now))
     }
 
     /// Returns the earliest time at which any member's backoff ends, ignoring the members in
     /// `busy`.
-    pub(crate) fn next_rested(&self, busy: &[usize]) -> Option<Instant> {
+    pub(crate) fn next_retry_at(&self, busy: &[usize]) -> Option<Instant> {
         let members = self.members.iter().enumerate();
-        let rests = members.filter(|(member, _)| !busy.contains(member));
-        rests.filter_map(|(_, standing)| standing.rests_until).min()
+        let idle = members.filter(|(member, _)| !busy.contains(member));
+        idle.filter_map(|(_, state)| state.retry_at).min()
     }
 
     /// Returns the member that is asked first.
@@ -76,12 +82,11 @@ impl MemberOrder {
         self.preferred
     }
 
-    /// If the preferred member is not in `awake`, makes the next member in `awake` the preferred
-    /// one.
-    pub(crate) fn prefer_among(&mut self, awake: &[usize]) {
+    /// If the preferred member is not in `responsive`, prefers the next member that is.
+    pub(crate) fn prefer_among(&mut self, responsive: &[usize]) {
         let count = self.members.len();
         let mut order = (0..count).map(|step| (self.preferred + step) % count);
-        if let Some(next) = order.find(|member| awake.contains(member)) {
+        if let Some(next) = order.find(|member| responsive.contains(member)) {
             self.preferred = next;
         }
     }
@@ -89,18 +94,16 @@ impl MemberOrder {
     /// Records a valid response, which makes `member` the preferred one and resets its backoff.
     pub(crate) fn answered(&mut self, member: usize) {
         self.preferred = member;
-        self.members[member] = Standing::default();
+        self.members[member] = HEALTHY;
     }
 
     /// Records a rejection, a failure or an invalid response. `asked_ms` is the retry delay that
     /// the member requested.
     pub(crate) fn failed(&mut self, member: usize, now: Instant, asked_ms: Option<u64>) {
-        let own_ms = REST_MS_FIRST << self.members[member].failures.min(7);
-        let rest_ms = asked_ms.unwrap_or(own_ms).min(REST_MS_MAX);
-        let rest_ms = rest_ms + self.chance(rest_ms / 2);
-        let standing = &mut self.members[member];
-        standing.failures = standing.failures.saturating_add(1);
-        standing.rests_until = Some(now + Duration::from_millis(rest_ms));
+        let own = self.members[member].backoff.next_delay();
+        let delay = asked_ms.map_or(own, Duration::from_millis).min(BACKOFF_MAX);
+        let jitter = Duration::from_millis(self.random_below(delay.as_millis() as u64 / 2));
+        self.members[member].retry_at = Some(now + delay + jitter);
         self.pass_over(member);
     }
 

@@ -14,7 +14,7 @@ use consortium_crypto::Digest;
 use super::events::EventStream;
 use super::hedge::Hedge;
 use super::tail::{Source, Tail};
-use super::transport::{Api, AskError, Asked};
+use super::{Api, AskError, Asked};
 
 /// A read-only client for several members of one ledger, with automatic failover.
 ///
@@ -34,23 +34,23 @@ use super::transport::{Api, AskError, Asked};
 /// ```
 #[derive(Clone, Debug)]
 pub struct Members {
-    pub(super) doors: Arc<[Api]>,
+    pub(super) apis: Arc<[Api]>,
     pub(super) hedge: Arc<Hedge>,
     pub(super) limit: Duration,
 }
 
 impl Members {
-    /// Creates a client for the members' APIs in `doors`, which are tried in that order at first. A
+    /// Creates a client for the members' APIs in `apis`, which are tried in that order at first. A
     /// request fails if no member responds within `limit`.
-    pub fn new(doors: impl IntoIterator<Item = Api>, limit: Duration) -> Self {
+    pub fn new(apis: impl IntoIterator<Item = Api>, limit: Duration) -> Self {
         // Remove duplicate addresses, so that one member is not counted twice when responses are
         // compared.
         let mut seen = BTreeSet::new();
         let is_new = |api: &Api| seen.insert(api.base().to_owned());
-        let doors: Arc<[Api]> = doors.into_iter().filter(is_new).collect();
+        let apis: Arc<[Api]> = apis.into_iter().filter(is_new).collect();
         Self {
-            hedge: Arc::new(Hedge::new(doors.len())),
-            doors,
+            hedge: Arc::new(Hedge::new(apis.len())),
+            apis,
             limit,
         }
     }
@@ -68,7 +68,7 @@ impl Members {
     where
         F: Future<Output = Result<T, AskError>>,
     {
-        let asked = |member: usize, limit| question(self.doors[member].clone(), limit);
+        let asked = |member: usize, limit| question(self.apis[member].clone(), limit);
         let (_, answer) = self.hedge.first(self.limit, asked).await?;
         Ok(answer)
     }
@@ -82,7 +82,7 @@ impl Members {
     where
         F: Future<Output = Result<T, AskError>>,
     {
-        let asked = |member: usize, limit| question(self.doors[member].clone(), limit);
+        let asked = |member: usize, limit| question(self.apis[member].clone(), limit);
         self.hedge.every(self.limit, asked).await
     }
 
@@ -95,8 +95,8 @@ impl Members {
     where
         F: Future<Output = Result<T, AskError>>,
     {
-        let asked = |member: usize, limit| question(self.doors[member].clone(), limit);
-        let enough = self.doors.len() - Sizes::of(self.doors.len().max(1)).f;
+        let asked = |member: usize, limit| question(self.apis[member].clone(), limit);
+        let enough = self.apis.len() - Sizes::of(self.apis.len().max(1)).f;
         self.hedge.until(enough, self.limit, asked).await
     }
 
@@ -124,7 +124,7 @@ impl Members {
     ) -> Option<T> {
         let mut answers: Vec<T> = answers.into_iter().collect();
         answers.sort_by_key(|answer| std::cmp::Reverse(height(answer)));
-        let liars = Sizes::of(self.doors.len().max(1)).f;
+        let liars = Sizes::of(self.apis.len().max(1)).f;
         let place = liars.min(answers.len().checked_sub(1)?);
         Some(answers.swap_remove(place))
     }
@@ -132,18 +132,18 @@ impl Members {
 
 impl Source for Members {
     fn open(&self, member: usize, from: u64, filter: EventFilter) -> Asked<'_, EventStream> {
-        Box::pin(async move { self.doors[member].chosen_events(from, &filter).await })
+        Box::pin(async move { self.apis[member].chosen_events(from, &filter).await })
     }
 
     fn executed(&self, member: usize, limit: Duration) -> Asked<'_, u64> {
-        Box::pin(async move { Ok(self.doors[member].status(limit).await?.tip.sequence) })
+        Box::pin(async move { Ok(self.apis[member].status(limit).await?.tip.sequence) })
     }
 
     fn chain(&self, member: usize, limit: Duration) -> Asked<'_, Digest> {
-        Box::pin(async move { Ok(self.doors[member].status(limit).await?.member.chain) })
+        Box::pin(async move { Ok(self.apis[member].status(limit).await?.member.chain) })
     }
 
-    fn doors(&self) -> &[Api] {
-        &self.doors
+    fn apis(&self) -> &[Api] {
+        &self.apis
     }
 }

@@ -15,10 +15,10 @@ use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use super::rules::Rules;
-use super::transport::{AskError, Transport};
+use super::{AskError, Transport};
 
 /// The number of concurrent proof requests to one member.
-const AT_ONCE: usize = 8;
+const CONCURRENT_MAX: usize = 8;
 /// The maximum number of transactions whose proofs are fetched one by one. If more proofs are
 /// missing, it is cheaper to resend the transactions to other members until f + 1 members report
 /// the same results.
@@ -58,16 +58,16 @@ impl Source<'_> {
         rules: &Rules,
         answers: ProvedAnswers,
     ) -> AnswersWithProofs {
-        let mut unbound = unbound(&answers);
+        let mut unproved = unproved(&answers);
         let can_agree = self.transport.members_count() > rules.faults();
-        if !rules.is_checked() || can_agree && unbound.len() > RECALLED_MAX {
-            unbound.clear();
+        if !rules.is_checked() || can_agree && unproved.len() > RECALLED_MAX {
+            unproved.clear();
         }
-        let proofs = stream::iter(unbound).map(async |(at, sequence)| {
-            let told = self.transaction(sequence).await.ok()?;
-            proof_of(told).map(|proof| (at, proof))
+        let proofs = stream::iter(unproved).map(async |(at, sequence)| {
+            let found = self.transaction(sequence).await.ok()?;
+            proof_of(found).map(|proof| (at, proof))
         });
-        let given = proofs.buffered(AT_ONCE);
+        let given = proofs.buffered(CONCURRENT_MAX);
         let given = given.take_while(|proof| ready(proof.is_some()));
         let singles = given.filter_map(ready).collect().await;
         AnswersWithProofs { answers, singles }
@@ -76,11 +76,11 @@ impl Source<'_> {
     /// Looks up the transactions with the given sequence numbers on the member, retrying briefly.
     /// Returns `None` unless the member reports all of them as certified.
     pub(crate) async fn recall(&self, sequences: &[u64]) -> Option<AnswersWithProofs> {
-        let mut told = Vec::new();
+        let mut found = Vec::new();
         let mut tries = 0;
-        while let Some(sequence) = sequences.get(told.len()) {
+        while let Some(sequence) = sequences.get(found.len()) {
             match self.transaction(*sequence).await {
-                Ok(transaction) => told.push(transaction),
+                Ok(transaction) => found.push(transaction),
                 Err(AskError::Problem(_)) if tries < TRIES => {
                     tries += 1;
                     sleep(PAUSE).await;
@@ -88,14 +88,14 @@ impl Source<'_> {
                 Err(_) => return None,
             }
         }
-        let settled = told.iter().map(|told| told.submitted.clone());
+        let settled = found.iter().map(|found| found.submitted.clone());
         let settled = settled.map(|submitted| Settled::Done(Box::new(submitted)));
         let answers = ProvedAnswers {
             certificate: None,
             transactions: settled.collect(),
             proof: None,
         };
-        let proofs = told.into_iter().map(proof_of).enumerate();
+        let proofs = found.into_iter().map(proof_of).enumerate();
         let singles = proofs.filter_map(|(at, proof)| Some((at, proof?)));
         Some(AnswersWithProofs {
             answers,
@@ -104,8 +104,8 @@ impl Source<'_> {
     }
 }
 
-fn proof_of(told: Transaction) -> Option<TransactionProof> {
-    match told.proof {
+fn proof_of(found: Transaction) -> Option<TransactionProof> {
+    match found.proof {
         Some(Proof::Transaction(proof)) => Some(proof),
         Some(Proof::State(_)) | None => None,
     }
@@ -113,18 +113,18 @@ fn proof_of(told: Transaction) -> Option<TransactionProof> {
 
 /// Finds the results that the response reports as certified but does not prove. Returns the
 /// position and sequence number of each.
-fn unbound(answers: &ProvedAnswers) -> Vec<(usize, u64)> {
+fn unproved(answers: &ProvedAnswers) -> Vec<(usize, u64)> {
     let others = answers.proof.as_ref().map(|proof| &proof.others[..]);
-    let is_bound = |at: usize| others.is_some_and(|all| all.iter().all(|o| *o as usize != at));
-    let mut unbound = Vec::new();
+    let is_proved = |at: usize| others.is_some_and(|all| all.iter().all(|o| *o as usize != at));
+    let mut unproved = Vec::new();
     for (at, settled) in answers.transactions.iter().enumerate() {
         if let Settled::Done(submitted) = settled
             && submitted.result.is_some()
             && (submitted.certificate.is_some() || answers.certificate.is_some())
-            && !is_bound(at)
+            && !is_proved(at)
         {
-            unbound.push((at, submitted.sequence));
+            unproved.push((at, submitted.sequence));
         }
     }
-    unbound
+    unproved
 }

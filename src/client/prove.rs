@@ -8,17 +8,19 @@ use std::time::Duration;
 use consortium_api::{Outcome, Submitted, Transaction};
 use consortium_blocks::Genesis;
 use consortium_blocks::proof::Proof;
+use consortium_util::Backoff;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
-use super::rules::{Shown, check_proof, unproved};
-use super::{AskError, Client, ClientError};
+use super::error::{timed_out, unproved};
+use super::rules::{Shown, check_proof};
+use super::{Client, ClientError};
 
 /// The initial delay before another member is asked too.
-const SILENCE: Duration = Duration::from_millis(100);
+const HEDGE_DELAY: Duration = Duration::from_millis(100);
 /// The pause after a failure, which gives a member that is a block behind time to catch up.
-const AGAIN: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 impl Client {
     /// Returns the offline proof of `submitted`. The proof is verified if `genesis` is given.
@@ -35,39 +37,37 @@ impl Client {
     ) -> Result<Proof, ClientError> {
         let (shared, name) = (&self.shared, (submitted.client, submitted.sequence));
         let deadline = Instant::now() + limit;
-        let after_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
-        let timed_out = |last: String| ClientError::TimedOut { after_ms, last };
-        let (mut busy, mut last) = (Vec::new(), timed_out("no response".into()));
-        let (mut next, mut silence) = (Instant::now(), SILENCE);
+        let (mut busy, mut last) = (Vec::new(), timed_out(limit, "no response"));
+        let mut next = Instant::now();
+        let mut backoff = Backoff::new(HEDGE_DELAY, Duration::MAX);
         let mut asks = FuturesUnordered::new();
         loop {
             tokio::select! {
                 biased;
-                Some((member, told)) = asks.next(), if !asks.is_empty() => {
+                Some((member, response)) = asks.next(), if !asks.is_empty() => {
                     busy.retain(|other| *other != member);
-                    match told {
+                    match response {
                         Ok(Transaction { proof: Some(proof), .. }) => {
                             match check(&proof, genesis, submitted) {
                                 Ok(()) => return Ok(proof),
                                 Err(error) => last = error,
                             }
                         }
-                        Ok(_) => last = timed_out("the response contains no proof".into()),
-                        Err(error) => last = timed_out(AskError::to_string(&error)),
+                        Ok(_) => last = timed_out(limit, "the response contains no proof"),
+                        Err(error) => last = timed_out(limit, error),
                     }
-                    shared.known.member_order().pass_over(member);
-                    next = next.min(Instant::now() + AGAIN);
+                    shared.stats.member_order().pass_over(member);
+                    next = next.min(Instant::now() + RETRY_PAUSE);
                 }
                 () = sleep_until(deadline) => return Err(last),
                 () = sleep_until(next) => {
                     let now = Instant::now();
-                    if let Some(member) = shared.known.member_order().pick(now, &busy) {
+                    if let Some(member) = shared.stats.member_order().pick(now, &busy) {
                         let asked = shared.transport.transaction(member, name, deadline - now);
                         asks.push(async move { (member, asked.await) });
                         busy.push(member);
                     }
-                    next = now + silence;
-                    silence *= 2;
+                    next = now + backoff.next_delay();
                 }
             }
         }
@@ -88,8 +88,8 @@ fn check(
             if proved.client == submitted.client
                 && proved.transaction.sequence == submitted.sequence
                 && proved.height == submitted.height
-                && submitted.result.as_ref().is_none_or(|told| {
-                    *told == Outcome::new(proved.outcome.code, &proved.outcome.bytes)
+                && submitted.result.as_ref().is_none_or(|result| {
+                    *result == Outcome::new(proved.outcome.code, &proved.outcome.bytes)
                 }) =>
         {
             Ok(())

@@ -7,15 +7,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::{Records, Refusal, Submitted, Wait};
+use consortium_api::{Records, Submitted};
 use consortium_application::records::{
     Answer, LIMIT, Moment, Operation, Query, Range, Transaction, check_answer,
 };
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 
+use super::error::{invalid, malformed, unproved};
 use super::freshness::{Proved, State};
-use super::rules::unproved;
 use super::{AskError, Client, ClientError, Members, Rules};
 
 /// One page of a query's result, with the proof that it was computed from.
@@ -77,21 +77,26 @@ impl Page {
         })
     }
 
-    /// Verifies a member's response to `ask`, and returns its page.
-    fn answering(records: Records, ask: &Ask, rules: &Rules) -> Result<Self, AskError> {
-        let bad = |reason: &str| AskError::Malformed(reason.to_owned());
-        let proof = records.proof.ok_or_else(|| bad("it contains no proof"))?;
-        let page = Self::of(proof, rules).map_err(|error| bad(&error.to_string()))?;
+    /// Verifies a member's response to `request`, and returns its page.
+    fn from_response(
+        records: Records,
+        request: &PageRequest,
+        rules: &Rules,
+    ) -> Result<Self, AskError> {
+        let proof = records
+            .proof
+            .ok_or_else(|| malformed("it contains no proof"))?;
+        let page = Self::of(proof, rules).map_err(malformed)?;
         let is_asked =
-            page.query == ask.query && ask.state.is_none_or(|height| height == page.height);
-        let other = || bad("the member responded, but its proof does not match the request");
+            page.query == request.query && request.state.is_none_or(|height| height == page.height);
+        let other = || malformed("the member responded, but its proof does not match the request");
         is_asked.then_some(page).ok_or_else(other)
     }
 
     /// Returns two requests for the next page. The first reads the same state as this page. The
     /// second is a fallback for when no member still has that state. It reads a newer state, and
     /// uses each key's history to find the key's value at this page's height.
-    fn after(&self) -> Option<[Ask; 2]> {
+    fn after(&self) -> Option<[PageRequest; 2]> {
         let query = self.query.after(&self.answer)?;
         let mut later = query.clone();
         if let Query::List(_, at) | Query::Diff(_, _, at) = &mut later {
@@ -100,7 +105,7 @@ impl Page {
             *at = fixed.or(Some(Moment::Height(self.height.0)));
         }
         let state = Some(self.height);
-        Some([Ask { query, state }, Ask::newest(later)])
+        Some([PageRequest { query, state }, PageRequest::newest(later)])
     }
 }
 
@@ -115,12 +120,12 @@ impl Proved for Page {
 }
 
 /// A query, and the height of the state to read. `None` selects the newest state.
-struct Ask {
+struct PageRequest {
     query: Query,
     state: Option<Height>,
 }
 
-impl Ask {
+impl PageRequest {
     fn newest(query: Query) -> Self {
         Self { query, state: None }
     }
@@ -146,7 +151,7 @@ impl Members {
     ///
     /// # Errors
     ///
-    /// Fails like [`Members::ask`], and with [`AskError::Malformed`] if no proof is valid.
+    /// Fails like [`Members::request`], and with [`AskError::Malformed`] if no proof is valid.
     pub async fn query(&self, query: Query, rules: &Rules) -> Result<Page, AskError> {
         self.query_since(Height(0), query, rules).await
     }
@@ -159,7 +164,7 @@ impl Members {
         query: Query,
         rules: &Rules,
     ) -> Result<Page, AskError> {
-        self.page(known, &Ask::newest(query), rules).await
+        self.page(known, &PageRequest::newest(query), rules).await
     }
 
     /// Returns the page after `page`, like [`Client::next_page`].
@@ -168,21 +173,26 @@ impl Members {
     ///
     /// Fails like [`Members::query`].
     pub async fn next_page(&self, page: &Page, rules: &Rules) -> Result<Option<Page>, AskError> {
-        let Some([held, later]) = page.after() else {
+        let Some([pinned, later]) = page.after() else {
             return Ok(None);
         };
-        match self.page(Height(0), &held, rules).await {
+        match self.page(Height(0), &pinned, rules).await {
             Ok(next) => Ok(Some(next)),
             Err(_) => self.page(page.height, &later, rules).await.map(Some),
         }
     }
 
-    async fn page(&self, known: Height, ask: &Ask, rules: &Rules) -> Result<Page, AskError> {
-        let path = &ask.path();
+    async fn page(
+        &self,
+        known: Height,
+        request: &PageRequest,
+        rules: &Rules,
+    ) -> Result<Page, AskError> {
+        let path = &request.path();
         let prove = |member: usize, limit: Duration| async move {
-            Page::answering(self.doors[member].records(path, limit).await?, ask, rules)
+            Page::from_response(self.apis[member].get(path, limit).await?, request, rules)
         };
-        self.read(rules.faults(), ask.state(known), prove).await
+        self.read(rules.faults(), request.state(known), prove).await
     }
 }
 
@@ -213,7 +223,7 @@ impl Client {
     ///
     /// Fails like [`Client::get`].
     pub async fn query(&self, query: Query) -> Result<Page, ClientError> {
-        self.page(&Ask::newest(query)).await
+        self.page(&PageRequest::newest(query)).await
     }
 
     /// Returns the page after `page` from the same state, or `None` after the last page.
@@ -225,10 +235,10 @@ impl Client {
     ///
     /// Fails like [`Client::get`].
     pub async fn next_page(&self, page: &Page) -> Result<Option<Page>, ClientError> {
-        let Some([held, later]) = page.after() else {
+        let Some([pinned, later]) = page.after() else {
             return Ok(None);
         };
-        match self.page(&held).await {
+        match self.page(&pinned).await {
             Ok(next) => Ok(Some(next)),
             Err(_) => self.page(&later).await.map(Some),
         }
@@ -242,21 +252,19 @@ impl Client {
     /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
     /// is signed, if the transaction contains a plain value for a forgettable space.
     pub async fn transact(&self, transaction: Transaction) -> Result<Submitted, ClientError> {
-        let bytes = Operation::Transact(transaction).to_bytes().map_err(|why| {
-            let reason = why.to_string();
-            let problem = Refusal::Invalid { reason }.into();
-            ClientError::Refused { problem }
-        })?;
-        self.keep_out_plain_values(&bytes).await?;
-        self.submit(bytes.into(), Wait::Durable).await
+        let operation = Operation::Transact(transaction).to_bytes();
+        self.write(operation.map_err(invalid)?).await
     }
 
-    async fn page(&self, ask: &Ask) -> Result<Page, ClientError> {
-        let (shared, path) = (&self.shared, &ask.path());
-        self.read_from(ask.state(shared.present()), |member, limit| async move {
-            let records = shared.transport.records(member, path, limit).await?;
-            Page::answering(records, ask, &shared.rules)
-        })
+    async fn page(&self, request: &PageRequest) -> Result<Page, ClientError> {
+        let (shared, path) = (&self.shared, &request.path());
+        self.read_from(
+            request.state(shared.known_height()),
+            |member, limit| async move {
+                let records = shared.transport.records(member, path, limit).await?;
+                Page::from_response(records, request, &shared.rules)
+            },
+        )
         .await
     }
 }

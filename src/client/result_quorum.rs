@@ -12,51 +12,52 @@ use std::collections::BTreeSet;
 
 use consortium_api::{Problem, ProvedAnswers, Settled, Submitted, Wait};
 use consortium_blocks::proof::TransactionProof;
-use consortium_blocks::receipts::Told as Stated;
+use consortium_blocks::receipts;
 use consortium_committee::Certificate;
 use consortium_crypto::Digest;
 
 use super::ClientError;
+use super::error::unproved;
 use super::missing_proofs::AnswersWithProofs;
-use super::route::Parcel;
-use super::rules::{Rules, Voice, shown_digest, unproved};
+use super::route::Submission;
+use super::rules::{Claim, Rules, shown_digest};
 
 /// The final outcome of one transaction.
-pub(crate) type Told = Result<Box<Submitted>, ClientError>;
+pub(crate) type TransactionResult = Result<Box<Submitted>, ClientError>;
 
 /// The assessment of one member's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Heard {
+pub(crate) enum Assessment {
     /// The response is valid and was counted.
-    Helps,
+    Counted,
     /// The member cannot help yet. Contains the retry delay that it requested, and the reason.
-    Later(Option<u64>, String),
+    Deferred(Option<u64>, String),
     /// The response failed verification.
-    Lies(ClientError),
+    Invalid(ClientError),
 }
 
 /// The members' responses so far to one signed group of transactions.
 pub(crate) struct ResultQuorum<'a> {
     rules: &'a Rules,
-    parcel: &'a Parcel,
+    submission: &'a Submission,
     /// The digest of the signed transactions. Each transaction's receipt on the ledger contains
     /// this digest.
     group: Digest,
     members_count: usize,
-    open: Vec<Open>,
+    pending: Vec<Pending>,
 }
 
-struct Open {
+struct Pending {
     sequence: u64,
-    words: Vec<Word>,
+    reports: Vec<Report>,
     refused: Vec<usize>,
-    told: Option<Told>,
+    outcome: Option<TransactionResult>,
 }
 
 /// A result that one member reported without a Merkle proof.
-struct Word {
-    door: usize,
-    voice: Voice,
+struct Report {
+    member: usize,
+    claim: Claim,
     /// The certificate that the member sent with the result. It covers the block in which the
     /// transaction executed.
     certificate: Option<Certificate>,
@@ -65,7 +66,7 @@ struct Word {
 
 /// One member's response about one transaction.
 struct Answer<'b> {
-    door: usize,
+    member: usize,
     submitted: &'b Submitted,
     certificate: Option<&'b Certificate>,
     /// Whether the response's shared Merkle proof covers this result.
@@ -77,22 +78,22 @@ struct Answer<'b> {
 impl<'a> ResultQuorum<'a> {
     pub(crate) fn new(
         rules: &'a Rules,
-        parcel: &'a Parcel,
+        submission: &'a Submission,
         sequences: impl Iterator<Item = u64>,
         members_count: usize,
     ) -> Self {
-        let open = sequences.map(|sequence| Open {
+        let pending = sequences.map(|sequence| Pending {
             sequence,
-            words: Vec::new(),
+            reports: Vec::new(),
             refused: Vec::new(),
-            told: None,
+            outcome: None,
         });
         Self {
             rules,
-            parcel,
-            group: parcel.group.digest(),
+            submission,
+            group: submission.group.digest(),
             members_count,
-            open: open.collect(),
+            pending: pending.collect(),
         }
     }
 
@@ -101,14 +102,14 @@ impl<'a> ResultQuorum<'a> {
     /// it asks for a block certificate instead.
     pub(crate) fn wait(&self) -> Wait {
         let are_few = self.members_count < self.faults_and_one();
-        match self.parcel.wait {
+        match self.submission.wait {
             Wait::Executed if are_few => Wait::Durable,
-            Wait::Ordered | Wait::Executed | Wait::Durable => self.parcel.wait,
+            Wait::Ordered | Wait::Executed | Wait::Durable => self.submission.wait,
         }
     }
 
     /// Returns the number of members to ask at the start.
-    pub(crate) fn members_want(&self) -> usize {
+    pub(crate) fn members_wanted(&self) -> usize {
         match self.wait() {
             Wait::Executed => self.faults_and_one(),
             Wait::Ordered | Wait::Durable => 1,
@@ -116,7 +117,7 @@ impl<'a> ResultQuorum<'a> {
     }
 
     /// Returns the number of members that must reject a transaction.
-    fn refusals_need(&self) -> usize {
+    fn refusals_needed(&self) -> usize {
         self.faults_and_one().min(self.members_count.max(1))
     }
 
@@ -132,47 +133,60 @@ impl<'a> ResultQuorum<'a> {
 
     /// Returns whether every transaction has an outcome.
     pub(crate) fn is_settled(&self) -> bool {
-        self.open.iter().all(|open| open.told.is_some())
+        self.pending.iter().all(|pending| pending.outcome.is_some())
     }
 
     /// Returns the sequence numbers of all submitted transactions if they have probably executed,
     /// and otherwise `None`. We assume that they have executed if each one is either settled or has
     /// a result from at least one member. We can then ask other members to look them up, instead of
     /// submitting them again.
-    pub(crate) fn known(&self) -> Option<Vec<u64>> {
-        let mut open = self.open.iter().filter(|open| open.told.is_none());
-        let is_known = open.all(|open| !open.words.is_empty());
-        is_known.then(|| self.open.iter().map(|open| open.sequence).collect())
+    pub(crate) fn probably_executed(&self) -> Option<Vec<u64>> {
+        let mut pending = self
+            .pending
+            .iter()
+            .filter(|pending| pending.outcome.is_none());
+        let is_known = pending.all(|pending| !pending.reports.is_empty());
+        is_known.then(|| {
+            self.pending
+                .iter()
+                .map(|pending| pending.sequence)
+                .collect()
+        })
     }
 
     /// Returns the outcome of each transaction, in the order in which they were signed. Undecided
-    /// transactions get the error `otherwise`.
-    pub(crate) fn into_told(self, otherwise: &ClientError) -> Vec<Told> {
-        let told = self.open.into_iter().map(|open| open.told);
-        told.map(|told| told.unwrap_or_else(|| Err(otherwise.clone())))
+    /// transactions get the error `fallback_error`.
+    pub(crate) fn into_results(self, fallback_error: &ClientError) -> Vec<TransactionResult> {
+        let outcomes = self.pending.into_iter().map(|pending| pending.outcome);
+        outcomes
+            .map(|outcome| outcome.unwrap_or_else(|| Err(fallback_error.clone())))
             .collect()
     }
 
-    /// Verifies and counts the response of the member with the index `door`.
-    pub(crate) fn hear(&mut self, door: usize, evidence: &AnswersWithProofs) -> Heard {
+    /// Verifies and counts the response of the member with the index `member`.
+    pub(crate) fn on_response(
+        &mut self,
+        member: usize,
+        evidence: &AnswersWithProofs,
+    ) -> Assessment {
         let AnswersWithProofs { answers, singles } = evidence;
-        if answers.transactions.len() != self.open.len() {
-            return Heard::Lies(unproved(
+        if answers.transactions.len() != self.pending.len() {
+            return Assessment::Invalid(unproved(
                 "the response has the wrong number of transactions",
             ));
         }
         let bound = match self.bound(answers) {
             Ok(bound) => bound,
-            Err(error) => return Heard::Lies(error),
+            Err(error) => return Assessment::Invalid(error),
         };
-        let mut heard = Heard::Helps;
+        let mut assessment = Assessment::Counted;
         // One certificate covers many transactions, so verify it only once.
-        let mut holds: Option<&Certificate> = None;
+        let mut verified: Option<&Certificate> = None;
         for (index, settled) in answers.transactions.iter().enumerate() {
             let result = match settled {
                 Settled::Done(submitted) => {
                     let answer = Answer {
-                        door,
+                        member,
                         submitted,
                         certificate: submitted
                             .certificate
@@ -181,18 +195,18 @@ impl<'a> ResultQuorum<'a> {
                         is_bound: bound.contains(&index),
                         proof: singles.get(&index),
                     };
-                    self.count(index, &answer, &mut holds)
+                    self.count(index, &answer, &mut verified)
                 }
-                Settled::Refused(refused) if refused.sequence == self.open[index].sequence => {
-                    self.refuse(index, door, &refused.error)
+                Settled::Refused(refused) if refused.sequence == self.pending[index].sequence => {
+                    self.refuse(index, member, &refused.error)
                 }
-                Settled::Refused(_) => Heard::Lies(other_transaction()),
+                Settled::Refused(_) => Assessment::Invalid(other_transaction()),
             };
-            if !matches!(result, Heard::Helps) {
-                heard = result;
+            if !matches!(result, Assessment::Counted) {
+                assessment = result;
             }
         }
-        heard
+        assessment
     }
 
     /// Verifies the Merkle proof that the response's results share, if it has one. Returns the
@@ -204,22 +218,22 @@ impl<'a> ResultQuorum<'a> {
         if !self.rules.is_checked() {
             return Ok(BTreeSet::new());
         }
-        if proof.others.len() > self.open.len() {
+        if proof.others.len() > self.pending.len() {
             return Err(unproved(
                 "the response's proof leaves out more results than there are pending \
                  transactions",
             ));
         }
         let (mut stated, mut blocks) = (Vec::new(), Vec::new());
-        for ((place, settled), open) in (0..).zip(&answers.transactions).zip(&self.open) {
+        for ((place, settled), pending) in (0..).zip(&answers.transactions).zip(&self.pending) {
             if let Settled::Done(submitted) = settled
                 && let (Some(index), Some(result)) = (submitted.index, &submitted.result)
                 && !proof.others.contains(&place)
             {
                 let cut = || unproved("the response's result is not in the stated encoding");
-                stated.push(Stated {
+                stated.push(receipts::Told {
                     place,
-                    sequence: open.sequence,
+                    sequence: pending.sequence,
                     height: submitted.height,
                     index,
                     outcome: shown_digest(result).ok_or_else(cut)?,
@@ -231,15 +245,10 @@ impl<'a> ResultQuorum<'a> {
             return Ok(BTreeSet::new());
         };
         self.rules.certifies(certificate, highest)?;
-        let group = (&self.parcel.group.client, &self.group);
+        let group = (&self.submission.group.client, &self.group);
         let proved = proof.check(group, &stated, &certificate.ballot.digest);
         let proved = proved.map_err(unproved)?;
-        if !blocks.iter().eq(proved
-            .iter()
-            .map(|block| Some(*block))
-            .collect::<Vec<_>>()
-            .iter())
-        {
+        if !blocks.into_iter().eq(proved.iter().copied().map(Some)) {
             return Err(unproved(
                 "the response and its proof name different blocks for the same result",
             ));
@@ -248,157 +257,166 @@ impl<'a> ResultQuorum<'a> {
     }
 
     /// Counts a rejection that applies to all of the submitted transactions.
-    pub(crate) fn hear_problem(&mut self, door: usize, problem: &Problem) -> Heard {
-        let mut heard = Heard::Helps;
-        for index in 0..self.open.len() {
-            heard = self.refuse(index, door, problem);
+    pub(crate) fn on_problem(&mut self, member: usize, problem: &Problem) -> Assessment {
+        let mut assessment = Assessment::Counted;
+        for index in 0..self.pending.len() {
+            assessment = self.refuse(index, member, problem);
         }
-        heard
+        assessment
     }
 
-    fn refuse(&mut self, index: usize, door: usize, problem: &Problem) -> Heard {
-        if is_temporary(problem) {
-            return Heard::Later(problem.retry_after_ms, problem.message.clone());
+    fn refuse(&mut self, index: usize, member: usize, problem: &Problem) -> Assessment {
+        if problem.passes() {
+            return Assessment::Deferred(problem.retry_after_ms, problem.message.clone());
         }
-        let need = self.refusals_need();
-        let open = &mut self.open[index];
-        if !open.refused.contains(&door) {
-            open.refused.push(door);
+        let need = self.refusals_needed();
+        let pending = &mut self.pending[index];
+        if !pending.refused.contains(&member) {
+            pending.refused.push(member);
         }
-        if open.refused.len() >= need && open.told.is_none() {
-            open.told = Some(Err(if problem.status == 409 {
+        if pending.refused.len() >= need && pending.outcome.is_none() {
+            pending.outcome = Some(Err(if problem.status == 409 {
                 ClientError::Conflict
             } else {
                 ClientError::Refused {
                     problem: problem.clone(),
                 }
             }));
-            return Heard::Helps;
+            return Assessment::Counted;
         }
-        Heard::Later(None, problem.message.clone())
+        Assessment::Deferred(None, problem.message.clone())
     }
 
     fn count<'b>(
         &mut self,
         index: usize,
         answer: &Answer<'b>,
-        holds: &mut Option<&'b Certificate>,
-    ) -> Heard {
-        let (submitted, open) = (answer.submitted, &mut self.open[index]);
-        if open.told.is_some() {
-            return Heard::Helps;
+        verified: &mut Option<&'b Certificate>,
+    ) -> Assessment {
+        let (submitted, pending) = (answer.submitted, &mut self.pending[index]);
+        if pending.outcome.is_some() {
+            return Assessment::Counted;
         }
-        if submitted.client != self.parcel.group.client || submitted.sequence != open.sequence {
-            return Heard::Lies(other_transaction());
+        if submitted.client != self.submission.group.client
+            || submitted.sequence != pending.sequence
+        {
+            return Assessment::Invalid(other_transaction());
         }
         if answer.is_bound {
-            open.told = Some(Ok(Box::new(Submitted {
+            pending.outcome = Some(Ok(Box::new(Submitted {
                 persistence: Wait::Durable,
                 certificate: answer.certificate.cloned(),
                 ..submitted.clone()
             })));
-            return Heard::Helps;
+            return Assessment::Counted;
         }
         if let Some(proof) = answer.proof.filter(|_| self.rules.is_checked()) {
-            return match self.rules.shows(proof, self.parcel, submitted) {
+            return match self
+                .rules
+                .check_transaction(proof, self.submission, submitted)
+            {
                 Ok(proved) => {
-                    open.told = Some(Ok(Box::new(proved)));
-                    Heard::Helps
+                    pending.outcome = Some(Ok(Box::new(proved)));
+                    Assessment::Counted
                 }
-                Err(error) => Heard::Lies(error),
+                Err(error) => Assessment::Invalid(error),
             };
         }
-        if self.parcel.wait == Wait::Ordered {
-            open.told = Some(Ok(Box::new(ordered(submitted))));
-            return Heard::Helps;
+        if self.submission.wait == Wait::Ordered {
+            pending.outcome = Some(Ok(Box::new(ordered(submitted))));
+            return Assessment::Counted;
         }
         let certificate = answer.certificate.filter(|_| submitted.result.is_some());
         match certificate {
-            Some(certificate) if *holds != Some(certificate) => {
+            Some(certificate) if *verified != Some(certificate) => {
                 if let Err(error) = self.rules.certifies(certificate, submitted.height) {
-                    return Heard::Lies(error);
+                    return Assessment::Invalid(error);
                 }
-                *holds = Some(certificate);
+                *verified = Some(certificate);
             }
             Some(certificate) if certificate.ballot.height < submitted.height => {
-                return Heard::Lies(unproved(
+                return Assessment::Invalid(unproved(
                     "the response's certificate is for a block before the one that contains the \
                      transaction",
                 ));
             }
-            None if self.parcel.wait == Wait::Durable => {
-                return Heard::Later(None, "executed, but not certified yet".into());
+            None if self.submission.wait == Wait::Durable => {
+                return Assessment::Deferred(None, "executed, but not certified yet".into());
             }
             Some(_) | None => {}
         }
-        self.count_word(index, answer, certificate)
+        self.count_report(index, answer, certificate)
     }
 
-    fn count_word(
+    fn count_report(
         &mut self,
         index: usize,
         answer: &Answer<'_>,
         certificate: Option<&Certificate>,
-    ) -> Heard {
-        let door = answer.door;
-        let voice = match self
+    ) -> Assessment {
+        let member = answer.member;
+        let claim = match self
             .rules
-            .replier(answer.submitted, door, certificate.is_some())
+            .check_reply(answer.submitted, member, certificate.is_some())
         {
-            Ok(voice) => voice,
-            Err(error) => return Heard::Lies(error),
+            Ok(claim) => claim,
+            Err(error) => return Assessment::Invalid(error),
         };
         let (rules, need) = (self.rules, self.faults_and_one());
-        let open = &mut self.open[index];
+        let pending = &mut self.pending[index];
         // Keep only the newest claim per address and per member, so that no member is counted
         // twice.
-        let is_other = |word: &Word| word.door != door && word.voice.who != voice.who;
-        open.words.retain(is_other);
-        open.words.push(Word {
-            door,
-            voice,
+        let is_other = |report: &Report| report.member != member && report.claim.who != claim.who;
+        pending.reports.retain(is_other);
+        pending.reports.push(Report {
+            member,
+            claim,
             certificate: certificate.cloned(),
             submitted: answer.submitted.clone(),
         });
         // Do not count the reply of a member that has left the committee in the meantime.
-        let counts = |word: &&Word| {
-            word.voice.says == voice.says && (!word.voice.is_signed || rules.sits(&word.voice.who))
+        let counts = |report: &&Report| {
+            report.claim.statement == claim.statement
+                && (!report.claim.is_signed || rules.is_on_committee(&report.claim.who))
         };
-        let equal: Vec<&Word> = open.words.iter().filter(counts).collect();
-        if let Some(told) = agreed(&equal, need, rules.is_checked()) {
-            if self.parcel.wait == Wait::Durable && told.persistence != Wait::Durable {
-                return Heard::Later(None, "executed, but not certified yet".into());
+        let equal: Vec<&Report> = pending.reports.iter().filter(counts).collect();
+        if let Some(result) = agreed(&equal, need, rules.is_checked()) {
+            if self.submission.wait == Wait::Durable && result.persistence != Wait::Durable {
+                return Assessment::Deferred(None, "executed, but not certified yet".into());
             }
-            open.told = Some(Ok(Box::new(told)));
+            pending.outcome = Some(Ok(Box::new(result)));
         }
-        Heard::Helps
+        Assessment::Counted
     }
 }
 
 /// Returns a transaction's result if at least `need` members report it. The caller must pass only
-/// reports (`words`) that agree on the position in the chain and on the result digest.
+/// reports (`reports`) that agree on the position in the chain and on the result digest.
 ///
 /// If the client verifies certificates (`is_checked`), one report with a certificate is enough to
 /// mark the agreed result as durable.
-fn agreed(words: &[&Word], need: usize, is_checked: bool) -> Option<Submitted> {
-    if words.len() < need {
+fn agreed(reports: &[&Report], need: usize, is_checked: bool) -> Option<Submitted> {
+    if reports.len() < need {
         return None;
     }
-    let say = |says: &dyn Fn(&Submitted) -> bool| {
-        let saying = words.iter().filter(|word| says(&word.submitted));
-        saying.count() >= need
+    let is_agreed = |is_same: &dyn Fn(&Submitted) -> bool| {
+        let agreeing = reports.iter().filter(|report| is_same(&report.submitted));
+        agreeing.count() >= need
     };
     // Members may truncate a long result, which then cannot be checked against its digest. In that
     // case `need` members must also agree on its text.
-    let is_told =
-        |word: &&&Word| word.voice.is_whole || say(&|other| other.result == word.submitted.result);
-    let best = words.iter().find(is_told)?;
+    let is_confirmed = |report: &&&Report| {
+        report.claim.is_whole || is_agreed(&|other| other.result == report.submitted.result)
+    };
+    let best = reports.iter().find(is_confirmed)?;
     let block = best.submitted.block;
-    let certified = words.iter().filter(|word| word.certificate.is_some());
+    let certified = reports.iter().filter(|report| report.certificate.is_some());
     let is_durable = certified.clone().count() >= if is_checked { 1 } else { need };
-    let certificate = certified.filter_map(|word| word.certificate.clone()).next();
+    let certificate = certified
+        .filter_map(|report| report.certificate.clone())
+        .next();
     Some(Submitted {
-        block: block.filter(|_| say(&|other| other.block == block)),
+        block: block.filter(|_| is_agreed(&|other| other.block == block)),
         persistence: if is_durable {
             Wait::Durable
         } else {
@@ -420,11 +438,6 @@ fn ordered(submitted: &Submitted) -> Submitted {
         reply: None,
         ..submitted.clone()
     }
-}
-
-/// Returns whether the same request may succeed later or on another member.
-pub(super) fn is_temporary(problem: &Problem) -> bool {
-    matches!(problem.status, 408 | 429 | 500..=599)
 }
 
 fn other_transaction() -> ClientError {

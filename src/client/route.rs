@@ -20,50 +20,48 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
 use super::ClientError;
-use super::backoff::Backoff;
+use super::error::timed_out;
 use super::liveness::Liveness;
+use super::lock;
 use super::member_order::MemberOrder;
 use super::missing_proofs::{AnswersWithProofs, RECALLED_MAX, Source};
-use super::result_quorum::{Heard, ResultQuorum, Told};
+use super::resend_timer::ResendTimer;
+use super::result_quorum::{Assessment, ResultQuorum, TransactionResult};
 use super::rules::Rules;
-use super::transport::{AskError, Transport};
 use super::views::{follow, is_ahead};
+use super::{AskError, Transport};
 
 /// The minimum pause before a member that has responded is asked again.
-const AGAIN: Duration = Duration::from_millis(50);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// The interval between checks for members that hang.
-const GLANCE: Duration = Duration::from_millis(50);
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// After this many timeouts, a submission is resent to another member even if the budget for
-/// resends (see `backoff`) is used up.
-const SILENCES_MAX: u32 = 3;
+/// resends (see `resend_timer`) is used up.
+const TIMEOUTS_MAX: u32 = 3;
 
 /// What the client knows about the members, shared by all submissions in flight.
 #[derive(Debug)]
-pub(crate) struct Known {
+pub(crate) struct MemberStats {
     member_order: Mutex<MemberOrder>,
-    backoff: Mutex<Backoff>,
+    resend_timer: Mutex<ResendTimer>,
     liveness: Liveness,
 }
 
-impl Known {
+impl MemberStats {
     pub(crate) fn new(transport: Arc<dyn Transport>, seed: u64) -> Self {
         Self {
             member_order: Mutex::new(MemberOrder::new(transport.members_count(), seed)),
-            backoff: Mutex::new(Backoff::default()),
+            resend_timer: Mutex::new(ResendTimer::default()),
             liveness: Liveness::new(transport),
         }
     }
 
     pub(crate) fn member_order(&self) -> MutexGuard<'_, MemberOrder> {
-        self.member_order
-            .lock()
-            .expect("the lock should not be poisoned")
+        lock(&self.member_order)
     }
 
-    pub(crate) fn backoff(&self) -> MutexGuard<'_, Backoff> {
-        self.backoff
-            .lock()
-            .expect("the lock should not be poisoned")
+    pub(crate) fn resend_timer(&self) -> MutexGuard<'_, ResendTimer> {
+        lock(&self.resend_timer)
     }
 
     pub(crate) fn liveness(&self) -> &Liveness {
@@ -73,7 +71,7 @@ impl Known {
 
 /// A signed group of transactions to send, with the stage to wait for and the timeout.
 #[derive(Clone, Debug)]
-pub(crate) struct Parcel {
+pub(crate) struct Submission {
     pub(crate) group: SignedGroup,
     /// The signed transactions, encoded as the request body.
     pub(crate) bytes: Bytes,
@@ -87,227 +85,232 @@ struct MemberRequest {
     member: usize,
     /// The sequence numbers of transactions to look up before submitting, because they have
     /// probably executed already.
-    known: Option<Vec<u64>>,
+    lookups: Option<Vec<u64>>,
     wait: Wait,
 }
 
-/// The member, the start time and the result of one request.
-type Attempt = (usize, Instant, Result<AnswersWithProofs, AskError>);
-
-/// Sends `parcel` until every transaction has an outcome or the timeout has passed.
+/// Sends `submission` until every transaction has an outcome or the timeout has passed.
 pub(crate) async fn route(
     transport: &dyn Transport,
-    known: &Known,
-    parcel: &Parcel,
+    stats: &MemberStats,
+    submission: &Submission,
     result_quorum: ResultQuorum<'_>,
-) -> Vec<Told> {
+) -> Vec<TransactionResult> {
     let (rules, start) = (result_quorum.rules(), Instant::now());
-    let deadline = start + parcel.limit;
-    let mut routing = Routing::new(known, result_quorum);
+    let deadline = start + submission.limit;
+    let mut routing = Routing::new(stats, result_quorum);
     let mut asks = FuturesUnordered::new();
-    known.backoff().sent();
-    let mut pause = known.backoff().timeout();
-    let mut silence = start + pause;
-    let mut glance = start + known.backoff().usual();
-    let mut again = routing.again_at();
+    stats.resend_timer().sent();
+    let mut pause = stats.resend_timer().timeout();
+    let mut timeout_at = start + pause;
+    let mut probe_at = start + stats.resend_timer().usual();
+    let mut retry_at = routing.next_round_at();
     loop {
-        while let Some(member_request) = routing.next_member_request() {
-            asks.push(ask(transport, rules, parcel, member_request, deadline));
+        while let Some(request) = routing.next_request() {
+            let member = request.member;
+            asks.push(async move {
+                let asked = Instant::now();
+                let result = ask(transport, rules, submission, request, deadline).await;
+                (member, asked, result)
+            });
         }
         tokio::select! {
             biased;
-            Some(attempt) = asks.next(), if !asks.is_empty() => {
-                routing.hear(attempt);
+            Some((member, asked, result)) = asks.next(), if !asks.is_empty() => {
+                routing.on_response(member, asked, result);
                 if routing.result_quorum.is_settled() {
                     break;
                 }
-                again = routing.again_at();
+                retry_at = routing.next_round_at();
             }
             () = sleep_until(deadline) => break,
-            () = sleep_until(silence), if !asks.is_empty() => {
+            () = sleep_until(timeout_at), if !asks.is_empty() => {
                 routing.escalate(pause);
-                pause = known.backoff().timeout();
-                silence = Instant::now() + pause;
+                pause = stats.resend_timer().timeout();
+                timeout_at = Instant::now() + pause;
             }
-            () = sleep_until(glance), if !asks.is_empty() => {
-                routing.leave_hanging();
-                glance = Instant::now() + GLANCE;
+            () = sleep_until(probe_at), if !asks.is_empty() => {
+                routing.abandon_hung();
+                probe_at = Instant::now() + PROBE_INTERVAL;
             }
-            () = sleep_until(again) => {
+            () = sleep_until(retry_at) => {
                 routing.start_over();
-                again = routing.again_at();
+                retry_at = routing.next_round_at();
             }
         }
     }
     drop(asks);
-    let otherwise = routing.otherwise(parcel.limit);
-    routing.result_quorum.into_told(&otherwise)
+    let fallback_error = routing.fallback_error(submission.limit);
+    routing.result_quorum.into_results(&fallback_error)
 }
 
 async fn ask(
     transport: &dyn Transport,
     rules: &Rules,
-    parcel: &Parcel,
-    member_request: MemberRequest,
+    submission: &Submission,
+    request: MemberRequest,
     deadline: Instant,
-) -> Attempt {
-    let (member, asked) = (member_request.member, Instant::now());
+) -> Result<AnswersWithProofs, AskError> {
+    let member = request.member;
     let source = Source {
         transport,
         member,
-        client: parcel.group.client,
+        client: submission.group.client,
         deadline,
     };
-    if let Some(known) = &member_request.known
-        && let Some(evidence) = source.recall(known).await
+    if let Some(sequences) = &request.lookups
+        && let Some(evidence) = source.recall(sequences).await
     {
-        return (member, asked, Ok(evidence));
+        return Ok(evidence);
     }
-    let answer = async {
-        let limit = deadline.saturating_duration_since(Instant::now());
-        let sent =
-            transport.submit_proved(member, parcel.bytes.clone(), member_request.wait, limit);
-        let answers = sent.await?;
-        if is_ahead(rules, &answers) {
-            follow(rules, transport, member).await?;
-        }
-        Ok(source.complete(rules, answers).await)
-    };
-    (member, asked, answer.await)
+    let limit = deadline.saturating_duration_since(Instant::now());
+    let sent = transport.submit_proved(member, submission.bytes.clone(), request.wait, limit);
+    let answers = sent.await?;
+    if is_ahead(rules, &answers) {
+        follow(rules, transport, member).await?;
+    }
+    Ok(source.complete(rules, answers).await)
 }
 
 struct Routing<'a> {
-    known: &'a Known,
+    stats: &'a MemberStats,
     result_quorum: ResultQuorum<'a>,
     /// The maximum number of members to use at once. It counts members with a request in flight
-    /// (`busy`) and members whose response was accepted in this round (`helped`).
+    /// (`busy`) and members whose response was accepted in this round (`counted`).
     allowed: usize,
     /// The members with a request in flight.
     busy: Vec<usize>,
     /// The members that have just failed or rejected the submission. They are skipped until the
     /// next round of retries.
-    spent: Vec<usize>,
+    failed: Vec<usize>,
     /// The members whose response was counted in this round.
-    helped: Vec<usize>,
+    counted: Vec<usize>,
     /// The members that still have the request, but that we no longer wait for.
-    left: Vec<usize>,
+    abandoned: Vec<usize>,
     /// The member that was asked first.
     first: Option<usize>,
-    silences: u32,
+    timeouts: u32,
     last: Option<ClientError>,
 }
 
 impl<'a> Routing<'a> {
-    fn new(known: &'a Known, result_quorum: ResultQuorum<'a>) -> Self {
+    fn new(stats: &'a MemberStats, result_quorum: ResultQuorum<'a>) -> Self {
         Self {
-            known,
-            allowed: result_quorum.members_want(),
+            stats,
+            allowed: result_quorum.members_wanted(),
             result_quorum,
             busy: Vec::new(),
-            spent: Vec::new(),
-            helped: Vec::new(),
-            left: Vec::new(),
+            failed: Vec::new(),
+            counted: Vec::new(),
+            abandoned: Vec::new(),
             first: None,
-            silences: 0,
+            timeouts: 0,
             last: None,
         }
     }
 
     /// Returns the maximum number of requests in flight.
-    fn most(&self) -> usize {
+    fn in_flight_max(&self) -> usize {
         self.result_quorum.faults_and_one()
     }
 
     /// Returns the next request to send, if another member may be asked now.
-    fn next_member_request(&mut self) -> Option<MemberRequest> {
-        let asked = self.busy.len() + self.helped.len();
-        if self.busy.len() >= self.most() || asked >= self.allowed {
+    fn next_request(&mut self) -> Option<MemberRequest> {
+        let asked = self.busy.len() + self.counted.len();
+        if self.busy.len() >= self.in_flight_max() || asked >= self.allowed {
             return None;
         }
-        let others = [&self.busy, &self.spent, &self.helped, &self.left];
+        let others = [&self.busy, &self.failed, &self.counted, &self.abandoned];
         let others: Vec<usize> = others.into_iter().flatten().copied().collect();
-        let member = self.known.member_order().pick(Instant::now(), &others)?;
+        let member = self.stats.member_order().pick(Instant::now(), &others)?;
         self.busy.push(member);
         self.first.get_or_insert(member);
-        let known = self.result_quorum.known();
+        let executed = self.result_quorum.probably_executed();
         Some(MemberRequest {
             member,
             // Another member has already reported these results without a proof, so ask the new
             // member to respond only once it has a certificate.
-            wait: if known.is_some() {
+            wait: if executed.is_some() {
                 self.result_quorum.wait().max(Wait::Durable)
             } else {
                 self.result_quorum.wait()
             },
-            known: known.filter(|known| known.len() <= RECALLED_MAX),
+            lookups: executed.filter(|all| all.len() <= RECALLED_MAX),
         })
     }
 
     /// Returns when the next round should start.
-    fn again_at(&self) -> Instant {
-        let soon = Instant::now() + AGAIN;
-        let rested = self.known.member_order().next_rested(&self.busy);
-        rested.map_or(soon, |rested| rested.max(soon))
+    fn next_round_at(&self) -> Instant {
+        let soon = Instant::now() + RETRY_PAUSE;
+        let retry_at = self.stats.member_order().next_retry_at(&self.busy);
+        retry_at.map_or(soon, |retry_at| retry_at.max(soon))
     }
 
     /// Starts a new round, in which members that have responded may be asked again.
     fn start_over(&mut self) {
-        self.spent.clear();
+        self.failed.clear();
         if self.busy.is_empty() {
-            self.helped.clear();
-            self.left.clear();
+            self.counted.clear();
+            self.abandoned.clear();
         }
     }
 
-    fn hear(&mut self, (member, asked, result): Attempt) {
+    fn on_response(
+        &mut self,
+        member: usize,
+        asked: Instant,
+        result: Result<AnswersWithProofs, AskError>,
+    ) {
         self.busy.retain(|other| *other != member);
-        self.left.retain(|other| *other != member);
-        let heard = match result {
-            Ok(evidence) => self.result_quorum.hear(member, &evidence),
-            Err(AskError::Problem(problem)) => self.result_quorum.hear_problem(member, &problem),
+        self.abandoned.retain(|other| *other != member);
+        let assessment = match result {
+            Ok(evidence) => self.result_quorum.on_response(member, &evidence),
+            Err(AskError::Problem(problem)) => self.result_quorum.on_problem(member, &problem),
             Err(AskError::Silent) => {
-                let mut backoff = self.known.backoff();
-                let waited = backoff.timeout();
-                backoff.silent(waited);
-                Heard::Later(None, "no response".into())
+                let mut resend_timer = self.stats.resend_timer();
+                let waited = resend_timer.timeout();
+                resend_timer.on_timeout(waited);
+                Assessment::Deferred(None, "no response".into())
             }
             Err(AskError::Broken(reason)) => {
                 self.last = Some(ClientError::Unreachable {
                     reason: reason.clone(),
                 });
-                self.known
+                self.stats
                     .member_order()
                     .failed(member, Instant::now(), None);
-                self.spent.push(member);
+                self.failed.push(member);
                 return;
             }
-            Err(AskError::Malformed(reason)) => Heard::Lies(ClientError::Unproved { reason }),
+            Err(AskError::Malformed(reason)) => {
+                Assessment::Invalid(ClientError::Unproved { reason })
+            }
         };
-        match heard {
-            Heard::Helps => self.helped.push(member),
-            Heard::Later(..) | Heard::Lies(_) => self.spent.push(member),
+        match assessment {
+            Assessment::Counted => self.counted.push(member),
+            Assessment::Deferred(..) | Assessment::Invalid(_) => self.failed.push(member),
         }
-        let mut member_order = self.known.member_order();
-        match heard {
-            Heard::Helps => {
+        let mut member_order = self.stats.member_order();
+        match assessment {
+            Assessment::Counted => {
                 member_order.answered(member);
                 drop(member_order);
                 // Every member that we asked has responded, but some outcome is still unconfirmed,
                 // so ask one more member.
-                if self.busy.is_empty() && self.helped.len() >= self.allowed {
-                    self.allowed = self.helped.len() + 1;
+                if self.busy.is_empty() && self.counted.len() >= self.allowed {
+                    self.allowed = self.counted.len() + 1;
                 }
-                let mut backoff = self.known.backoff();
-                backoff.answered(asked.elapsed());
-                if self.silences > 0 && self.first != Some(member) {
-                    backoff.gained();
+                let mut resend_timer = self.stats.resend_timer();
+                resend_timer.answered(asked.elapsed());
+                if self.timeouts > 0 && self.first != Some(member) {
+                    resend_timer.gained();
                 }
             }
-            Heard::Later(after_ms, reason) => {
+            Assessment::Deferred(after_ms, reason) => {
                 member_order.failed(member, Instant::now(), after_ms);
                 self.last = Some(timed_out(Duration::ZERO, reason));
             }
-            Heard::Lies(error) => {
+            Assessment::Invalid(error) => {
                 member_order.failed(member, Instant::now(), None);
                 self.last = Some(error);
             }
@@ -316,24 +319,24 @@ impl<'a> Routing<'a> {
 
     /// Handles a timeout after `waited` by allowing a request to one more member.
     fn escalate(&mut self, waited: Duration) {
-        let mut backoff = self.known.backoff();
-        backoff.silent(waited);
-        self.silences += 1;
+        let mut resend_timer = self.stats.resend_timer();
+        resend_timer.on_timeout(waited);
+        self.timeouts += 1;
         // Limit resends, because if all members are slow, resending only makes them slower.
-        if !backoff.may_repeat() && self.silences < SILENCES_MAX {
+        if !resend_timer.may_repeat() && self.timeouts < TIMEOUTS_MAX {
             return;
         }
-        drop(backoff);
-        if self.allowed < self.most() + self.helped.len() {
+        drop(resend_timer);
+        if self.allowed < self.in_flight_max() + self.counted.len() {
             self.allowed += 1;
         } else if let [oldest, rest @ ..] = self.busy.as_slice()
             && !rest.is_empty()
         {
             // The maximum number of requests is in flight and none has been answered, so stop
             // waiting for the oldest to make room for another.
-            self.leave(*oldest);
+            self.abandon(*oldest);
         }
-        let mut member_order = self.known.member_order();
+        let mut member_order = self.stats.member_order();
         self.busy
             .iter()
             .for_each(|member| member_order.pass_over(*member));
@@ -341,16 +344,16 @@ impl<'a> Routing<'a> {
 
     /// Probes the members in `busy`, and stops waiting for those that hang while another member
     /// responds.
-    fn leave_hanging(&mut self) {
-        let liveness = self.known.liveness();
+    fn abandon_hung(&mut self) {
+        let liveness = self.stats.liveness();
         let taken = [self.busy.clone(), liveness.silent()].concat();
-        let other = self.known.member_order().pick(Instant::now(), &taken);
-        liveness.look(&self.busy, other);
+        let other = self.stats.member_order().pick(Instant::now(), &taken);
+        liveness.probe_due(&self.busy, other);
         for member in self.busy.clone() {
-            if liveness.is_asleep(member) {
-                self.leave(member);
+            if liveness.is_hung(member) {
+                self.abandon(member);
                 let unsuspected = liveness.unsuspected();
-                let mut member_order = self.known.member_order();
+                let mut member_order = self.stats.member_order();
                 member_order.failed(member, Instant::now(), None);
                 member_order.prefer_among(&unsuspected);
             }
@@ -359,27 +362,22 @@ impl<'a> Routing<'a> {
 
     /// Stops waiting for `member`, so that another member can be asked. A late response is still
     /// accepted.
-    fn leave(&mut self, member: usize) {
+    fn abandon(&mut self, member: usize) {
         self.busy.retain(|other| *other != member);
-        self.left.push(member);
+        self.abandoned.push(member);
     }
 
     /// Returns the error for the transactions that have no outcome.
-    fn otherwise(&self, limit: Duration) -> ClientError {
+    fn fallback_error(&self, limit: Duration) -> ClientError {
         match &self.last {
-            Some(ClientError::TimedOut { last, .. }) => timed_out(limit, last.clone()),
+            Some(ClientError::TimedOut { last, .. }) => timed_out(limit, last),
             // Report a timeout, because other members were reached and may still execute the
             // transactions.
             Some(ClientError::Unreachable { reason }) if !self.busy.is_empty() => {
-                timed_out(limit, reason.clone())
+                timed_out(limit, reason)
             }
             Some(error) => error.clone(),
-            None => timed_out(limit, "no response".into()),
+            None => timed_out(limit, "no response"),
         }
     }
-}
-
-fn timed_out(limit: Duration, last: String) -> ClientError {
-    let after_ms = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
-    ClientError::TimedOut { after_ms, last }
 }

@@ -5,7 +5,7 @@
 //! only from members of the newest committee. Without a genesis file, it can only compare the
 //! responses of f + 1 members. The formats are in `docs/reference/formats.md`.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use consortium_api::{Outcome, Submitted, Wait, reply_statement};
@@ -17,8 +17,10 @@ use consortium_blocks::{Genesis, ViewChain, codec};
 use consortium_committee::{Certificate, Height, Kind, MemberId, Sizes, ViewId};
 use consortium_crypto::{Digest, Domain, Verifier};
 
-use super::checked::Checked;
-use super::route::Parcel;
+use super::checked::VerifiedCache;
+use super::error::unproved;
+use super::lock;
+use super::route::Submission;
 use super::{ClientError, Page};
 
 /// A client's root of trust: the genesis file, and the later committees (views) that have been
@@ -30,7 +32,7 @@ pub struct Rules {
     chain: Digest,
     trust: Trust,
     genesis: Option<Arc<Genesis>>,
-    checked: Checked,
+    checked: VerifiedCache,
 }
 
 #[derive(Clone, Debug)]
@@ -53,7 +55,7 @@ impl Rules {
             chain: *views.chain(),
             trust: Trust::Proved(Arc::new(Mutex::new(views))),
             genesis: Some(Arc::new(genesis.clone())),
-            checked: Checked::default(),
+            checked: VerifiedCache::default(),
         })
     }
 
@@ -66,7 +68,7 @@ impl Rules {
             chain,
             trust: Trust::Unchecked(Sizes::of(members_count.max(1)).f),
             genesis: None,
-            checked: Checked::default(),
+            checked: VerifiedCache::default(),
         }
     }
 
@@ -78,7 +80,7 @@ impl Rules {
     /// Returns f, the number of faulty members that the newest verified committee tolerates.
     pub fn faults(&self) -> usize {
         match &self.trust {
-            Trust::Proved(views) => locked(views).newest().view.sizes().f,
+            Trust::Proved(views) => lock(views).newest().view.sizes().f,
             Trust::Unchecked(faults) => *faults,
         }
     }
@@ -97,7 +99,7 @@ impl Rules {
     /// Returns the views that have been verified, or `None` without a genesis file.
     pub fn proved(&self) -> Option<ViewChain> {
         match &self.trust {
-            Trust::Proved(views) => Some(locked(views).clone()),
+            Trust::Proved(views) => Some(lock(views).clone()),
             Trust::Unchecked(_) => None,
         }
     }
@@ -107,7 +109,7 @@ impl Rules {
     #[doc(hidden)]
     pub fn learn(&self, walked: ViewChain) {
         if let Trust::Proved(views) = &self.trust {
-            let mut views = locked(views);
+            let mut views = lock(views);
             if walked.newest().view.id() > views.newest().view.id() {
                 *views = walked;
             }
@@ -118,15 +120,15 @@ impl Rules {
     /// verified.
     pub(super) fn is_behind(&self, view: ViewId) -> bool {
         match &self.trust {
-            Trust::Proved(views) => locked(views).newest().view.id() < view,
+            Trust::Proved(views) => lock(views).newest().view.id() < view,
             Trust::Unchecked(_) => false,
         }
     }
 
     /// Returns whether `member` is on the newest verified committee, so that its replies count.
-    pub(super) fn sits(&self, member: &MemberId) -> bool {
+    pub(super) fn is_on_committee(&self, member: &MemberId) -> bool {
         match &self.trust {
-            Trust::Proved(views) => locked(views).newest().view.seat_of(member).is_some(),
+            Trust::Proved(views) => lock(views).newest().view.seat_of(member).is_some(),
             Trust::Unchecked(_) => true,
         }
     }
@@ -148,7 +150,7 @@ impl Rules {
             return Ok(());
         };
         let checks = {
-            let views = locked(views);
+            let views = lock(views);
             if ballot.view > views.newest().view.id() {
                 let view = ballot.view;
                 return Err(unproved(format!(
@@ -194,14 +196,13 @@ impl Rules {
         certified_root(proof, genesis, &self.checked)
     }
 
-    /// Checks that `proof` is for one of the transactions that this client sent (`parcel`), and
-    /// that it matches the member's response (`told`). Returns that response with the proved result
-    /// filled in.
-    pub(crate) fn shows(
+    /// Checks that `proof` is for one of the transactions that this client sent (`submission`), and
+    /// that it matches the member's `response`. Returns that response with the proved result.
+    pub(crate) fn check_transaction(
         &self,
         proof: &TransactionProof,
-        parcel: &Parcel,
-        told: &Submitted,
+        submission: &Submission,
+        response: &Submitted,
     ) -> Result<Submitted, ClientError> {
         let (header, certificate) = (&proof.header, &proof.certificate);
         let block = header.digest();
@@ -210,7 +211,7 @@ impl Rules {
                 "the certificate does not match the block header in the proof",
             ));
         }
-        self.certifies(certificate, told.height)?;
+        self.certifies(certificate, response.height)?;
         let receipt = Receipt::from_bytes(&proof.receipt).map_err(unproved)?;
         let (log, leaf) = (&header.receipts, receipt.leaf());
         if !verify_inclusion(&log.root, log.size, receipt.sequence, &leaf, &proof.path) {
@@ -218,13 +219,16 @@ impl Rules {
                 "the transaction's receipt is not in the certified log",
             ));
         }
-        let theirs = proof.group.transactions(&parcel.bounds).map_err(unproved)?;
-        let ours = parcel
+        let theirs = proof
             .group
-            .transactions(&parcel.bounds)
+            .transactions(&submission.bounds)
+            .map_err(unproved)?;
+        let ours = submission
+            .group
+            .transactions(&submission.bounds)
             .map_err(unproved)?;
         let index = usize::try_from(receipt.index).unwrap_or(usize::MAX);
-        let ours = ours.iter().find(|one| one.sequence == told.sequence);
+        let ours = ours.iter().find(|one| one.sequence == response.sequence);
         // The transaction may have executed from an earlier submission with a different expiry, so
         // compare only the sequence and the operation.
         let is_ours = theirs.get(index).zip(ours).is_some_and(|(theirs, ours)| {
@@ -232,7 +236,12 @@ impl Rules {
         });
         let names = (receipt.client, receipt.client_sequence, receipt.height);
         if !is_ours
-            || names != (parcel.group.client, told.sequence, told.height.0)
+            || names
+                != (
+                    submission.group.client,
+                    response.sequence,
+                    response.height.0,
+                )
             || receipt.group != proof.group.digest()
             || receipt.outcome != proof.outcome.digest()
         {
@@ -241,15 +250,15 @@ impl Rules {
         Ok(Submitted {
             // The proof contains only the header of the certified block. If the transaction
             // executed in an earlier block, that block's digest is not proved.
-            block: if told.height == header.height {
+            block: if response.height == header.height {
                 Some(block)
             } else {
-                told.block
+                response.block
             },
             result: Some(Outcome::new(proof.outcome.code, &proof.outcome.bytes)),
             persistence: Wait::Durable,
             certificate: Some(certificate.clone()),
-            ..told.clone()
+            ..response.clone()
         })
     }
 
@@ -257,14 +266,14 @@ impl Rules {
     /// claims.
     ///
     /// The member is identified by its signature. If a certificate covers the result
-    /// (`is_covered`), members may omit the signature. The member is then identified by `door`, its
-    /// index in the client's list of addresses.
-    pub(crate) fn replier(
+    /// (`is_covered`), members may omit the signature. The member is then identified by `member`,
+    /// its index in the client's list of addresses.
+    pub(crate) fn check_reply(
         &self,
         submitted: &Submitted,
-        door: usize,
+        member: usize,
         is_covered: bool,
-    ) -> Result<Voice, ClientError> {
+    ) -> Result<Claim, ClientError> {
         let unsigned = || unproved("the member's reply is not signed");
         let index = submitted.index.ok_or_else(unsigned)?;
         let shown = submitted.result.as_ref().and_then(shown_digest);
@@ -272,56 +281,56 @@ impl Rules {
         let signed = reply.map(|reply| reply.outcome);
         let outcome = signed.or(shown).ok_or_else(unsigned)?;
         let is_whole = shown == Some(outcome);
-        let is_cut = submitted.result.as_ref().is_some_and(is_cut);
-        if shown.is_some() && !is_whole && !is_cut {
+        let is_truncated = submitted.result.as_ref().is_some_and(is_truncated);
+        if shown.is_some() && !is_whole && !is_truncated {
             return Err(unproved(
                 "the member's result is not the one that it signed",
             ));
         }
-        let says = (submitted.height, index, outcome);
-        let voice = |who, is_signed| Voice {
+        let statement = (submitted.height, index, outcome);
+        let claim = |who, is_signed| Claim {
             who,
             is_signed,
-            says,
+            statement,
             is_whole,
         };
-        let by_door = MemberId(Digest::of(Domain::Member, &door.to_le_bytes()));
+        let by_address = MemberId(Digest::of(Domain::Member, &member.to_le_bytes()));
         let Trust::Proved(views) = &self.trust else {
-            return Ok(voice(by_door, false));
+            return Ok(claim(by_address, false));
         };
         let Some(reply) = reply else {
             return if is_covered {
-                Ok(voice(by_door, false))
+                Ok(claim(by_address, false))
             } else {
                 Err(unsigned())
             };
         };
         let identity = {
-            let views = locked(views);
+            let views = lock(views);
             let view = views.newest().view.id();
             let none = || unproved(format!("its signer is not a voter in view {view}"));
             let identity = views.newest().identity(&reply.member);
             identity.ok_or_else(none)?
         };
         let named = (&submitted.client, submitted.sequence);
-        let place = (submitted.height, index);
-        let statement = reply_statement(&self.chain, named, place, &outcome);
-        if !Verifier::ed25519().is_valid(&identity, &statement, &reply.signature) {
+        let position = (submitted.height, index);
+        let signed = reply_statement(&self.chain, named, position, &outcome);
+        if !Verifier::ed25519().is_valid(&identity, &signed, &reply.signature) {
             return Err(unproved("the member's reply has an invalid signature"));
         }
-        Ok(voice(reply.member, true))
+        Ok(claim(reply.member, true))
     }
 }
 
 /// One member's claim about a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Voice {
+pub(crate) struct Claim {
     pub(crate) who: MemberId,
     /// Whether `who` signed the claim. If not, `who` is a placeholder that is derived from the
     /// member's index in the client's list of addresses.
     pub(crate) is_signed: bool,
     /// The claimed height, index and result digest.
-    pub(crate) says: (Height, u32, Digest),
+    pub(crate) statement: (Height, u32, Digest),
     /// Whether the result in the response matches the claimed result digest. It is false if the
     /// member truncated the result.
     pub(crate) is_whole: bool,
@@ -336,19 +345,9 @@ pub(crate) fn shown_digest(outcome: &Outcome) -> Option<Digest> {
 
 /// Returns whether the result may have been truncated. Members store at most `OUTCOME_BYTES_MAX`
 /// bytes of a result, so any result of exactly that length may be incomplete.
-fn is_cut(outcome: &Outcome) -> bool {
+fn is_truncated(outcome: &Outcome) -> bool {
     let bytes = outcome.encoding.read(&outcome.value);
     bytes.is_some_and(|bytes| bytes.len() == OUTCOME_BYTES_MAX)
-}
-
-fn locked(views: &Mutex<ViewChain>) -> MutexGuard<'_, ViewChain> {
-    views.lock().expect("the lock should not be poisoned")
-}
-
-pub(crate) fn unproved(reason: impl ToString) -> ClientError {
-    ClientError::Unproved {
-        reason: reason.to_string(),
-    }
 }
 
 /// The statement that a valid proof establishes.
@@ -378,10 +377,10 @@ pub enum Shown {
 /// [`ClientError::Unproved`] if the proof is invalid, or if it is a state proof for an application
 /// that this program does not contain.
 pub fn check_proof(proof: &Proof, genesis: &Genesis) -> Result<Shown, ClientError> {
-    shown(proof, genesis, &Checked::default())
+    shown(proof, genesis, &VerifiedCache::default())
 }
 
-fn shown(proof: &Proof, genesis: &Genesis, checked: &Checked) -> Result<Shown, ClientError> {
+fn shown(proof: &Proof, genesis: &Genesis, checked: &VerifiedCache) -> Result<Shown, ClientError> {
     match proof {
         Proof::Transaction(proof) => {
             let verifier = Verifier::ed25519();
@@ -419,7 +418,7 @@ fn shown(proof: &Proof, genesis: &Genesis, checked: &Checked) -> Result<Shown, C
 fn certified_root(
     proof: &StateProof,
     genesis: &Genesis,
-    checked: &Checked,
+    checked: &VerifiedCache,
 ) -> Result<Digest, ClientError> {
     let name = codec::encode(&(&proof.header, &proof.certificate, &proof.views));
     let verify = || proof.verify(genesis, &Verifier::ed25519()).map(drop);

@@ -12,10 +12,9 @@ use consortium_application::kv;
 use consortium_application::records::wanted::plain_keys;
 use consortium_application::records::{Condition, Mode, Operation, Space, digest_in, stand_in};
 use consortium_crypto::{Domain, Hasher};
-use rand::TryRng;
-use rand::rngs::SysRng;
 
-use super::forgettable::invalid;
+use super::error::invalid;
+use super::keystore::random_bytes;
 use super::{Client, ClientError, Keystore};
 
 /// A forgettable value, its salt, and the salted digest that the ledger stores in its place.
@@ -43,7 +42,8 @@ impl Client {
     #[doc(hidden)]
     pub async fn submit_salting(
         &self,
-        (spaces, named): (&[Space], Option<(&Keystore, &str)>),
+        spaces: &[Space],
+        named: Option<(&Keystore, &str)>,
         operation: Bytes,
         wait: Wait,
     ) -> Result<Submitted, ClientError> {
@@ -84,12 +84,13 @@ impl Client {
     /// salt is derived from the client's secret key, so that a retry can still upload the value.
     pub(super) fn salt(
         &self,
-        (space, id): (&Space, Option<&str>),
+        space: &Space,
+        id: Option<&str>,
         key: &[u8],
         value: &[u8],
     ) -> Result<Salted, ClientError> {
-        let (is_once, mut salt) = (space.rules.mode == Mode::Once, [0; 32]);
-        match is_once.then_some("").or(id) {
+        let is_once = space.rules.mode == Mode::Once;
+        let salt = match is_once.then_some("").or(id) {
             Some(id) => {
                 let mut hasher = Hasher::new(Domain::Operation);
                 hasher.update(b"salt\0").update(self.shared.secret.seed());
@@ -98,16 +99,10 @@ impl Client {
                     let length = part.len() as u64;
                     hasher.update(&length.to_le_bytes()).update(part);
                 }
-                salt = hasher.finish().0;
+                hasher.finish().0
             }
-            None => {
-                let drawn = SysRng.try_fill_bytes(&mut salt);
-                drawn.map_err(|error| ClientError::Home {
-                    path: "random numbers".into(),
-                    reason: error.to_string(),
-                })?;
-            }
-        }
+            None => random_bytes()?,
+        };
         Ok(Salted {
             key: Bytes::copy_from_slice(key),
             salt,
@@ -159,7 +154,7 @@ impl<'a> Salting<'a> {
         let Some(space) = self.space(key, value) else {
             return Ok(Bytes::copy_from_slice(value));
         };
-        let salted = self.client.salt((space, self.id), key, value)?;
+        let salted = self.client.salt(space, self.id, key, value)?;
         let stand_in = salted.stand_in.clone();
         self.values.push(salted);
         Ok(stand_in)
@@ -174,22 +169,24 @@ impl<'a> Salting<'a> {
         let Some(space) = self.space(&key, value) else {
             return Ok(Bytes::copy_from_slice(value));
         };
-        let (versions, _) = client.versions(&key, client.shared.present()).await?;
+        let (versions, _) = client.versions(&key, client.shared.known_height()).await?;
         // A retry with the same id must produce the same operation. If the first attempt has
         // already overwritten the key, evaluate the condition against the value that the key had
         // before that write.
-        let is_ours = |held: &Bytes| self.values.iter().any(|ours| ours.stand_in == *held);
-        let ours = { versions.iter() }.position(|it| it.value.as_ref().is_some_and(is_ours));
+        let is_ours = |stored: &Bytes| self.values.iter().any(|ours| ours.stand_in == *stored);
+        let ours = versions
+            .iter()
+            .position(|it| it.value.as_ref().is_some_and(is_ours));
         let before = versions.get(ours.map_or(0, |index| index + 1));
-        let held = before.and_then(|version| version.value.clone());
-        if let Some(held) = held.filter(|held| digest_in(held).is_some()) {
-            let present = client.members()?.forgettable(&key, &held).await;
-            if present.map_err(|heard| client.failed(heard))?.as_deref() == Some(value) {
-                return Ok(held);
+        let stored = before.and_then(|version| version.value.clone());
+        if let Some(stored) = stored.filter(|stored| digest_in(stored).is_some()) {
+            let present = client.members()?.forgettable(&key, &stored).await;
+            if present.map_err(|error| client.failed(error))?.as_deref() == Some(value) {
+                return Ok(stored);
             }
         }
         let other = [b"expected\0", &key[..]].concat();
-        Ok(client.salt((space, self.id), &other, value)?.stand_in)
+        Ok(client.salt(space, self.id, &other, value)?.stand_in)
     }
 
     /// Returns the forgettable space (a key prefix with erasable values) that contains `key`.

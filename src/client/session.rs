@@ -16,8 +16,8 @@ use futures_util::stream::FuturesUnordered;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::keystore::random_sequence;
-use super::result_quorum::Told;
+use super::keystore::random_bytes;
+use super::result_quorum::TransactionResult;
 use super::{ClientError, QUEUE_MAX, Shared};
 
 /// The encoding overhead in bytes. A group of transactions adds a count, and each transaction adds
@@ -29,7 +29,7 @@ const TRANSACTION_BYTES: usize = 24;
 pub(crate) struct Job {
     pub(crate) operation: Bytes,
     pub(crate) wait: Wait,
-    pub(crate) tell: oneshot::Sender<Told>,
+    pub(crate) reply: oneshot::Sender<TransactionResult>,
 }
 
 /// The size limits of a group of transactions that share one signature.
@@ -74,25 +74,25 @@ impl Session {
     /// Runs until every clone of the client has been dropped and all jobs are finished.
     pub(crate) async fn run(mut self) {
         let options = &self.shared.options;
-        let places = options.groups_under_way_max.max(1);
+        let in_flight_max = options.groups_under_way_max.max(1);
         let bounds = GroupBounds {
             transactions_max: options
                 .group_transactions_max
                 .min(consortium_blocks::GROUP_TRANSACTIONS_MAX),
             bytes_max: self.shared.bounds.group_bytes_max(),
         };
-        let mut under_way = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         let mut is_open = true;
         loop {
-            while under_way.len() < places && !self.waiting.is_empty() {
+            while in_flight.len() < in_flight_max && !self.waiting.is_empty() {
                 let group = take_group(&mut self.waiting, bounds);
-                under_way.push(settle(Arc::clone(&self.shared), group));
+                in_flight.push(sign_and_send(Arc::clone(&self.shared), group));
             }
-            if !is_open && under_way.is_empty() {
+            if !is_open && in_flight.is_empty() {
                 return;
             }
             tokio::select! {
-                Some(()) = under_way.next(), if !under_way.is_empty() => {}
+                Some(()) = in_flight.next(), if !in_flight.is_empty() => {}
                 job = self.jobs.recv(), if is_open && self.waiting.len() < QUEUE_MAX => match job {
                     Some(job) => {
                         self.waiting.push_back(job);
@@ -116,9 +116,9 @@ impl Session {
 }
 
 /// Signs the transactions in `jobs` with one signature, sends them, and passes each job its result.
-async fn settle(shared: Arc<Shared>, jobs: Vec<Job>) {
+async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
     let start = Instant::now();
-    let told = match sign(&shared, &jobs).await {
+    let results = match sign(&shared, &jobs).await {
         Ok((group, sequences)) => {
             let wait = jobs.first().map_or(Wait::Durable, |job| job.wait);
             let sequences = sequences.into_iter();
@@ -126,19 +126,18 @@ async fn settle(shared: Arc<Shared>, jobs: Vec<Job>) {
         }
         Err(error) => jobs.iter().map(|_| Err(error.clone())).collect(),
     };
-    for (job, told) in jobs.into_iter().zip(told) {
+    for (job, result) in jobs.into_iter().zip(results) {
         // The caller may have stopped waiting.
-        let _gone = job.tell.send(told);
+        let _gone = job.reply.send(result);
     }
 }
 
 async fn sign(shared: &Shared, jobs: &[Job]) -> Result<(SignedGroup, Vec<u64>), ClientError> {
     let mut transactions: Vec<Transaction> = Vec::with_capacity(jobs.len());
     for job in jobs {
-        let sequence = random_sequence().map_err(|error| ClientError::Home {
-            path: "random numbers".into(),
-            reason: error.to_string(),
-        })?;
+        // The number is random, so that several processes can sign with one key without
+        // coordinating their numbers.
+        let sequence = u64::from_le_bytes(random_bytes()?);
         transactions.push(shared.transaction(sequence, &job.operation).await?);
     }
     let group = SignedGroup::sign(shared.rules.chain(), &shared.secret, &transactions);

@@ -18,26 +18,27 @@ use std::time::Duration;
 use consortium_api::{BOOTSTRAPPING, Chosen, Event, EventFilter, Problem, RECEIPTS_MAX};
 use consortium_committee::Sizes;
 use consortium_crypto::Digest;
+use consortium_util::Backoff;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Rules;
 use super::event_verifier::{EventVerifier, Rejected};
 use super::events::EventStream;
-use super::hedge::{Hedge, is_no};
-use super::transport::{Api, AskError, Asked, Doors};
+use super::hedge::Hedge;
+use super::{Api, AskError, Asked};
 
 /// After this long without an event, a member is asked whether it has newer events, in case the
 /// current stream is stuck.
-const SILENCE_FIRST: Duration = Duration::from_millis(250);
+const SILENCE_MIN: Duration = Duration::from_millis(250);
 /// On an idle ledger, the interval between checks for newer events doubles up to this value.
-const SILENCE_MOST: Duration = Duration::from_secs(2);
+const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// How long a member may take to respond to a check for newer events.
-const LOOK: Duration = Duration::from_millis(400);
+const CHECK_LIMIT: Duration = Duration::from_millis(400);
 /// Members send a keep-alive every 10 s, so a stream that misses two of them is dead.
-const LIFE: Duration = Duration::from_secs(25);
+const KEEP_ALIVE_LIMIT: Duration = Duration::from_secs(25);
 /// The pause after every member has failed once.
-const ROUND: Duration = Duration::from_millis(250);
+const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// While events are being collected into a batch, a pause of this length ends the batch, which is
 /// then verified.
 const LINGER: Duration = Duration::from_millis(1);
@@ -63,7 +64,7 @@ pub(super) trait Source: Send + Sync {
     fn chain(&self, member: usize, limit: Duration) -> Asked<'_, Digest>;
 
     /// Returns the members' APIs, from which proofs are fetched.
-    fn doors(&self) -> &[Api];
+    fn apis(&self) -> &[Api];
 }
 
 /// Executed transactions in ledger order, see [`Members::events`](super::Members::events).
@@ -84,9 +85,9 @@ pub struct Tail {
     /// again.
     liars: Vec<Option<AskError>>,
     /// The member that was last asked whether it has more events.
-    looked: usize,
+    last_checked: usize,
     /// When the reader began waiting without making progress on any stream.
-    stuck: Option<Instant>,
+    stuck_since: Option<Instant>,
     /// The number of streams that have failed since the last progress.
     failures: usize,
     /// The error of the last stream that failed.
@@ -129,7 +130,7 @@ struct Verified {
 }
 
 /// The outcome of waiting on an event stream, which is whichever of these happens first.
-enum Met {
+enum Waited {
     Step(Chosen),
     Failed(AskError),
     /// The stream is silent, but the member with this index reports that it has newer events.
@@ -154,8 +155,8 @@ impl Tail {
             next: from,
             ready: VecDeque::new(),
             current: None,
-            looked: 0,
-            stuck: None,
+            last_checked: 0,
+            stuck_since: None,
             failures: 0,
             trouble: None,
             has_begun: false,
@@ -185,8 +186,7 @@ impl Tail {
     /// if this program was built without the ledger's application. With [`Rules::unchecked`], only
     /// the chain id is checked.
     pub fn verified(self, rules: &Rules) -> Self {
-        let doors = Doors(self.source.doors().to_vec());
-        let verifier = || Arc::new(EventVerifier::new(doors, rules.clone()));
+        let verifier = || Arc::new(EventVerifier::new(self.source.apis().into(), rules.clone()));
         Self {
             chain: Some(*rules.chain()),
             verifier: rules.is_checked().then(verifier),
@@ -230,13 +230,13 @@ impl Tail {
         loop {
             if let Some(step) = self.ready.pop_front() {
                 self.next = step.last() + 1;
-                (self.stuck, self.failures, self.trouble) = (None, 0, None);
+                (self.stuck_since, self.failures, self.trouble) = (None, 0, None);
                 return Ok(step);
             }
             if let Err(error) = self.advance().await {
                 let lie = self.liars.iter().flatten().next().cloned();
                 self.liars.fill(None);
-                return Err(lie.filter(|_| !is_no(&error)).unwrap_or(error));
+                return Err(lie.filter(|_| !error.is_rejection()).unwrap_or(error));
             }
         }
     }
@@ -260,17 +260,17 @@ impl Tail {
             }
             return Ok(());
         }
-        let watched = Watched {
+        let watch = StreamWatch {
             source: &*self.source,
             liars: &self.liars,
             next: self.next,
-            looked: &mut self.looked,
+            last_checked: &mut self.last_checked,
         };
-        match watched.read(current).await {
-            Met::Step(claim) if self.verifier.is_some() => current.gather([claim].into()),
-            Met::Step(step) => self.ready.push_back(step),
-            Met::Failed(error) => self.fail(error).await?,
-            Met::Ahead(member) => self.change_to(member).await,
+        match watch.read(current).await {
+            Waited::Step(claim) if self.verifier.is_some() => current.gather([claim].into()),
+            Waited::Step(step) => self.ready.push_back(step),
+            Waited::Failed(error) => self.fail(error).await?,
+            Waited::Ahead(member) => self.change_to(member).await,
         }
         Ok(())
     }
@@ -283,7 +283,7 @@ impl Tail {
                 return Err(lie.clone());
             }
             let opened = opener.open(member).await;
-            let is_refused = opened.as_ref().is_err_and(is_no);
+            let is_refused = opened.as_ref().is_err_and(AskError::is_rejection);
             refusals.fetch_add(is_refused.into(), Ordering::Relaxed);
             opened
         };
@@ -297,7 +297,7 @@ impl Tail {
         };
         // A rejection is final only if enough members agree on it. Otherwise one faulty member
         // could end the stream by rejecting the request faster than the others respond.
-        let is_final = if is_no(&error) {
+        let is_final = if error.is_rejection() {
             let listed = self.hedge.count();
             let faults = self.verifier.as_ref().map_or(1, |it| it.faults());
             let faults = faults.max(Sizes::of(listed).f);
@@ -322,29 +322,30 @@ impl Tail {
             // we had switched to this stream from a working one. The time spent waiting for a proof
             // does not count, or a member that is slow to refuse proofs could stall us forever.
             let worked_until = current.unverified_since.unwrap_or_else(Instant::now);
-            let has_worked = current.is_replacement || worked_until - current.opened > ROUND * 4;
+            let has_worked =
+                current.is_replacement || worked_until - current.opened > ROUND_PAUSE * 4;
             since = has_worked.then(Instant::now);
         }
         // Do not time out while a member is starting up. Startup can take a long time, but the
         // member will serve events afterwards.
-        let stuck = since.or(self.stuck.filter(|_| !is_starting(&error)));
-        let stuck = stuck.unwrap_or_else(Instant::now);
-        self.stuck = Some(stuck);
-        if stuck.elapsed() > self.limit || self.liars.iter().all(Option::is_some) {
-            self.stuck = None;
+        let stuck_since = since.or(self.stuck_since.filter(|_| !error.has_code(BOOTSTRAPPING)));
+        let stuck_since = stuck_since.unwrap_or_else(Instant::now);
+        self.stuck_since = Some(stuck_since);
+        if stuck_since.elapsed() > self.limit || self.liars.iter().all(Option::is_some) {
+            self.stuck_since = None;
             return Err(error);
         }
         self.trouble = Some(error);
         if self.failures >= self.hedge.count() {
             self.failures = 0;
-            sleep(ROUND).await;
+            sleep(ROUND_PAUSE).await;
         }
         Ok(())
     }
 
     /// Changes to the stream of `member` if that opens soon, and otherwise keeps the current one.
     async fn change_to(&mut self, member: usize) {
-        if let Ok(Ok((_, stream))) = timeout(LOOK, self.opener().open(member)).await {
+        if let Ok(Ok((_, stream))) = timeout(CHECK_LIMIT, self.opener().open(member)).await {
             self.current = Some(Current::new(member, stream, true));
         }
     }
@@ -393,10 +394,6 @@ pub fn other_ledger() -> AskError {
         "check that --genesis, --api and --dir belong to the same ledger; a restored ledger has a \
          new genesis file and numbers its events from 0",
     ))
-}
-
-fn is_starting(error: &AskError) -> bool {
-    matches!(error, AskError::Problem(problem) if problem.code == BOOTSTRAPPING)
 }
 
 impl Current {
@@ -482,51 +479,50 @@ impl Batch {
 }
 
 /// Reads a stream while asking the members in turn whether they have newer events.
-struct Watched<'a> {
+struct StreamWatch<'a> {
     source: &'a dyn Source,
     liars: &'a [Option<AskError>],
     next: u64,
-    looked: &'a mut usize,
+    last_checked: &'a mut usize,
 }
 
-impl Watched<'_> {
-    async fn read(self, current: &mut Current) -> Met {
+impl StreamWatch<'_> {
+    async fn read(self, current: &mut Current) -> Waited {
         let Self {
             source,
             liars,
             next,
-            looked,
+            last_checked,
         } = self;
         if let Some(error) = current.ended.take() {
-            return Met::Failed(error);
+            return Waited::Failed(error);
         }
-        let mut silence = SILENCE_FIRST;
+        let mut silences = Backoff::new(SILENCE_MIN, SILENCE_MAX);
         loop {
             // Ask every member for newer events, including the one that we stream from. That member
             // may be healthy even though our stream's connection is broken.
-            let look = async {
-                sleep(silence).await;
-                *looked = (*looked + 1) % liars.len();
-                if liars[*looked].is_some() {
+            let check = async {
+                sleep(silences.next_delay()).await;
+                *last_checked = (*last_checked + 1) % liars.len();
+                if liars[*last_checked].is_some() {
                     return None;
                 }
-                let asked = timeout(LOOK, source.executed(*looked, LOOK)).await;
-                matches!(asked, Ok(Ok(executed)) if executed > next).then_some(*looked)
+                let asked = timeout(CHECK_LIMIT, source.executed(*last_checked, CHECK_LIMIT)).await;
+                matches!(asked, Ok(Ok(executed)) if executed > next).then_some(*last_checked)
             };
             let ahead = tokio::select! {
                 biased;
                 step = current.stream.step() => {
-                    return step.map_or_else(Met::Failed, Met::Step);
+                    return step.map_or_else(Waited::Failed, Waited::Step);
                 }
-                ahead = look => ahead,
+                ahead = check => ahead,
             };
             if let Some(member) = ahead {
-                return Met::Ahead(member);
+                return Waited::Ahead(member);
             }
-            if current.stream.heard().elapsed() > LIFE {
-                return Met::Failed(AskError::Silent);
+            if current.stream.last_input_at().elapsed() > KEEP_ALIVE_LIMIT {
+                return Waited::Failed(AskError::Silent);
             }
-            silence = (silence * 2).min(SILENCE_MOST);
         }
     }
 }

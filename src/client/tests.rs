@@ -21,9 +21,8 @@ use consortium_crypto::Domain;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::backoff::{Backoff, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
+use super::resend_timer::{ResendTimer, TIMEOUT_MS_MAX, TIMEOUT_MS_MIN};
 use super::session::{GroupBounds, Job, take_group};
-use super::transport::{AskError, Asked, Transport};
 use super::*;
 
 /// Ready `ms` milliseconds later by the tests' own clock, which is paused and jumps.
@@ -65,7 +64,7 @@ struct World {
     /// Whom every overlay takes for gone.
     suspects: Mutex<Vec<usize>>,
     /// Members that can be asked.
-    doors: usize,
+    listed: usize,
     /// What another group had executed before.
     earlier: Option<SignedGroup>,
     /// What each transaction gives, and what of it is shown.
@@ -106,7 +105,7 @@ impl World {
             views: Builder::new(&genesis),
             hides: false,
             suspects: Mutex::default(),
-            doors: 4,
+            listed: 4,
             earlier: None,
             result: (b"", usize::MAX),
             genesis,
@@ -324,7 +323,7 @@ const OTHERS: u64 = 5;
 
 impl Transport for World {
     fn members_count(&self) -> usize {
-        self.doors
+        self.listed
     }
 
     fn submit(&self, _: usize, _: Bytes, _: Wait, _: Duration) -> Asked<'_, Answers> {
@@ -375,9 +374,10 @@ impl Transport for World {
     fn transaction(
         &self,
         member: usize,
-        (_, sequence): (PublicKey, u64),
+        name: (PublicKey, u64),
         _: Duration,
     ) -> Asked<'_, consortium_api::Transaction> {
+        let (_, sequence) = name;
         let acts = self.acts.lock().expect("no test panics here")[member];
         let found = match acts {
             Acts::After(_) | Acts::Old => self.transaction_of(member, sequence),
@@ -385,7 +385,7 @@ impl Transport for World {
             Acts::Silent | Acts::Refuses(..) | Acts::Gone | Acts::Forges | Acts::Lies(_) => None,
         };
         let none = || AskError::Problem(Problem::new(404, "not_found", "unknown", "help"));
-        let told = found
+        let result = found
             .ok_or_else(none)
             .map(|(submitted, proof)| consortium_api::Transaction {
                 submitted: Submitted {
@@ -394,7 +394,7 @@ impl Transport for World {
                 },
                 proof: Some(Proof::Transaction(proof)),
             });
-        Box::pin(std::future::ready(told))
+        Box::pin(std::future::ready(result))
     }
 
     fn suspects(&self, _: usize) -> Asked<'_, Vec<MemberId>> {
@@ -466,7 +466,7 @@ fn job(wait: Wait, bytes: usize) -> Job {
     Job {
         operation: Bytes::from(vec![1; bytes]),
         wait,
-        tell: oneshot::channel().0,
+        reply: oneshot::channel().0,
     }
 }
 
@@ -517,8 +517,8 @@ async fn silence_makes_another_member_get_the_same_bytes() {
     acts[first] = Acts::Silent;
     world = World::new(acts);
     let client = world.client(Options::default());
-    let told = client.submit(OPERATION, Wait::Durable).await;
-    assert_eq!(told.expect("another answers").persistence, Wait::Durable);
+    let result = client.submit(OPERATION, Wait::Durable).await;
+    assert_eq!(result.expect("another answers").persistence, Wait::Durable);
     let sent = world.sent();
     assert_eq!(sent.len(), 2);
     assert_eq!(sent[0].1, sent[1].1, "the same signed bytes");
@@ -542,16 +542,16 @@ async fn at_most_one_more_than_the_faulty_are_asked_at_once() {
         limit: Duration::from_secs(3),
         ..Options::default()
     };
-    let told = world.client(options).submit(OPERATION, Wait::Durable).await;
+    let result = world.client(options).submit(OPERATION, Wait::Durable).await;
     assert!(
         matches!(
-            told,
+            result,
             Err(ClientError::TimedOut {
                 after_ms: 3_000,
                 ..
             })
         ),
-        "{told:?}"
+        "{result:?}"
     );
     assert_eq!(world.sent().len(), 2, "f + 1 of four are two");
 }
@@ -566,10 +566,10 @@ async fn two_refused_connections_do_not_say_that_nobody_answers_while_others_are
         ..Options::default()
     };
     let world = World::new(acts);
-    let told = world.client(options).submit(OPERATION, Wait::Durable).await;
+    let result = world.client(options).submit(OPERATION, Wait::Durable).await;
     assert!(
-        matches!(told, Err(ClientError::TimedOut { .. })),
-        "{told:?}"
+        matches!(result, Err(ClientError::TimedOut { .. })),
+        "{result:?}"
     );
 }
 
@@ -584,8 +584,8 @@ async fn a_busy_member_is_left_alone_for_as_long_as_it_said() {
         ..Options::default()
     };
     let start = Instant::now();
-    let told = world.client(options).submit(OPERATION, Wait::Durable).await;
-    assert!(told.is_err());
+    let result = world.client(options).submit(OPERATION, Wait::Durable).await;
+    assert!(result.is_err());
     let at: Vec<u128> = world
         .sent()
         .iter()
@@ -611,11 +611,11 @@ async fn one_refusal_alone_decides_nothing() {
         ([Acts::Refuses(409, None); 4], false),
     ] {
         let world = World::new(acts);
-        let told = world
+        let result = world
             .client(Options::default())
             .submit(OPERATION, Wait::Durable)
             .await;
-        match told {
+        match result {
             Ok(_) => assert!(is_done),
             Err(error) => {
                 assert_eq!(error, ClientError::Conflict);
@@ -631,11 +631,11 @@ async fn a_forged_certificate_is_not_believed() {
     let mut acts = [Acts::After(5); 4];
     acts[first_asked(&World::new(acts))] = Acts::Forges;
     let world = World::new(acts);
-    let told = world
+    let result = world
         .client(Options::default())
         .submit(OPERATION, Wait::Durable)
         .await;
-    assert!(told.is_ok(), "an honest member answers: {told:?}");
+    assert!(result.is_ok(), "an honest member answers: {result:?}");
     assert_eq!(world.sent().len(), 2);
 
     let world = World::new([Acts::Forges; 4]);
@@ -643,21 +643,21 @@ async fn a_forged_certificate_is_not_believed() {
         limit: Duration::from_secs(1),
         ..Options::default()
     };
-    let told = world.client(options).submit(OPERATION, Wait::Durable).await;
+    let result = world.client(options).submit(OPERATION, Wait::Durable).await;
     assert!(
-        matches!(told, Err(ClientError::Unproved { .. })),
-        "{told:?}"
+        matches!(result, Err(ClientError::Unproved { .. })),
+        "{result:?}"
     );
 }
 
 #[tokio::test(start_paused = true)]
 async fn executed_takes_the_word_of_more_than_the_faulty() {
     let world = World::new([Acts::After(5); 4]);
-    let told = world
+    let result = world
         .client(Options::default())
         .submit(OPERATION, Wait::Executed)
         .await;
-    assert_eq!(told.expect("two agree").persistence, Wait::Executed);
+    assert_eq!(result.expect("two agree").persistence, Wait::Executed);
     let asked: Vec<usize> = world.sent().iter().map(|(member, ..)| *member).collect();
     assert_eq!(asked.len(), 2);
     assert_ne!(asked[0], asked[1]);
@@ -688,25 +688,25 @@ async fn an_id_sends_the_same_bytes_from_any_process_of_the_home() {
     let world = World::new([Acts::After(1); 4]);
     for _ in 0..2 {
         let client = world.client(Options::default());
-        let told = client
+        let result = client
             .submit_named(&keystore, "order-17", OPERATION, Wait::Durable)
             .await;
-        let told = told.expect("answered");
-        assert_eq!(told.sequence, sequence_of(&client.public(), "order-17"));
+        let result = result.expect("answered");
+        assert_eq!(result.sequence, sequence_of(&client.public(), "order-17"));
     }
     let sent = world.sent();
     assert_eq!(sent[0].1, sent[1].1);
     let other = Bytes::from_static(b"another");
     let client = world.client(Options::default());
-    let told = client
+    let result = client
         .submit_named(&keystore, "order-17", other, Wait::Durable)
         .await;
-    assert_eq!(told, Err(ClientError::Conflict));
+    assert_eq!(result, Err(ClientError::Conflict));
     let long = "x".repeat(ID_BYTES_MAX + 1);
-    let told = client
+    let result = client
         .submit_named(&keystore, &long, OPERATION, Wait::Durable)
         .await;
-    assert!(matches!(told, Err(ClientError::TooLong { .. })));
+    assert!(matches!(result, Err(ClientError::TooLong { .. })));
 }
 
 #[test]
@@ -764,19 +764,31 @@ fn a_key_is_made_once_and_is_for_its_owner_alone() {
 
 #[test]
 fn the_timeout_follows_what_was_measured_and_doubles_in_silence() {
-    let mut backoff = Backoff::default();
-    assert_eq!(backoff.timeout(), Duration::from_secs(1));
+    let mut resend_timer = ResendTimer::default();
+    assert_eq!(resend_timer.timeout(), Duration::from_secs(1));
     for _ in 0..50 {
-        backoff.answered(Duration::from_millis(10));
+        resend_timer.answered(Duration::from_millis(10));
     }
-    assert_eq!(backoff.timeout(), Duration::from_millis(TIMEOUT_MS_MIN));
+    assert_eq!(
+        resend_timer.timeout(),
+        Duration::from_millis(TIMEOUT_MS_MIN)
+    );
     // Groups that waited side by side were silent once.
-    (0..9).for_each(|_| backoff.silent(Duration::from_millis(TIMEOUT_MS_MIN)));
-    assert_eq!(backoff.timeout(), Duration::from_millis(2 * TIMEOUT_MS_MIN));
-    (0..40).for_each(|_| backoff.silent(backoff.timeout()));
-    assert_eq!(backoff.timeout(), Duration::from_millis(TIMEOUT_MS_MAX));
-    backoff.answered(Duration::from_millis(10));
-    assert_eq!(backoff.timeout(), Duration::from_millis(TIMEOUT_MS_MIN));
+    (0..9).for_each(|_| resend_timer.on_timeout(Duration::from_millis(TIMEOUT_MS_MIN)));
+    assert_eq!(
+        resend_timer.timeout(),
+        Duration::from_millis(2 * TIMEOUT_MS_MIN)
+    );
+    (0..40).for_each(|_| resend_timer.on_timeout(resend_timer.timeout()));
+    assert_eq!(
+        resend_timer.timeout(),
+        Duration::from_millis(TIMEOUT_MS_MAX)
+    );
+    resend_timer.answered(Duration::from_millis(10));
+    assert_eq!(
+        resend_timer.timeout(),
+        Duration::from_millis(TIMEOUT_MS_MIN)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -784,11 +796,11 @@ async fn a_client_walks_to_the_view_that_members_are_in_and_believes_it_then() {
     let world = World::rotated([Acts::After(5); 4], 5, |_| {});
     let client = world.client(Options::default());
     for wait in [Wait::Durable, Wait::Executed] {
-        let told = client
+        let result = client
             .submit(OPERATION, wait)
             .await
             .expect("it is believed");
-        assert_eq!(told.height, Height(58));
+        assert_eq!(result.height, Height(58));
     }
     assert!(!client.shared.rules.is_behind(ViewId(5)));
     assert!(client.shared.rules.is_behind(ViewId(6)));
@@ -821,14 +833,14 @@ async fn a_view_that_nobody_shows_to_follow_is_not_believed() {
                 limit: Duration::from_secs(3),
                 ..Options::default()
             };
-            let told = world.client(options).submit(OPERATION, wait).await;
-            match (wait, told) {
+            let result = world.client(options).submit(OPERATION, wait).await;
+            match (wait, result) {
                 // Members' signed words hold: all of them sat in the view that is proved.
                 (Wait::Executed, Ok(_)) => {}
                 (_, Err(ClientError::Unproved { reason })) => {
                     assert!(reason.contains(want), "{name}: {reason}");
                 }
-                (_, told) => panic!("{name}: {told:?}"),
+                (_, result) => panic!("{name}: {result:?}"),
             }
         }
     }
@@ -850,8 +862,8 @@ fn a_certificate_counts_between_the_first_and_the_last_block_of_its_view() {
         (world.certificate(Height(21)), true),
     ] {
         let height = certificate.ballot.height;
-        let told = rules.certifies(&certificate, Height(1));
-        assert_eq!(told.is_ok(), holds, "height {height}: {told:?}");
+        let result = rules.certifies(&certificate, Height(1));
+        assert_eq!(result.is_ok(), holds, "height {height}: {result:?}");
     }
 }
 
@@ -864,7 +876,7 @@ fn a_group_of_which_nothing_executes_is_refusals() {
         error: Problem::new(409, "conflict", "x", "y"),
     };
     let rules = Rules::unchecked(Digest::ZERO, 1);
-    let parcel = Parcel {
+    let submission = Submission {
         group: SignedGroup::sign(&Digest::ZERO, &secret, &[]),
         bytes: Bytes::new(),
         bounds: Parameters::default().bounds(),
@@ -872,19 +884,20 @@ fn a_group_of_which_nothing_executes_is_refusals() {
         limit: Duration::from_secs(1),
     };
     let mut result_quorum =
-        super::result_quorum::ResultQuorum::new(&rules, &parcel, std::iter::once(4), 1);
-    let answers = Answers {
+        super::result_quorum::ResultQuorum::new(&rules, &submission, std::iter::once(4), 1);
+    let answers = ProvedAnswers {
         certificate: None,
         transactions: vec![Settled::Refused(refused)],
+        proof: None,
     };
     let evidence = super::missing_proofs::AnswersWithProofs {
-        answers: answers.into(),
+        answers,
         singles: Default::default(),
     };
-    result_quorum.hear(0, &evidence);
+    result_quorum.on_response(0, &evidence);
     assert!(result_quorum.is_settled());
     assert_eq!(
-        result_quorum.into_told(&ClientError::Closed),
+        result_quorum.into_results(&ClientError::Closed),
         [Err(ClientError::Conflict)]
     );
 }
@@ -924,7 +937,7 @@ fn clients_that_were_refused_together_come_back_apart_and_none_too_early() {
     let rests = (0..100).map(|seed| {
         let mut member_order = MemberOrder::new(1, seed);
         member_order.failed(0, now, Some(1_000));
-        member_order.next_rested(&[]).expect("it rests") - now
+        member_order.next_retry_at(&[]).expect("it rests") - now
     });
     let rests: std::collections::BTreeSet<Duration> = rests.collect();
     let bounds = Duration::from_millis(1_000)..Duration::from_millis(1_500);

@@ -8,8 +8,9 @@ use consortium_api::{ProvedAnswers, Settled};
 use consortium_blocks::{Step, ViewChain};
 use consortium_crypto::Verifier;
 
+use super::error::malformed;
 use super::rules::Rules;
-use super::transport::{AskError, Transport};
+use super::{AskError, Transport};
 
 /// Extends `chain`, the verified history of committees, to the newest one that `member` can prove.
 ///
@@ -37,7 +38,7 @@ pub async fn walk_views(
             };
         }
         let walked = chain.walk(&steps, &Verifier::ed25519());
-        walked.map_err(|error| AskError::Malformed(error.to_string()))?;
+        walked.map_err(malformed)?;
     }
 }
 
@@ -69,9 +70,9 @@ pub(super) fn is_ahead(rules: &Rules, answers: &ProvedAnswers) -> bool {
         Settled::Done(submitted) => Some(submitted),
         Settled::Refused(_) => None,
     });
-    let replies = settled.clone().filter_map(|one| one.reply.as_ref());
+    let mut replies = settled.clone().filter_map(|one| one.reply.as_ref());
     let certificates = settled.filter_map(|one| one.certificate.as_ref());
     let mut certificates = certificates.chain(&answers.certificate);
-    certificates.any(|held| rules.is_behind(held.ballot.view)) || { replies }
-        .any(|reply| !rules.sits(&reply.member))
+    certificates.any(|it| rules.is_behind(it.ballot.view))
+        || replies.any(|reply| !rules.is_on_committee(&reply.member))
 }

@@ -12,6 +12,7 @@ use consortium_api::{DetailedBlock, DetailedEvent, Event};
 use futures_util::{StreamExt, stream};
 use tokio::time::{Instant, sleep, timeout_at};
 
+use super::error::malformed;
 use super::{Api, AskError};
 
 /// The pause before a member that lags is asked again.
@@ -115,9 +116,7 @@ impl Api {
             }
             let page = self.detailed_block(height, have, limit).await?;
             if page.transactions.is_empty() {
-                return Err(AskError::Malformed(
-                    "a page of the block's transactions is empty".into(),
-                ));
+                return Err(malformed("a page of the block's transactions is empty"));
             }
             later_bytes += serde_json::to_vec(&page.transactions).map_or(0, |json| json.len());
             if later_bytes > LATER_PAGES_BYTES_MAX {
@@ -162,9 +161,11 @@ pub(super) fn events_of(block: &DetailedBlock) -> Vec<DetailedEvent> {
 pub(super) fn contains(block: &DetailedBlock, claims: &[&DetailedEvent]) -> bool {
     let events = events_of(block);
     claims.iter().all(|claim| {
-        events.get(claim.event.index as usize).is_some_and(|held| {
-            let is_timed = claim.time.is_none() || claim.time == held.time;
-            held.event == claim.event && held.signer == claim.signer && is_timed
-        })
+        events
+            .get(claim.event.index as usize)
+            .is_some_and(|theirs| {
+                let is_timed = claim.time.is_none() || claim.time == theirs.time;
+                theirs.event == claim.event && theirs.signer == claim.signer && is_timed
+            })
     })
 }

@@ -1,5 +1,5 @@
-//! Writes of a single key that first check whether it is in a forgettable space (a key prefix whose
-//! values must stay erasable).
+//! Writes that first check whether their keys are in a forgettable space (a key prefix whose values
+//! must stay erasable).
 //!
 //! Such a space accepts only salted digests. The ledger rejects any other value, but only after
 //! storing it in a block, from which it can never be erased. [`Client::submit`] does not check,
@@ -7,9 +7,10 @@
 
 use consortium_api::{Submitted, Wait};
 use consortium_application::kv::Operation;
+use consortium_application::records::wanted::plain_keys;
 
-use super::forgettable::invalid;
-use super::{Client, ClientError};
+use super::error::invalid;
+use super::{Client, ClientError, needs_salt};
 
 impl Client {
     /// Sets `key` to `value` in a `kv` or `records` ledger, and waits until that is durable.
@@ -19,7 +20,8 @@ impl Client {
     /// Fails like [`Client::submit`]. It also fails with [`ClientError::Refused`], before anything
     /// is signed, if the key is in a forgettable space. Use [`Client::put_forgettable`] there.
     pub async fn put(&self, key: &[u8], value: &[u8]) -> Result<Submitted, ClientError> {
-        self.write(Operation::Put { key, value }).await
+        let operation = Operation::Put { key, value }.to_bytes();
+        self.write(operation.map_err(invalid)?).await
     }
 
     /// Sets `key` to `new` if its value is `old`, where `None` means that the key is absent, and
@@ -34,12 +36,37 @@ impl Client {
         old: Option<&[u8]>,
         new: &[u8],
     ) -> Result<Submitted, ClientError> {
-        self.write(Operation::CompareAndSet { key, old, new }).await
+        let operation = Operation::CompareAndSet { key, old, new }.to_bytes();
+        self.write(operation.map_err(invalid)?).await
     }
 
-    async fn write(&self, operation: Operation<'_>) -> Result<Submitted, ClientError> {
-        let bytes = operation.to_bytes().map_err(invalid)?;
-        self.keep_out_plain_values(&bytes).await?;
-        self.submit(bytes.into(), Wait::Durable).await
+    /// Submits `operation` unless it has a plain value for a forgettable space.
+    pub(super) async fn write(&self, operation: Vec<u8>) -> Result<Submitted, ClientError> {
+        self.reject_plain_values(&operation).await?;
+        self.submit(operation.into(), Wait::Durable).await
+    }
+
+    /// Fails if `operation` would write a value to a forgettable space directly, instead of its
+    /// salted digest. The ledger would reject it too, but only after storing it in a block
+    /// permanently.
+    async fn reject_plain_values(&self, operation: &[u8]) -> Result<(), ClientError> {
+        let keys = plain_keys(operation);
+        let (Some(first), Some(last)) = (keys.iter().min(), keys.iter().max()) else {
+            return Ok(());
+        };
+        // A custom transport has no HTTP addresses, so it cannot look up which keys need erasable
+        // values.
+        if self.shared.transport.doors().is_empty() {
+            return Ok(());
+        }
+        let shared = first.iter().zip(last.iter()).take_while(|(a, b)| a == b);
+        let prefix = first.slice(..shared.count());
+        if needs_salt(&self.forgettable_spaces(prefix).await?, operation) {
+            return Err(invalid(
+                "the transaction has a plain value for a forgettable space, so nothing was sent; \
+                 write the value with put_forgettable",
+            ));
+        }
+        Ok(())
     }
 }

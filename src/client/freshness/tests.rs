@@ -6,6 +6,7 @@ use consortium_api::Problem;
 use tokio::time::timeout;
 
 use super::*;
+use crate::error::malformed;
 
 #[derive(Debug)]
 struct Answer {
@@ -45,7 +46,7 @@ async fn answer(member: Member) -> Result<Answer, AskError> {
         }
         Frozen => pending().await,
         Down => return Err(AskError::Broken("down".into())),
-        Forges => return Err(AskError::Malformed("forged".into())),
+        Forges => return Err(malformed("forged")),
         Refuses => return Err(AskError::Problem(Problem::new(422, "invalid", "no", ""))),
     };
     let proof = Proof::from_json(include_str!("../../../tests/golden/state.proof.json"));
@@ -134,5 +135,5 @@ async fn one_answer_confirms_nothing_even_if_the_committee_tolerates_no_fault() 
 async fn a_failed_proof_is_reported_before_other_errors() {
     let errors = read_from(&[Down, Refuses, Forges, Down], 0, true).await;
     let errors = errors.expect_err("nothing is proved");
-    assert_eq!(errors[0], AskError::Malformed("forged".into()));
+    assert_eq!(errors[0], malformed("forged"));
 }

@@ -157,7 +157,7 @@ impl Source for World {
         Box::pin(std::future::ready(Ok(chain)))
     }
 
-    fn doors(&self) -> &[Api] {
+    fn apis(&self) -> &[Api] {
         &[]
     }
 }

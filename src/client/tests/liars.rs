@@ -17,27 +17,29 @@ fn change(answers: &mut ProvedAnswers, change: impl Fn(&mut Submitted)) {
 const LIES: [(&str, Lie); 11] = [
     ("a commit that never was", |answers| {
         answers.proof = None;
-        change(answers, |told| {
-            told.result = Some(Outcome::new(0, b"never"))
+        change(answers, |result| {
+            result.result = Some(Outcome::new(0, b"never"))
         });
     }),
     ("a result", |answers| {
-        change(answers, |told| told.result = Some(Outcome::new(0, b"x")));
+        change(answers, |result| {
+            result.result = Some(Outcome::new(0, b"x"))
+        });
     }),
     ("a code", |answers| {
-        change(answers, |told| told.result = Some(Outcome::new(1, b"")));
+        change(answers, |result| result.result = Some(Outcome::new(1, b"")));
     }),
     ("a height", |answers| {
-        change(answers, |told| told.height = told.height.minus(1));
+        change(answers, |result| result.height = result.height.minus(1));
     }),
     ("a place in the block", |answers| {
-        change(answers, |told| told.index = Some(1));
+        change(answers, |result| result.index = Some(1));
     }),
     ("a block", |answers| {
-        change(answers, |told| told.block = Some(Digest::ZERO));
+        change(answers, |result| result.block = Some(Digest::ZERO));
     }),
     ("a place that no block has", |answers| {
-        change(answers, |told| told.index = Some(u32::MAX));
+        change(answers, |result| result.index = Some(u32::MAX));
     }),
     ("no headers", |answers| {
         answers
@@ -58,7 +60,9 @@ const LIES: [(&str, Lie); 11] = [
             .proof
             .iter_mut()
             .for_each(|proof| proof.others.push(0));
-        change(answers, |told| told.result = Some(Outcome::new(0, b"x")));
+        change(answers, |result| {
+            result.result = Some(Outcome::new(0, b"x"))
+        });
     }),
 ];
 
@@ -76,17 +80,17 @@ async fn one_liar_beside_a_certificate_that_holds_is_not_believed() {
     for (name, lie) in LIES {
         let world = first_acts(Acts::Lies(lie), |_| {});
         let client = world.client(Options::default());
-        let told = client.submit(OPERATION, Wait::Durable).await;
-        let told = told.unwrap_or_else(|error| panic!("{name}: {error}"));
-        let truth = world.transaction_of(0, told.sequence);
+        let result = client.submit(OPERATION, Wait::Durable).await;
+        let result = result.unwrap_or_else(|error| panic!("{name}: {error}"));
+        let truth = world.transaction_of(0, result.sequence);
         let (truth, _) = truth.expect("it was sent");
-        assert_eq!(told.result, truth.result, "{name}");
+        assert_eq!(result.result, truth.result, "{name}");
         assert_eq!(
-            (told.height, told.index),
+            (result.height, result.index),
             (truth.height, truth.index),
             "{name}"
         );
-        assert_eq!(told.block, truth.block, "{name}");
+        assert_eq!(result.block, truth.block, "{name}");
         assert!(world.sent().len() >= 2, "{name}: another one was asked");
     }
 }
@@ -99,9 +103,9 @@ async fn where_all_lie_nothing_is_told() {
             limit: Duration::from_secs(1),
             ..Options::default()
         };
-        let told = world.client(options).submit(OPERATION, Wait::Durable).await;
-        if let Ok(told) = told {
-            panic!("{name}: {told:?}");
+        let result = world.client(options).submit(OPERATION, Wait::Durable).await;
+        if let Ok(result) = result {
+            panic!("{name}: {result:?}");
         }
     }
 }
@@ -111,8 +115,8 @@ async fn one_certificate_and_one_path_prove_a_whole_group() {
     let world = World::new([Acts::After(5); 4]);
     let client = world.client(Options::default());
     let all = (0..300).map(|_| client.submit(OPERATION, Wait::Durable));
-    for told in futures_util::future::join_all(all).await {
-        assert_eq!(told.expect("proved").persistence, Wait::Durable);
+    for result in futures_util::future::join_all(all).await {
+        assert_eq!(result.expect("proved").persistence, Wait::Durable);
     }
     assert_eq!(
         world.sent().len(),
@@ -124,26 +128,26 @@ async fn one_certificate_and_one_path_prove_a_whole_group() {
 #[tokio::test(start_paused = true)]
 async fn a_member_that_gives_no_path_is_asked_for_a_proof_and_nothing_is_sent_again() {
     let world = World::new([Acts::Old; 4]);
-    let told = world
+    let result = world
         .client(Options::default())
         .submit(OPERATION, Wait::Durable)
         .await;
-    assert_eq!(told.expect("it is proved").persistence, Wait::Durable);
+    assert_eq!(result.expect("it is proved").persistence, Wait::Durable);
     assert_eq!(world.sent().len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_large_group_without_a_path_is_believed_once_f_and_one_members_say_the_same() {
-    for (doors, copies) in [(4, 2), (1, 1)] {
+    for (listed, copies) in [(4, 2), (1, 1)] {
         let mut world = World::new([Acts::Old; 4]);
-        Arc::get_mut(&mut world).expect("alone").doors = doors;
+        Arc::get_mut(&mut world).expect("alone").listed = listed;
         let client = world.client(Options::default());
         let all = (0..40).map(|_| client.submit(OPERATION, Wait::Durable));
-        let told = futures_util::future::join_all(all).await;
-        assert!(told.iter().all(Result::is_ok));
+        let result = futures_util::future::join_all(all).await;
+        assert!(result.iter().all(Result::is_ok));
         let sizes = world.sent().into_iter();
         let large = sizes.filter(|(_, bytes, _)| world.transactions(bytes).len() > 8);
-        assert_eq!(large.count(), copies, "{doors} doors");
+        assert_eq!(large.count(), copies, "{listed} doors");
     }
 }
 
@@ -166,10 +170,10 @@ async fn what_another_group_executed_before_is_proved_with_that_group() {
             ..Options::default()
         };
         let client = world.client(options);
-        let told = client
+        let result = client
             .submit_named(&keystore, "order-17", OPERATION, Wait::Durable)
             .await;
-        assert_eq!(told.is_ok(), is_ours, "{told:?}");
+        assert_eq!(result.is_ok(), is_ours, "{result:?}");
     }
 }
 
@@ -178,7 +182,7 @@ struct Plain(Arc<World>);
 
 impl Transport for Plain {
     fn members_count(&self) -> usize {
-        self.0.doors
+        self.0.listed
     }
 
     fn submit(&self, member: usize, group: Bytes, wait: Wait, _: Duration) -> Asked<'_, Answers> {
@@ -204,11 +208,11 @@ async fn where_nobody_can_prove_it_f_and_one_members_have_to_say_it() {
         let plain = Arc::new(Plain(Arc::clone(&world)));
         let parameters = &world.genesis.parameters;
         let client = Client::new(plain, rules, parameters, secret, Options::default());
-        let told = client
+        let result = client
             .submit(OPERATION, Wait::Durable)
             .await
             .expect("they agree");
-        assert_eq!(told.result, Some(Outcome::new(0, b"")));
+        assert_eq!(result.result, Some(Outcome::new(0, b"")));
         assert_eq!(world.sent().len(), members);
     }
 }
@@ -217,8 +221,8 @@ async fn where_nobody_can_prove_it_f_and_one_members_have_to_say_it() {
 async fn a_result_that_is_told_cut_is_believed_as_f_and_one_show_it() {
     static LONG: [u8; 300] = [b'a'; 300];
     let lie: Lie = |answers| {
-        change(answers, |told| {
-            told.result = Some(Outcome::new(7, &LONG[..256]));
+        change(answers, |result| {
+            result.result = Some(Outcome::new(7, &LONG[..256]));
         });
     };
     for (acts, shown, want) in [
@@ -228,12 +232,12 @@ async fn a_result_that_is_told_cut_is_believed_as_f_and_one_show_it() {
         (Acts::After(5), 300, 300),
     ] {
         let world = first_acts(acts, |world| world.result = (&LONG, shown));
-        let told = world
+        let result = world
             .client(Options::default())
             .submit(OPERATION, Wait::Executed)
             .await;
-        let told = told.expect("they agree").result.expect("a result");
-        assert_eq!((told.code, told.value.len()), (0, want));
+        let result = result.expect("they agree").result.expect("a result");
+        assert_eq!((result.code, result.value.len()), (0, want));
     }
 }
 
@@ -241,14 +245,14 @@ async fn a_result_that_is_told_cut_is_believed_as_f_and_one_show_it() {
 async fn a_proof_comes_from_another_member_where_the_first_one_hangs() {
     let world = World::new([Acts::After(5); 4]);
     let client = world.client(Options::default());
-    let told = client
+    let result = client
         .submit(OPERATION, Wait::Durable)
         .await
         .expect("proved");
     let (last, ..) = *world.sent().last().expect("it was sent");
     world.acts.lock().expect("no test panics here")[last] = Acts::Hangs;
     let (start, limit) = (Instant::now(), Duration::from_secs(9));
-    let proof = client.prove(&told, Some(&world.genesis), limit).await;
+    let proof = client.prove(&result, Some(&world.genesis), limit).await;
     assert!(matches!(proof, Ok(Proof::Transaction(_))), "{proof:?}");
     assert!(start.elapsed() <= Duration::from_millis(200));
 }

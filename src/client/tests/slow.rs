@@ -7,8 +7,8 @@ const WELL: u64 = 20;
 
 async fn took(client: &Client, wait: Wait) -> Duration {
     let start = Instant::now();
-    let told = client.submit(OPERATION, wait).await;
-    told.expect("others answer");
+    let result = client.submit(OPERATION, wait).await;
+    result.expect("others answer");
     start.elapsed()
 }
 
@@ -57,7 +57,7 @@ async fn after_a_member_that_hangs_a_suspect_is_asked_only_where_all_are_suspect
         took(&client, Wait::Durable).await;
         for member in 0..4 {
             let status = world.status(member).await;
-            let liveness = client.shared.known.liveness();
+            let liveness = client.shared.stats.liveness();
             liveness.note(member, Instant::now(), &status);
         }
         later(1_000).await;
@@ -83,8 +83,8 @@ async fn a_ledger_that_is_slow_gets_hardly_more_copies() {
     };
     let client = world.client(options);
     let all = (0..100).map(|_| client.submit(OPERATION, Wait::Durable));
-    let told = futures_util::future::join_all(all).await;
-    assert!(told.iter().all(Result::is_ok));
+    let result = futures_util::future::join_all(all).await;
+    assert!(result.iter().all(Result::is_ok));
     let copies = world.sent().len() - 100;
     assert!(copies <= 12, "{copies} of 100 groups were sent twice");
 }
@@ -92,10 +92,10 @@ async fn a_ledger_that_is_slow_gets_hardly_more_copies() {
 #[tokio::test(start_paused = true)]
 async fn executed_at_fewer_members_than_convince_is_a_certificate_and_one_copy() {
     let mut world = World::new([Acts::After(WELL); 4]);
-    Arc::get_mut(&mut world).expect("alone").doors = 1;
+    Arc::get_mut(&mut world).expect("alone").listed = 1;
     let client = world.client(Options::default());
-    let told = client.submit(OPERATION, Wait::Executed).await;
-    assert_eq!(told.expect("it is proved").persistence, Wait::Durable);
+    let result = client.submit(OPERATION, Wait::Executed).await;
+    assert_eq!(result.expect("it is proved").persistence, Wait::Durable);
     assert_eq!(world.sent().len(), 1);
 }
 
@@ -105,8 +105,8 @@ async fn executed_at_one_member_that_is_left_asks_for_the_certificate_and_sends_
     acts[first_asked(&World::new(acts))] = Acts::After(WELL);
     let world = World::new(acts);
     let client = world.client(Options::default());
-    let told = client.submit(OPERATION, Wait::Executed).await;
-    assert_eq!(told.expect("it is proved").persistence, Wait::Durable);
+    let result = client.submit(OPERATION, Wait::Executed).await;
+    assert_eq!(result.expect("it is proved").persistence, Wait::Durable);
     let first = first_asked(&world);
     let copies = world
         .sent()
@@ -125,8 +125,8 @@ async fn everything_ends_by_its_own_timeout() {
             ..Options::default()
         };
         let start = Instant::now();
-        let told = world.client(options).submit(OPERATION, Wait::Durable).await;
-        assert!(told.is_err());
+        let result = world.client(options).submit(OPERATION, Wait::Durable).await;
+        assert!(result.is_err());
         assert!(start.elapsed() <= limit + Duration::from_millis(10));
     }
 }

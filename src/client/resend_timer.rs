@@ -18,35 +18,36 @@ pub const TIMEOUT_MS_MIN: u64 = 250;
 pub const TIMEOUT_MS_MAX: u64 = 10_000;
 /// The timeout before the first measurement, as in RFC 6298.
 const TIMEOUT_MS_FIRST: u64 = 1_000;
-/// The minimum and maximum time, in milliseconds, that the client waits for a response before it
-/// checks whether the member is still alive.
-const LOOK_MS: (u64, u64) = (100, 2_000);
+/// The bounds on the time that the client waits for a response before it checks whether the member
+/// is still alive.
+const PROBE_MS_MIN: u64 = 100;
+const PROBE_MS_MAX: u64 = 2_000;
 /// The capacity of the token bucket that limits resends to other members. A resend costs ten
 /// tokens, so a full bucket allows a burst of 32 resends.
-const TENTHS_MAX: u32 = 320;
+const TOKENS_MAX: u32 = 320;
 
 /// The response time estimate, and the budget for resending submissions to other members.
 #[derive(Clone, Debug)]
-pub(crate) struct Backoff {
+pub(crate) struct ResendTimer {
     /// The smoothed response time and its mean deviation, in milliseconds.
     measured: Option<(f64, f64)>,
     /// The number of timeouts since the last response.
     doublings: u32,
     /// The tokens in the bucket. Resending a submission to another member costs ten.
-    tenths: u32,
+    tokens: u32,
 }
 
-impl Default for Backoff {
+impl Default for ResendTimer {
     fn default() -> Self {
         Self {
             measured: None,
             doublings: 0,
-            tenths: 10,
+            tokens: 10,
         }
     }
 }
 
-impl Backoff {
+impl ResendTimer {
     /// Records a response time, with the smoothing factors of RFC 6298.
     pub(crate) fn answered(&mut self, took: Duration) {
         let ms = took.as_secs_f64() * 1_000.0;
@@ -63,7 +64,7 @@ impl Backoff {
     /// Doubles the timeout after a request has gone unanswered for `waited`. It does nothing if
     /// `waited` is below the current timeout, so several requests that time out together double the
     /// timeout only once.
-    pub(crate) fn silent(&mut self, waited: Duration) {
+    pub(crate) fn on_timeout(&mut self, waited: Duration) {
         if waited >= self.timeout() {
             self.doublings = (self.doublings + 1).min(8);
         }
@@ -71,20 +72,20 @@ impl Backoff {
 
     /// Records a new submission. It adds one token, so ten submissions pay for one resend.
     pub(crate) fn sent(&mut self) {
-        self.tenths = (self.tenths + 1).min(TENTHS_MAX);
+        self.tokens = (self.tokens + 1).min(TOKENS_MAX);
     }
 
     /// Takes the tokens for one resend to another member, and returns whether there were enough.
     pub(crate) fn may_repeat(&mut self) -> bool {
-        let rest = self.tenths.checked_sub(10);
-        self.tenths = rest.unwrap_or(self.tenths);
+        let rest = self.tokens.checked_sub(10);
+        self.tokens = rest.unwrap_or(self.tokens);
         rest.is_some()
     }
 
     /// Records that a resent submission got a response before the original. This adds the tokens
     /// for two more resends.
     pub(crate) fn gained(&mut self) {
-        self.tenths = (self.tenths + 20).min(TENTHS_MAX);
+        self.tokens = (self.tokens + 20).min(TOKENS_MAX);
     }
 
     /// Returns the current timeout.
@@ -101,10 +102,9 @@ impl Backoff {
     /// Returns the usual response time. The client probes a member that takes longer than this to
     /// respond.
     pub(crate) fn usual(&self) -> Duration {
-        let (least, most) = LOOK_MS;
         let usual = self
             .measured
-            .map_or(least, |(mean, spread)| (mean + spread) as u64);
-        Duration::from_millis(usual.clamp(least, most))
+            .map_or(PROBE_MS_MIN, |(mean, spread)| (mean + spread) as u64);
+        Duration::from_millis(usual.clamp(PROBE_MS_MIN, PROBE_MS_MAX))
     }
 }
