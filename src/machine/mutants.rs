@@ -114,6 +114,14 @@ plants! {
     /// A member follows its peers' advice to fetch a checkpoint even if its own chain is already
     /// past that checkpoint.
     PassedHint = "passed-hint",
+    /// The save barrier lets a message leave before the log records in front of it are durable.
+    SendOvertakesSave = "send-overtakes-save",
+    /// A start skips the log record of a vote if the local database is newer than that record,
+    /// although the database does not contain votes.
+    SkippedRecord = "skipped-record",
+    /// A snapshot is deleted as soon as the next one is certified, although new members are still
+    /// directed to the old one.
+    EarlySnapshotDeletion = "early-snapshot-deletion",
 }
 
 impl std::str::FromStr for Mutant {

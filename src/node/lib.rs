@@ -81,8 +81,6 @@ pub use self::member_files::{Options, read_genesis};
 pub use self::predecessor_state::{PredecessorState, PredecessorStateError};
 pub use self::progress::Progress;
 #[doc(hidden)]
-pub use self::replica::executor::execute;
-#[doc(hidden)]
 pub use self::signals::outlive_hangups;
 #[cfg(any(test, feature = "lab"))]
 pub use self::single_member::order_alone;

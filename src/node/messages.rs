@@ -32,6 +32,7 @@ use consortium_blocks::{Call, Group, SignedGroup};
 use consortium_checkpoint::assembler::ASKS_MAX;
 use consortium_committee::{Height, MemberId, View};
 use consortium_crypto::{Digest, PublicKey, Verified};
+use consortium_host::save_barrier::GROUPS_MAX;
 use consortium_machine::Input;
 use consortium_membership::register::Register;
 use consortium_membership::{Notice, UserEvent};
@@ -86,10 +87,6 @@ pub(crate) enum ToReplica {
     /// Stop after processing the inputs that were already accepted.
     End,
 }
-
-/// The maximum number of groups of records that the log is writing at once. Further records are
-/// buffered.
-pub(crate) const GROUPS_MAX: usize = 8;
 
 /// The capacity of the [`ToReplica`] queue. Most messages are responses to the replica's own
 /// requests. The number of outstanding requests is limited by [`GROUPS_MAX`] and by how many

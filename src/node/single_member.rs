@@ -16,11 +16,11 @@ use consortium_blocks::{Group, SignedGroup, Transaction};
 use consortium_committee::Height;
 use consortium_crypto::SecretKey;
 use consortium_crypto::internal::vouch;
+use consortium_host::execute;
 use consortium_machine::{Input, Machine, Outbox, Output, Span, Time};
 use consortium_replica::{Applied, Command, Consortium, Event, Record, Timer, log_records};
 use consortium_storage::Log;
 
-use super::replica::executor::execute;
 use crate::error::NodeError;
 use crate::member_files::{MemberFiles, Options};
 use crate::progress::Progress;

@@ -22,13 +22,13 @@ use consortium_committee::{
 };
 use consortium_crypto::{Digest, SecretKey};
 use consortium_fsm::Payload;
+use consortium_host::execute;
 use consortium_replica::ledger::Due;
 use consortium_replica::{Block, Decided, Ledger, Record, log_records};
 use consortium_storage::{Log, Options, Position, Store, TableOptions, Tables, open_tables};
 use tempfile::TempDir;
 
 use crate::init::{self, Cluster};
-use crate::replica::executor::execute;
 use crate::store::index::{Index, kept};
 use crate::store::snapshot_store::SnapshotStore;
 use crate::store::table_writer::{Files, TableWriter};

@@ -50,3 +50,23 @@ impl<T: Ord + Clone> Timers<T> {
         Some(timer)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_armed_timer_expires_once_and_arming_again_replaces_it() {
+        let mut timers = Timers::new();
+        timers.arm(Time(0), "a", Span(10));
+        timers.arm(Time(0), "b", Span(5));
+        timers.arm(Time(1), "a", Span(20));
+        assert_eq!(timers.next(), Some(Time(5)));
+        assert_eq!(timers.due(Time(10)), Some("b"));
+        assert_eq!(timers.due(Time(10)), None);
+        timers.arm(Time(10), "c", Span(1));
+        timers.cancel(&"c");
+        assert_eq!(timers.due(Time(21)), Some("a"));
+        assert_eq!(timers.next(), None);
+    }
+}

@@ -41,7 +41,11 @@ const ACTS: u32 = 10;
 
 /// Bugs in bootstrapping. To detect them, a run needs new members that start after the other
 /// members have pruned their logs.
-const OF_NEWCOMERS: &[Mutant] = &[Mutant::AnySegment, Mutant::AnyAnchor];
+const OF_NEWCOMERS: &[Mutant] = &[
+    Mutant::AnySegment,
+    Mutant::AnyAnchor,
+    Mutant::EarlySnapshotDeletion,
+];
 /// Bugs in the hints that advise a lagging member to fetch a checkpoint. Members give hints only if
 /// they retain old blocks. Runs that search for these bugs must therefore not set `joiners`, which
 /// disables that retention.

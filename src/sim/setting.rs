@@ -11,7 +11,6 @@ use consortium_application::{kv, records};
 use consortium_blocks::{
     Call, CheckpointRules, Clients, Founder, GENESIS_VERSION, Genesis, Parameters, ViewRules,
 };
-use consortium_bootstrap::Leases;
 use consortium_committee::{EVERYONE_BELOW, KeyProof, MemberId, SEATS_MAX, View, ViewId};
 use consortium_crypto::internal::simulated_key;
 use consortium_crypto::internal::simulated_verifier;
@@ -185,7 +184,7 @@ impl Setting {
 
     /// Derives the consensus key that member `n` generates when `call` requests keys for the next
     /// view. It is different after every restart.
-    pub(crate) fn key_for(&self, (n, life): (usize, u64), call: &Call) -> SecretKey {
+    pub(crate) fn key_for(&self, n: usize, life: u64, call: &Call) -> SecretKey {
         self.secret_of(&format!("{} {n} {life} {}", self.seed, call.assemble))
     }
 
@@ -287,13 +286,11 @@ impl Setting {
             },
             ended: ViewId(0),
             is_wiped: false,
-            tried: None,
             part: None,
             villain: (self.villains.get(&n)).map(|kind| villain::cast(*kind, self.seed, n)),
             running: None,
             state_sync: None,
-            deferred: None,
-            leases: Leases::new(),
+            prefetched: None,
             served: 0,
             life: 0,
             forgot: 0,

@@ -414,6 +414,23 @@ fn ten_of_the_planted_bugs_break_a_rule_within_five_short_worlds() {
     assert!(missed.is_empty(), "{missed:#?}");
 }
 
+#[test]
+#[ignore = "a hunt: `cargo test --lib -- --ignored planted every_bug`"]
+fn planted_bugs_in_the_code_shared_with_real_members_are_found() {
+    let plants = [
+        Mutant::SendOvertakesSave,
+        Mutant::SkippedRecord,
+        Mutant::EarlySnapshotDeletion,
+    ];
+    let options = Options {
+        steps: 10_000,
+        ..Options::default()
+    };
+    let hunt = hunt(&options, &plants, 60, 2, &|prey| println!("{prey:?}"));
+    let missed: Vec<_> = hunt.plants.iter().filter(|prey| !prey.found).collect();
+    assert!(missed.is_empty(), "{missed:#?}");
+}
+
 /// Cuts every link of `alone`, or mends them; where it happens in silence nobody learns of it.
 fn isolate(world: &mut World, alone: usize, in_silence: bool, is_cut: bool) {
     for other in (0..world.members.len()).filter(|other| *other != alone) {

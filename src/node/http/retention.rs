@@ -11,12 +11,12 @@ use consortium_api::{
 use consortium_blocks::codec;
 use consortium_checkpoint::Section;
 use consortium_committee::Height;
+use consortium_host::snapshots::{Proof, StoredSnapshot};
 
 use super::host::not_found;
 use crate::handle::Parts;
 use crate::store::index::IndexError;
 use crate::store::proofs::LookError;
-use crate::store::snapshot_store::{Held, Proof};
 
 /// Returns all local snapshots, how much data is retained, and when the next snapshot is due.
 pub(crate) fn checkpoints(parts: &Parts) -> Result<api::Checkpoints, Refusal> {
@@ -61,7 +61,7 @@ fn section(section: Section) -> SectionName {
     }
 }
 
-fn entry(held: &Held) -> CheckpointEntry {
+fn entry(held: &StoredSnapshot) -> CheckpointEntry {
     let taken = held.taken;
     let first = held.proof.as_ref().and_then(|proof| proof.headers.first());
     CheckpointEntry {

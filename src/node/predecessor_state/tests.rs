@@ -121,7 +121,7 @@ fn a_name_that_was_used_before_executes_nothing_while_it_would_have_been_remembe
             groups: groups.collect(),
         });
         let mut application = application();
-        let applied = ledger.finish(crate::replica::executor::execute(&mut *application, &work));
+        let applied = ledger.finish(consortium_host::execute(&mut *application, &work));
         let answers = applied.expect("its results").answers;
         let is_expired = answers
             .iter()

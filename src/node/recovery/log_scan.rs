@@ -8,187 +8,104 @@
 //! The scan skips blocks and batches that the database has already indexed. If any other record
 //! cannot be decoded, the start fails.
 
-use std::collections::BTreeSet;
-
-use consortium_blocks::BatchRef;
 use consortium_committee::Height;
-use consortium_crypto::Digest;
+use consortium_host::recovery::LogScan;
 use consortium_replica::Record;
 use consortium_replica::log_records::{self, Name};
-use consortium_replica::log_replay::LogReplay;
-use consortium_storage::{LogError, Position, Record as LogRecord};
+use consortium_storage::{
+    Log, LogError, Options, Position, Reading, Record as LogRecord, Recovered as LogFound,
+};
 
 use super::{Opening, Start};
 use crate::error::{NodeError, ReplayError, Unusable};
 use crate::progress::Progress;
 use crate::store::index::Index;
-use crate::store::snapshot_store::SnapshotStore;
 use crate::store::table_writer::Files;
 
-/// The records that the scan has found.
-pub(crate) struct LogScan {
-    from: Position,
-    chain: Digest,
-    pub(crate) log_replay: LogReplay,
-    pub(crate) names: Vec<(Name, Position)>,
-    pub(crate) top: Height,
-    failure: Option<ScanFailure>,
+/// Opens the log and passes its records to `scan`. Fails if a file is missing or unreadable, or
+/// belongs to another chain.
+pub(super) fn read_log(
+    opening: &Opening<'_>,
+    start: &Start,
+    scan: &mut LogScan<Position>,
+) -> Result<(Log, LogFound), NodeError> {
+    let options = Options {
+        file_bytes: opening.log_file_bytes,
+        ..Options::default()
+    };
+    let reading = Reading {
+        file: start.files.settled,
+        go_on: &|| !opening.progress.is_ended(),
+    };
+    let place = (&*opening.store.log_dir(), opening.store.id());
+    let mut scanned = Ok(());
+    let (log, found) = Log::open_from(reading, place, options, |record| {
+        if scanned.is_ok() && scan.needs(record.position, log_records::is_indexed(record.kind)) {
+            scanned = decode(opening, &record).map(|decoded| scan.take(&decoded, record.position));
+        }
+    })?;
+    if start.saved >= found.end {
+        // The database is ahead of the log. It only ever includes log records that were durable, so
+        // the log must have lost records.
+        let dir = opening.store.dir().into();
+        return Err(Unusable::Wiped { dir }.into());
+    }
+    scanned?;
+    if !start.is_fresh {
+        reaches_back(&start.files, found.first_file)?;
+    }
+    Ok((log, found))
 }
 
-enum ScanFailure {
-    Record(String),
-    Chain(Digest),
+fn decode(opening: &Opening<'_>, record: &LogRecord<'_>) -> Result<Record, NodeError> {
+    let decoded = log_records::decode(record.kind, record.payload);
+    let decoded = decoded.map_err(|error| ReplayError::Record {
+        reason: format!("the record at {}: {error}", record.position),
+    })?;
+    let expected = *opening.view.chain();
+    if let Record::Block(block) = &decoded
+        && block.header.chain != expected
+    {
+        return Err(Unusable::OtherChain {
+            dir: opening.store.dir().into(),
+            found: block.header.chain,
+            expected,
+        }
+        .into());
+    }
+    Ok(decoded)
 }
 
-impl LogScan {
-    pub(crate) fn new(
-        opening: &Opening<'_>,
-        start: &Start,
-        snapshot_store: &SnapshotStore,
-    ) -> Result<Self, NodeError> {
-        let top = start.ledger.height();
-        let mut scan = Self {
-            from: start.saved,
-            chain: *opening.view.chain(),
-            log_replay: LogReplay::default(),
-            names: Vec::new(),
-            top,
-            failure: None,
-        };
-        scan.feed((snapshot_store, opening.progress), Height(0), top)?;
-        Ok(scan)
-    }
-
-    /// Replays the stored certificates of the view changes whose heights are in the range
-    /// `(above, upto]`. These certificates are needed for views whose blocks are not in the log.
-    pub(crate) fn feed(
-        &mut self,
-        (snapshot_store, progress): (&SnapshotStore, &Progress),
-        above: Height,
-        upto: Height,
-    ) -> Result<(), NodeError> {
-        let steps = snapshot_store.steps().into_iter();
-        for (height, _) in steps.filter(|(at, _)| (above.next()..=upto).contains(at)) {
-            progress.go_on()?;
-            if let Some(step) = snapshot_store.step(height)? {
-                self.log_replay.take(&Record::Certificate(step.certificate));
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the log records that are still needed after restoring the snapshot at height `base`.
-    ///
-    /// A batch no longer counts as waiting to be ordered if the only blocks that use it are at or
-    /// below `base`. The log files with those blocks stay marked as needed until they are pruned,
-    /// because a member may be configured to keep all blocks.
-    pub(crate) fn above(
-        &mut self,
-        base: Height,
-        (index, progress): (&Index, &Progress),
-        files: &mut Files,
-    ) -> Result<Vec<(Name, Position)>, NodeError> {
-        let named_by = |is_wanted: &dyn Fn(Height) -> bool| -> Result<BTreeSet<Digest>, NodeError> {
-            let mut named = BTreeSet::new();
-            for (name, position) in &self.names {
-                let Name::Block(height) = name else { continue };
-                progress.go_on()?;
-                if is_wanted(*height)
-                    && let Record::Block(block) =
-                        index.record(*position).map_err(ReplayError::from)?
-                {
-                    named.extend(block.body.batches().map(BatchRef::digest));
-                }
-            }
-            Ok(named)
-        };
-        let mut named = named_by(&|height| height <= base)?;
-        if !named.is_empty() {
-            // A faulty leader may have referred to the same batch again in a later block.
-            let above = named_by(&|height| height > base)?;
-            named.retain(|digest| !above.contains(digest));
-        }
-        files.open.retain(|digest, _| !named.contains(digest));
-        for (name, position) in &self.names {
-            if let Name::Block(height) = name
-                && *height <= base
-            {
-                let needed = files.needed.entry(position.file).or_default();
-                *needed = (*needed).max(*height);
-            }
-        }
-        let names = std::mem::take(&mut self.names).into_iter();
-        let counts = |(name, _): &(Name, Position)| match name {
-            Name::Block(height) | Name::Certificate(height) => *height > base,
-            Name::Batch(digest) => !named.contains(digest),
-            Name::Nameless => true,
-        };
-        Ok(names.filter(counts).collect())
-    }
-
-    /// Returns whether the scan has found every block from height 1 to the top of the log.
-    pub(crate) fn has_every_block(&self) -> bool {
-        let mut next = Height(1);
-        for (name, _) in &self.names {
-            if *name == Name::Block(next) {
-                next = next.next();
-            }
-        }
-        next > self.top
-    }
-
-    pub(crate) fn visit(&mut self, record: LogRecord<'_>) {
-        let is_known = record.position <= self.from;
-        if is_known && log_records::is_indexed(record.kind) || self.failure.is_some() {
-            return;
-        }
-        match log_records::decode(record.kind, record.payload) {
-            Ok(decoded) => self.take(&decoded, record.position, is_known),
-            Err(error) => {
-                let what = format!("the record at {}: {error}", record.position);
-                self.failure = Some(ScanFailure::Record(what));
-            }
+/// Drops the scanned records that are not needed after restoring the snapshot at height `base`. The
+/// log files with the dropped blocks stay marked as needed until they are pruned, because a member
+/// may be configured to keep all blocks.
+pub(super) fn discard_up_to(
+    base: Height,
+    scan: &mut LogScan<Position>,
+    index: &Index,
+    progress: &Progress,
+    files: &mut Files,
+) -> Result<(), NodeError> {
+    for (name, position) in scan.unindexed() {
+        if let Name::Block(height) = name
+            && *height <= base
+        {
+            let needed = files.needed.entry(position.file).or_default();
+            *needed = (*needed).max(*height);
         }
     }
-
-    fn take(&mut self, record: &Record, position: Position, is_known: bool) {
-        self.log_replay.take(record);
-        if let Record::Block(block) = record {
-            if block.header.chain != self.chain {
-                self.failure = Some(ScanFailure::Chain(block.header.chain));
-            }
-            self.top = self.top.max(block.header.height);
-        }
-        let name = log_records::name(record);
-        if !is_known && name != Name::Nameless {
-            self.names.push((name, position));
-        }
-    }
-
-    pub(crate) fn check(&mut self, opening: &Opening<'_>, end: Position) -> Result<(), NodeError> {
-        let dir = opening.store.dir();
-        if self.from >= end {
-            // The database is ahead of the log. It only ever includes log records that were
-            // durable, so the log must have lost records.
-            return Err(Unusable::Wiped { dir: dir.into() }.into());
-        }
-        match self.failure.take() {
-            None => Ok(()),
-            Some(ScanFailure::Record(reason)) => Err(ReplayError::Record { reason }.into()),
-            Some(ScanFailure::Chain(found)) => Err(Unusable::OtherChain {
-                dir: dir.into(),
-                found,
-                expected: self.chain,
-            }
-            .into()),
-        }
-    }
+    let finished = scan.discard_up_to(base, |position| -> Result<Record, NodeError> {
+        progress.go_on()?;
+        Ok(index.record(position).map_err(ReplayError::from)?)
+    })?;
+    files.open.retain(|digest, _| !finished.contains(digest));
+    Ok(())
 }
 
 /// Checks that every log file that startup needs still exists. `first` is the lowest file number on
 /// disk. Pruning never deletes a needed file, so a missing file means lost data. If the member
 /// started anyway, it would forget votes that it has cast.
-pub(crate) fn reaches_back(files: &Files, first: u64) -> Result<(), LogError> {
+fn reaches_back(files: &Files, first: u64) -> Result<(), LogError> {
     // A database that was just restored from a snapshot does not yet record which log file startup
     // must read first.
     let is_unnamed = files.settled == 0 && files.base.0 > Height(0);
@@ -204,8 +121,11 @@ pub(crate) fn reaches_back(files: &Files, first: u64) -> Result<(), LogError> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use consortium_blocks::Body;
+    use bytes::Bytes;
+    use consortium_blocks::{BatchRef, Body};
     use consortium_committee::ViewId;
+    use consortium_crypto::{Digest, Domain};
+    use consortium_host::recovery::Database;
     use consortium_replica::{Decided, Execution, Ledger};
 
     use super::*;
@@ -215,7 +135,8 @@ mod tests {
     fn a_batch_that_a_block_above_the_snapshot_names_again_counts_still() {
         let world = World::new();
         let mut ledger = Ledger::genesis(&world.genesis);
-        let (once, twice) = (Digest([1; 32]), Digest([2; 32]));
+        let batches = [&b"once"[..], b"twice"];
+        let [once, twice] = batches.map(|bytes| Digest::of(Domain::Batch, bytes));
         let blocks = [(1, vec![once, twice]), (2, vec![twice])].map(|(height, named)| {
             let height = Height(height);
             ledger.begin(Decided {
@@ -235,30 +156,33 @@ mod tests {
             Record::Block(executed.expect("no operation").block)
         });
         let (index, positions) = world.indexed(&blocks);
-        let start = Position { file: 0, offset: 0 };
-        let batches = [once, twice].map(|digest| (Name::Batch(digest), start));
-        let heights = [1, 2].map(|height| Name::Block(Height(height)));
-        let mut scan = LogScan {
-            from: start,
-            chain: *world
-                .genesis
-                .view()
-                .expect("one founder makes a view")
-                .chain(),
-            log_replay: LogReplay::default(),
-            names: { batches.into_iter() }
-                .chain(heights.into_iter().zip(positions.iter().copied()))
-                .collect(),
-            top: Height(2),
-            failure: None,
-        };
+        let saved = Position { file: 0, offset: 0 };
+        let start = Position { file: 0, offset: 1 };
+        let height = None;
+        let mut scan = LogScan::new(Database { height, saved });
+        for bytes in batches {
+            scan.take(&Record::Batch(Bytes::from_static(bytes)), start);
+        }
+        for (block, position) in blocks.iter().zip(&positions) {
+            scan.take(block, *position);
+        }
         let mut files = Files {
             open: BTreeMap::from([(once, start), (twice, start)]),
             ..Files::default()
         };
-        let names = scan.above(Height(1), (&index, &Progress::default()), &mut files);
-        let expected = [batches[1], (heights[1], positions[1])];
-        assert_eq!(names.expect("they can be read"), expected);
+        discard_up_to(
+            Height(1),
+            &mut scan,
+            &index,
+            &Progress::default(),
+            &mut files,
+        )
+        .expect("the blocks can be read");
+        let expected = [
+            (Name::Batch(twice), start),
+            (Name::Block(Height(2)), positions[1]),
+        ];
+        assert_eq!(scan.unindexed(), expected);
         assert_eq!(files.open, BTreeMap::from([(twice, start)]));
         // A member that keeps its blocks has that of the block below still.
         let below = BTreeMap::from([(positions[0].file, Height(1))]);

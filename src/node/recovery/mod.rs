@@ -1,36 +1,31 @@
 //! Recovers a member's state from its data directory at startup.
 //!
-//! The local database or a snapshot provides a recent state, and the blocks above it are replayed
-//! from the log. The log is the source of truth: the votes and locks in it are restored even if the
-//! database and the snapshots have been lost.
+//! `host::recovery` makes the decisions. This module gives it the local database, the snapshots and
+//! the log, and brings the database up to date.
 
 pub(super) mod application_entries;
-mod beginning;
 pub(super) mod log_scan;
 pub(super) mod remove_damaged_tables;
 mod replay;
 pub(super) mod restore_snapshot;
 mod tables;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::Application;
 use consortium_blocks::Genesis;
-use consortium_committee::{Height, View};
-use consortium_crypto::{Digest, SecretKey};
+use consortium_committee::{Certificate, Height, View};
+use consortium_crypto::SecretKey;
+use consortium_host::recovery::{self, Database, LogScan, Replay, Storage};
 use consortium_replica::log_records::Name;
 use consortium_replica::{Ledger, Restored};
 use consortium_storage::{
-    Log, Options, Position, Reading, Recovered as LogFound, Store, TableError, Tables,
-    damaged_tables,
+    Log, Position, Recovered as LogFound, Store, TableError, Tables, damaged_tables,
 };
 
-use self::beginning::{Beginning, beginning};
-use self::log_scan::{LogScan, reaches_back};
-use self::replay::Replay;
+use self::log_scan::{discard_up_to, read_log};
 use self::restore_snapshot::{RestoreSnapshotError, clear_tables, restore_snapshot};
 pub use self::tables::{TABLES, remembered};
 use super::error::{NodeError, ReplayError};
@@ -101,10 +96,78 @@ pub(crate) struct Start {
     pub(crate) is_fresh: bool,
 }
 
-impl Start {
-    /// Returns the height of the local database, or `None` if it is empty.
-    fn tables(&self) -> Option<Height> {
-        (!self.is_fresh).then(|| self.ledger.height())
+/// The data directory during recovery.
+struct Opened<'a> {
+    opening: &'a Opening<'a>,
+    tables: Arc<dyn Tables>,
+    snapshot_store: Arc<SnapshotStore>,
+    start: Start,
+    log: Option<Log>,
+    /// The state in which the log was found when it was first opened.
+    found: Option<LogFound>,
+}
+
+impl Storage for Opened<'_> {
+    type Position = Position;
+    type Error = NodeError;
+
+    fn database(&self) -> Database<Position> {
+        Database {
+            height: (!self.start.is_fresh).then(|| self.start.ledger.height()),
+            saved: self.start.saved,
+        }
+    }
+
+    fn clear_database(&mut self) -> Result<(), NodeError> {
+        tracing::info!("rebuilding the local database from the whole log, because prune = false");
+        Ok(clear_tables(&*self.tables)?)
+    }
+
+    fn newest_snapshot(&self) -> Option<Height> {
+        Some(self.snapshot_store.newest()?.taken.height)
+    }
+
+    /// If no snapshot is readable, this fails and arranges for the next start to fetch one from
+    /// other members.
+    fn restore_snapshot(&mut self, above: Height) -> Result<(), NodeError> {
+        let mut failure = RestoreSnapshotError::Ended;
+        let catalog = self.snapshot_store.catalog();
+        for snapshot in catalog.certified().filter(|one| one.taken.height > above) {
+            match restore_snapshot(self.opening, &*self.tables, &self.snapshot_store, snapshot) {
+                Ok(start) => {
+                    self.start.files.open = std::mem::replace(&mut self.start, start).files.open;
+                    return Ok(());
+                }
+                Err(RestoreSnapshotError::Ended) => return Err(NodeError::Ended),
+                Err(error) => {
+                    let height = snapshot.taken.height;
+                    tracing::error!(%height, %error, "a snapshot cannot be read");
+                    failure = error;
+                }
+            }
+        }
+        Err(restore_failed(self.opening.store.dir(), above, failure))
+    }
+
+    fn view_changes(&self, above: Height, upto: Height) -> Result<Vec<Certificate>, NodeError> {
+        let mut certificates = Vec::new();
+        let steps = self.snapshot_store.steps().into_iter();
+        for (height, _) in steps.filter(|(at, _)| (above.next()..=upto).contains(at)) {
+            self.opening.progress.go_on()?;
+            certificates.extend(
+                self.snapshot_store
+                    .step(height)?
+                    .map(|step| step.certificate),
+            );
+        }
+        Ok(certificates)
+    }
+
+    fn read_log(&mut self, scan: &mut LogScan<Position>) -> Result<bool, NodeError> {
+        self.log = None; // The log cannot be open twice.
+        let (log, found) = read_log(self.opening, &self.start, scan)?;
+        self.log = Some(log);
+        Ok(self.found.get_or_insert(found).first_file <= 1)
     }
 }
 
@@ -128,72 +191,50 @@ fn recover_as_opened(
 ) -> Result<Recovered, NodeError> {
     let go_on = || !opening.progress.is_ended();
     let snapshot_store = Arc::new(SnapshotStore::open(opening.store.dir(), &go_on)?);
-    let snapshot = snapshot_store.newest().map(|held| held.taken.height);
-    let (tables, mut start) = tables::open(opening)?;
-    let needs_snapshot = beginning(start.tables(), snapshot, None) == Beginning::Snapshot;
-    if needs_snapshot && !opening.keeps_history {
-        start = from_snapshot(opening, &*tables, &snapshot_store, Height(0))?;
-    }
-    let mut scan = LogScan::new(opening, &start, &snapshot_store)?;
-    let (mut log, found) = read_log(opening, &start, &mut scan)?;
-    if needs_snapshot && opening.keeps_history {
-        // Prefer replaying the log, because a database that is restored from a snapshot has no rows
-        // for the blocks before that snapshot.
-        if found.first_file <= 1 && scan.has_every_block() && snapshot <= Some(scan.top) {
-            tracing::info!(
-                "rebuilding the local database from the whole log, because prune = false"
-            );
-            clear_tables(&*tables)?; // An interrupted restore may have left rows.
-        } else {
-            drop(log);
-            start = from_snapshot(opening, &*tables, &snapshot_store, Height(0))?;
-            scan = LogScan::new(opening, &start, &snapshot_store)?;
-            (log, _) = read_log(opening, &start, &mut scan)?;
-        }
-    }
-    let tables_height = Some(start.ledger.height());
-    if beginning(tables_height, snapshot, Some(scan.top)) == Beginning::Snapshot {
-        let open = std::mem::take(&mut start.files.open);
-        start = from_snapshot(opening, &*tables, &snapshot_store, scan.top)?;
-        start.files.open = open;
-        let steps = (&*snapshot_store, opening.progress);
-        scan.feed(steps, scan.top, start.ledger.height())?;
-    }
+    let (tables, start) = tables::open(opening)?;
+    let mut opened = Opened {
+        opening,
+        tables,
+        snapshot_store,
+        start,
+        log: None,
+        found: None,
+    };
+    let mut scan = recovery::prepare(&mut opened, opening.keeps_history)?;
+    let snapshot = opened.newest_snapshot();
+    let (log, found) = opened
+        .log
+        .zip(opened.found)
+        .expect("the log must have been read");
+    let mut start = opened.start;
     // Record the number of the first log file on disk, so that a later start notices if that file
     // goes missing. Earlier files are not needed, because their needed records have been copied to
     // later files.
     start.files.settled = start.files.settled.max(found.first_file);
     let base = start.ledger.height();
     let index = Index::new(
-        tables,
+        opened.tables,
         (log.reader(), opening.log_file_bytes),
-        snapshot_store,
+        opened.snapshot_store,
     );
     let index = Arc::new(index);
-    let names = if start.files.base.0 == base {
-        scan.above(base, (&index, opening.progress), &mut start.files)?
-    } else {
-        std::mem::take(&mut scan.names)
-    };
-    let names = opened_again(&start, names);
-    let (table_writer, open) = keep(opening, &index, &start, names)?;
-    let mut replay = Replay {
-        opening,
-        index: Arc::clone(&index),
-        table_writer,
-        ledger: start.ledger,
-        application: start.application,
-        open,
-        // Use the newest snapshot's height only if the log reaches that height. A newer snapshot
-        // may have been unreadable, in which case we did not restore it.
-        base: { snapshot }
-            .filter(|height| *height <= scan.top)
-            .map_or(base, |height| height.max(base)),
-    };
-    replay.run(scan.top.max(base))?;
-    let (restored, application, table_writer) = replay.restored(scan.log_replay, secret)?;
+    if start.files.base.0 == base {
+        discard_up_to(base, &mut scan, &index, opening.progress, &mut start.files)?;
+    }
+    let mut table_writer = index_records(opening, &index, &start, scan.unindexed())?;
+    let open = start.files.open.into_keys().collect();
+    let mut replay = Replay::new(&*index, opening.view, start.ledger, scan, open, snapshot);
+    let mut application = start.application;
+    replay::run(
+        &mut replay,
+        base,
+        &mut *application,
+        &index,
+        &mut table_writer,
+        opening.progress,
+    )?;
     Ok(Recovered {
-        restored,
+        restored: replay.finish(secret).map_err(replay::describe)?,
         application,
         table_writer,
         index,
@@ -202,59 +243,10 @@ fn recover_as_opened(
     })
 }
 
-/// Opens the log and passes its records to `scan`. Fails if a file is missing or unreadable, or
-/// belongs to another chain.
-fn read_log(
-    opening: &Opening<'_>,
-    start: &Start,
-    scan: &mut LogScan,
-) -> Result<(Log, LogFound), NodeError> {
-    let options = Options {
-        file_bytes: opening.log_file_bytes,
-        ..Options::default()
-    };
-    let reading = Reading {
-        file: start.files.settled,
-        go_on: &|| !opening.progress.is_ended(),
-    };
-    let place = (&*opening.store.log_dir(), opening.store.id());
-    let (log, found) = Log::open_from(reading, place, options, |record| scan.visit(record))?;
-    scan.check(opening, found.end)?;
-    if !start.is_fresh {
-        reaches_back(&start.files, found.first_file)?;
-    }
-    Ok((log, found))
-}
-
-/// Restores the newest certified snapshot that is readable and is above our own height `local`. If
-/// there is no such snapshot, fails and arranges for the next start to fetch one from other
-/// members.
-fn from_snapshot(
-    opening: &Opening<'_>,
-    tables: &dyn Tables,
-    snapshot_store: &SnapshotStore,
-    local: Height,
-) -> Result<Start, NodeError> {
-    let mut failure = RestoreSnapshotError::Ended;
-    let certified = snapshot_store.certified().into_iter();
-    for held in certified.filter(|held| held.taken.height > local) {
-        match restore_snapshot(opening, tables, snapshot_store, &held) {
-            Ok(start) => return Ok(start),
-            Err(RestoreSnapshotError::Ended) => return Err(NodeError::Ended),
-            Err(error) => {
-                let height = held.taken.height;
-                tracing::error!(%height, %error, "a snapshot cannot be read");
-                failure = error;
-            }
-        }
-    }
-    Err(anew(opening.store.dir(), local, failure))
-}
-
 /// Converts the failure to restore a snapshot into a startup error. If the snapshot is damaged,
 /// also marks the data directory so that the next start fetches the snapshot again. The directory
 /// is not marked if the restore was cancelled or the disk was full.
-fn anew(data: &Path, local: Height, why: RestoreSnapshotError) -> NodeError {
+fn restore_failed(data: &Path, local: Height, why: RestoreSnapshotError) -> NodeError {
     let is_whole = match &why {
         RestoreSnapshotError::Ended => true,
         RestoreSnapshotError::Tables(failed) => !matches!(failed, TableError::Damaged { .. }),
@@ -271,29 +263,25 @@ fn anew(data: &Path, local: Height, why: RestoreSnapshotError) -> NodeError {
     }
 }
 
-/// Finds the batches that are not in any block yet, and prepends their log records to `names`.
-/// These batches must be indexed again, because restoring a snapshot has deleted their database
-/// rows.
-fn opened_again(start: &Start, names: Vec<(Name, Position)>) -> Vec<(Name, Position)> {
+/// Finds the batches that are not in any block yet and must be indexed again, because restoring a
+/// snapshot has deleted their database rows.
+fn opened_again(start: &Start) -> Vec<(Name, Position)> {
     let open = start.files.open.iter();
     let open = open.filter(|(_, position)| **position > start.saved);
     let mut open: Vec<_> = open
         .map(|(digest, position)| (Name::Batch(*digest), *position))
         .collect();
     open.sort_by_key(|(_, position)| *position);
-    open.extend(names);
     open
 }
 
-/// Creates the table writer for `start`, and adds the scanned records to it and to the index. Also
-/// returns the batches that are not in any block yet.
-fn keep(
+/// Creates the table writer for `start`, and adds the scanned records to it and to the index.
+fn index_records(
     opening: &Opening<'_>,
     index: &Arc<Index>,
     start: &Start,
-    names: Vec<(Name, Position)>,
-) -> Result<(TableWriter, BTreeMap<Digest, Position>), ReplayError> {
-    let mut open = start.files.open.clone();
+    records: &[(Name, Position)],
+) -> Result<TableWriter, ReplayError> {
     let span = opening.genesis.parameters.expiry_blocks_max.into();
     let table_writer = TableWriter::new(
         Arc::clone(index),
@@ -307,19 +295,17 @@ fn keep(
         let put = |(key, value): &(Bytes, Bytes)| (key.clone(), Some(value.clone()));
         table_writer.changed(Height(0), carried.entries().iter().map(put).collect());
     }
-    for (name, position) in names {
+    for &(name, position) in opened_again(start).iter().chain(records) {
         index.saved(name, position);
         table_writer.saved(name, position);
-        if let Name::Batch(digest) = name {
-            open.insert(digest, position);
-        }
     }
-    Ok((table_writer, open))
+    Ok(table_writer)
 }
 
 #[cfg(test)]
 mod tests {
     use consortium_application::kv;
+    use consortium_crypto::Digest;
 
     use super::tables::{fresh, open};
     use super::*;
@@ -380,23 +366,22 @@ mod tests {
         let batch = |n| Digest([n; 32]);
         let mut start = fresh(&opening);
         start.files.open = [(batch(1), at(2, 50)), (batch(2), at(1, 900))].into();
-        let newer = || vec![(Name::Block(Height(9)), at(2, 70))];
-        let found = opened_again(&start, newer());
+        let found = opened_again(&start);
         let batches = [
             (Name::Batch(batch(2)), at(1, 900)),
             (Name::Batch(batch(1)), at(2, 50)),
         ];
-        assert_eq!(found, [&batches[..], &newer()].concat());
+        assert_eq!(found, batches);
         // Tables that went on have their rows.
         start.saved = at(2, 60);
-        assert_eq!(opened_again(&start, newer()), newer());
+        assert_eq!(opened_again(&start), []);
     }
 
     #[test]
     fn a_snapshot_that_makes_no_tables_is_fetched_again_unless_nobody_waited_for_it() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let (data, local) = (folder.path(), Height(7));
-        let ended = anew(data, local, RestoreSnapshotError::Ended);
+        let ended = restore_failed(data, local, RestoreSnapshotError::Ended);
         assert!(matches!(ended, NodeError::Ended), "{ended}");
         assert_eq!(state_sync::wanted(data).expect("it can be read"), None);
         let full = TableError::Engine {
@@ -404,14 +389,14 @@ mod tests {
             act: "commit",
             what: "no space left".into(),
         };
-        let told = anew(data, local, full.into()).to_string();
+        let told = restore_failed(data, local, full.into()).to_string();
         assert!(told.contains("no space left"), "{told}");
         assert_eq!(state_sync::wanted(data).expect("it can be read"), None);
         let damaged = TableError::Damaged {
             place: "tables".into(),
             what: "it is cut off".into(),
         };
-        let told = anew(data, local, damaged.into()).to_string();
+        let told = restore_failed(data, local, damaged.into()).to_string();
         for said in ["it is cut off", "the next start fetches it again"] {
             assert!(told.contains(said), "'{said}' is not in: {told}");
         }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use consortium_application::Application;
 use consortium_blocks::codec;
 use consortium_committee::Height;
+use consortium_host::snapshots::{StoredSnapshot, UnreadableError};
 use consortium_replica::Ledger;
 use consortium_replica::ledger::RestoreError;
 use consortium_replica::snapshot::Content;
@@ -20,7 +21,7 @@ use crate::predecessor_state::PredecessorState;
 use crate::store::index::{self, Kept};
 use crate::store::receipt_tiles;
 use crate::store::result_rows::result_rows;
-use crate::store::snapshot_store::{Held, SnapshotStore, UnreadableError};
+use crate::store::snapshot_store::SnapshotStore;
 use crate::store::state_runs::StateRuns;
 use crate::store::table_writer::{Files, STANDING, Standing, thin_out};
 
@@ -64,7 +65,7 @@ pub(crate) fn restore_snapshot(
     opening: &Opening<'_>,
     tables: &dyn Tables,
     snapshot_store: &SnapshotStore,
-    held: &Held,
+    held: &StoredSnapshot,
 ) -> Result<Start, RestoreSnapshotError> {
     let (height, bytes) = (held.taken.height, held.taken.bytes);
     tracing::info!(%height, bytes, "starting from a snapshot");

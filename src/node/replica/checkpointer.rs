@@ -2,8 +2,8 @@
 //!
 //! When a snapshot is due, the thread cuts it into segments, stores them, and tells the replica to
 //! vote for it. When the checkpoint block is certified, it stores the proof with the snapshot. It
-//! then selects the snapshots to retain, including those that joining members are still
-//! downloading, and asks `write_behind` to prune the blocks below them.
+//! then deletes the snapshots that `host::snapshots` does not retain, and asks `write_behind` to
+//! prune the blocks below the others.
 //!
 //! Nothing below a snapshot is deleted until all of the following are durable:
 //! - the snapshot and its proof,
@@ -17,9 +17,9 @@ use std::sync::mpsc::{Receiver, SyncSender};
 use std::time::{Duration, Instant};
 
 use consortium_application as application;
-use consortium_blocks::body::Checkpoint;
-use consortium_blocks::{Body, CheckpointRules, Header};
-use consortium_committee::{Height, Taken};
+use consortium_blocks::{CheckpointRules, Header};
+use consortium_committee::Height;
+use consortium_host::snapshots::{Retained, Retention, proof_of, unproved};
 use consortium_replica::Command;
 use consortium_replica::ledger::Base;
 use consortium_replica::snapshot::{CutError, Whole};
@@ -32,13 +32,11 @@ use crate::messages::{CheckpointWork, TableNote, ToReplica};
 use crate::status::{self, SharedStatus};
 use crate::store::index::{Index, IndexError};
 use crate::store::proofs::LookError;
-use crate::store::snapshot_store::{Held, Proof, SnapshotStore, SnapshotStoreError};
+use crate::store::snapshot_store::{SnapshotStore, SnapshotStoreError};
 use crate::store::view_chain;
 use crate::sync::sync_server::SharedLeases;
 use crate::wakeup::WakingSender;
 
-/// The maximum number of uncertified snapshots that are retained.
-const TRIES_KEPT: usize = 2;
 /// How long to wait for the notifier to index a block that has been executed.
 const LAG_MAX: Duration = Duration::from_secs(60);
 const LAG_STEP: Duration = Duration::from_millis(5);
@@ -47,23 +45,11 @@ const LAG_STEP: Duration = Duration::from_millis(5);
 /// the previous snapshot.
 const RESTS: u32 = 4;
 
-/// The retention settings.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Retention {
-    /// The number of checkpoints to retain and serve, which is at least 1.
-    pub(crate) checkpoints: usize,
-    /// The number of blocks to retain below the oldest retained checkpoint, or `None` to retain all
-    /// blocks.
-    pub(crate) blocks: Option<u64>,
-}
-
-impl Retention {
-    /// Extracts the retention settings from `resources`.
-    pub(crate) fn of(resources: &Resources) -> Self {
-        Self {
-            checkpoints: resources.keep_checkpoints.max(1) as usize,
-            blocks: resources.prune.then_some(resources.keep_blocks),
-        }
+/// Extracts the retention settings from `resources`.
+pub(crate) fn retention(resources: &Resources) -> Retention {
+    Retention {
+        checkpoints: resources.keep_checkpoints.max(1) as usize,
+        blocks: resources.prune.then_some(resources.keep_blocks),
     }
 }
 
@@ -131,49 +117,12 @@ fn newest(waiting: impl Iterator<Item = CheckpointWork>) -> Vec<CheckpointWork> 
 /// Fails if one of our snapshots differs from the certified one. The member's state has then
 /// diverged, and a restart must not let it sign again.
 pub(crate) fn fits_checkpoints(index: &Index, tip: &Header) -> Result<(), NodeError> {
-    for (_, body) in unproved(index, tip) {
-        let held = index.snapshot_store().at(body.height);
-        if let Some(held) = held.filter(|held| held.taken != body.taken()) {
-            let reason = status::differing(&held.taken, &body.taken());
-            return Err(NodeError::Snapshot { reason });
-        }
-    }
-    Ok(())
-}
-
-/// Returns the checkpoint blocks that could certify one of our uncertified snapshots, newest first.
-/// The newest checkpoint block is not enough: writing a snapshot can be so slow that further
-/// checkpoint blocks are ordered in the meantime.
-fn unproved(index: &Index, tip: &Header) -> impl Iterator<Item = (Height, Checkpoint)> {
-    let held = index.snapshot_store().held();
-    let lowest = held.iter().find(|held| held.proof.is_none());
-    let lowest = lowest.map(|held| held.taken.height);
-    let mut next = last_checkpoint(index, tip);
-    std::iter::from_fn(move || {
-        lowest.filter(|lowest| next > *lowest)?;
-        let (before, body) = checkpoint_at(index, next)?; // The block may have been pruned.
-        Some((std::mem::replace(&mut next, before), body))
-    })
-}
-
-/// Returns the height of the newest checkpoint block. A header normally gives that height, but the
-/// header of a checkpoint block refers to the previous checkpoint. We must therefore also check
-/// whether `tip` itself is a checkpoint block.
-fn last_checkpoint(index: &Index, tip: &Header) -> Height {
-    match checkpoint_at(index, tip.height) {
-        Some(_) => tip.height,
-        None => tip.checkpoint.height,
-    }
-}
-
-/// Reads the checkpoint block at `height`. Returns the height of the previous checkpoint block, and
-/// the checkpoint in this block's body.
-fn checkpoint_at(index: &Index, height: Height) -> Option<(Height, Checkpoint)> {
-    let block = index.block_at(height).ok().flatten()?;
-    match block.body {
-        Body::Checkpoint(body) => Some((block.header.checkpoint.height, body)),
-        Body::Genesis(_) | Body::Freeze(_) | Body::Assemble(_) => None,
-        Body::Reconfiguration(_) | Body::Transactions(_) => None,
+    let unproved = unproved(index, &index.snapshot_store().catalog(), tip);
+    match unproved.iter().find(|one| one.ours != one.theirs) {
+        Some(one) => Err(NodeError::Snapshot {
+            reason: status::differing(&one.ours, &one.theirs),
+        }),
+        None => Ok(()),
     }
 }
 
@@ -186,7 +135,7 @@ impl Checkpointer {
                 let done = match work {
                     CheckpointWork::Take(base, snapshot) => self.take(*base, snapshot),
                     CheckpointWork::Certified => self.settle(),
-                    CheckpointWork::Resaved => self.give_up(),
+                    CheckpointWork::Resaved => self.delete_old_snapshots(),
                 };
                 if let Err(error) = done.or_else(CheckpointerError::unless_ended) {
                     tracing::error!(
@@ -223,7 +172,7 @@ impl Checkpointer {
         snapshot: application::Snapshot,
     ) -> Result<(), CheckpointerError> {
         let height = base.parts.tip.height;
-        if self.shared_status.is_ending() || !self.await_noted(height) {
+        if self.shared_status.is_ending() || !self.await_indexed(height) {
             return Ok(());
         }
         let started = Instant::now();
@@ -247,23 +196,15 @@ impl Checkpointer {
         tracing::info!(%height, bytes, written, seconds, "snapshot taken");
         self.shared_status.snapshotted(seconds);
         self.tell(Command::Taken(taken));
-        self.give_up_tries()
-    }
-
-    /// Deletes uncertified snapshots, except for the newest ones.
-    fn give_up_tries(&mut self) -> Result<(), CheckpointerError> {
-        let held = self.snapshot_store().held();
-        let tries = held.iter().filter(|held| held.proof.is_none()).count();
-        if tries > TRIES_KEPT {
-            let (kept, _) = self.kept();
-            self.snapshot_store().keep(&kept)?;
+        if self.snapshot_store().catalog().has_too_many_uncertified() {
+            self.snapshot_store().keep(&self.retained().snapshots)?;
         }
         Ok(())
     }
 
     /// Waits until all blocks up to `height` are in the index. Returns false on timeout or
     /// shutdown.
-    fn await_noted(&self, height: Height) -> bool {
+    fn await_indexed(&self, height: Height) -> bool {
         let mut waited = Duration::ZERO;
         while self.shared_status.tip().header.height < height {
             if waited > LAG_MAX || self.shared_status.is_ending() {
@@ -280,11 +221,12 @@ impl Checkpointer {
         let Some(newest) = self.shared_status.newest_certified() else {
             return Ok(());
         };
-        for (block, body) in unproved(&self.index, &newest.header) {
-            let (snapshot, held) = (body.height, self.snapshot_store().at(body.height));
-            if held.is_none_or(|held| held.proof.is_some()) {
-                continue;
-            }
+        for one in unproved(
+            &*self.index,
+            &self.snapshot_store().catalog(),
+            &newest.header,
+        ) {
+            let (block, snapshot) = (one.block, one.ours.height);
             // A failure, for example because of a damaged record, must not block the other
             // snapshots.
             match self.certify(block) {
@@ -305,40 +247,20 @@ impl Checkpointer {
     /// Stores the proof of the checkpoint block at `height`. Returns false if we do not have its
     /// snapshot.
     fn certify(&self, height: Height) -> Result<bool, CheckpointerError> {
-        let proof = self.proof(height)?;
+        let proof = proof_of(&*self.index, height)?.ok_or(CheckpointerError::Missing(height))?;
         // A checkpoint's proof can be verified only with the reconfiguration blocks that lead to it
         // from genesis, so store those first.
         self.keep_steps(proof.certificate.ballot.height)?;
-        Ok(self.snapshot_store().certify(proof)?)
-    }
-
-    fn proof(&self, height: Height) -> Result<Proof, CheckpointerError> {
-        let missing = || CheckpointerError::Missing(height);
-        let certificate = self.index.certificate_from(height)?.ok_or_else(missing)?;
-        let mut headers = Vec::new();
-        let mut body = None;
-        for at in height.0..=certificate.ballot.height.0 {
-            let block = self.index.block_at(Height(at))?.ok_or_else(missing)?;
-            headers.push(block.header);
-            body = body.or(Some(block.body));
-        }
-        match body {
-            Some(Body::Checkpoint(body)) => Ok(Proof {
-                headers,
-                body,
-                certificate,
-            }),
-            Some(_) | None => Err(missing()),
-        }
+        Ok(self.snapshot_store().certify(&proof)?)
     }
 
     /// Starts pruning by asking the replica to copy the records that it still needs out of old log
     /// files. If there are no blocks to prune, it only deletes old snapshots.
     fn prune(&mut self) -> Result<(), CheckpointerError> {
         let first = self.index.first_block()?;
-        let floor = self.floor().filter(|floor| first <= Some(*floor));
+        let floor = self.retained().floor.filter(|floor| first <= Some(*floor));
         let Some(floor) = floor.filter(|_| first.is_some()) else {
-            return self.give_up();
+            return self.delete_old_snapshots();
         };
         let header = self.index.block_at(floor)?;
         let header = header.ok_or(CheckpointerError::Missing(floor))?.header;
@@ -355,46 +277,12 @@ impl Checkpointer {
         Ok(())
     }
 
-    /// Returns two values: the heights of the snapshots to retain, and the oldest retained snapshot
-    /// that a new member may start from. The second value is `None` if no snapshot is usable yet,
-    /// in which case new members need all blocks.
-    fn kept(&self) -> (BTreeSet<Height>, Option<Taken>) {
-        let held = self.snapshot_store().held();
-        let shared_leases = self.shared_leases.floor(self.clock.now());
-        let is_leased = |held: &Held| shared_leases.is_some_and(|floor| held.taken.height >= floor);
-        let proved = held.iter().rev();
-        let proved = proved.filter_map(|held| Some((held, held.proof.as_ref()?.height())));
-        let proved: Vec<(&Arc<Held>, Height)> = proved.collect();
-        let named = self.named();
-        let offered = proved.iter().position(|(_, block)| *block <= named);
-        // Retain the snapshot that a new member would download, and every newer one. If a new
-        // member could not use any snapshot yet, retain all of them.
-        let least = offered.map_or(proved.len(), |place| place + 1);
-        let least = least.max(self.retention.checkpoints);
-        let certified = proved.iter().enumerate();
-        let certified = certified.filter(|(place, (held, _))| *place < least || is_leased(held));
-        let certified: Vec<Taken> = certified.map(|(_, (held, _))| held.taken).collect();
-        let newest = certified.first().map_or(Height(0), |taken| taken.height);
-        let open = held.iter().rev().map(|held| held.taken.height);
-        let open = open.take_while(|height| *height > newest).take(TRIES_KEPT);
-        let heights = certified.iter().map(|taken| taken.height).chain(open);
-        let oldest = certified.last().filter(|_| offered.is_some());
-        (heights.collect(), oldest.copied())
-    }
-
-    /// Returns the height of the checkpoint block that a new member would start from, or 0 if there
-    /// is none. A new member uses the checkpoint that the newest certified header refers to. A
-    /// checkpoint therefore becomes usable only after a later block is certified.
-    fn named(&self) -> Height {
-        let newest = self.shared_status.newest_certified();
-        newest.map_or(Height(0), |newest| newest.header.checkpoint.height)
-    }
-
-    /// Returns the height up to which blocks can be pruned.
-    fn floor(&self) -> Option<Height> {
-        let (_, oldest) = self.kept();
-        let floor = oldest?.height.minus(self.retention.blocks?);
-        (floor > Height(0)).then_some(floor)
+    fn retained(&self) -> Retained {
+        let catalog = self.snapshot_store().catalog();
+        let leased = self.shared_leases.floor(self.clock.now());
+        let certified = self.shared_status.newest_certified();
+        let certified = certified.as_ref().map(|newest| &newest.header);
+        self.retention.apply(&catalog, certified, leased)
     }
 
     /// Copies the reconfiguration blocks below `top`, with their certificates, into the snapshot
@@ -423,9 +311,8 @@ impl Checkpointer {
     }
 
     /// Deletes the snapshots that are no longer retained.
-    fn give_up(&mut self) -> Result<(), CheckpointerError> {
-        let (kept, _) = self.kept();
-        let freed = self.snapshot_store().keep(&kept)?;
+    fn delete_old_snapshots(&mut self) -> Result<(), CheckpointerError> {
+        let freed = self.snapshot_store().keep(&self.retained().snapshots)?;
         tracing::info!(freed, "deleted old snapshots");
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! and the expired timers. It then passes all new records to the log, and all new events to the
 //! notifier thread. Many inputs therefore share one disk sync and one wake-up.
 //!
-//! Invariants (see `machine` and `save_barrier`):
+//! Invariants (see `machine` and `host::save_barrier`):
 //! - Outputs are executed in order.
 //! - An output waits until the log records before it are durable. Only bulk messages are exempt.
 //! - A failed log write stops the member, and is never retried.
@@ -16,21 +16,21 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, TrySendError};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use consortium_committee::MemberId;
-use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
+use consortium_host::save_barrier::{Released, SaveBarrier};
+use consortium_machine::{Input, Machine, Outbox, Output, Time, To};
 use consortium_membership::register::Register;
-use consortium_replica::hosted::Job;
 use consortium_replica::log_records::Name;
 use consortium_replica::{Command, Consortium, Event, Message, Timer};
-use consortium_storage::LogError;
+use consortium_storage::{LogError, Position};
 
 pub(crate) use self::overlay::OverlayPorts;
-use super::save_barrier::{Leaving, SaveBarrier};
+use super::outputs::OutputPorts;
 use crate::clock::Clock;
 use crate::messages::{
-    ApplicationWork, CheckedGroup, InboxItem, Inputs, KeyWork, News, SyncRequest, ToReplica,
+    ApplicationWork, CheckedGroup, InboxItem, KeyWork, News, SyncRequest, ToReplica,
 };
+use crate::outbound::send_overlay;
 use crate::status::SharedStatus;
 use crate::timers::Timers;
 use crate::wakeup::Wakeup;
@@ -39,44 +39,9 @@ use crate::wakeup::Wakeup;
 const TURN_INPUTS_MAX: usize = 512;
 /// The longest time for which the thread sleeps.
 const SLEEP_MAX: Duration = Duration::from_millis(500);
-/// How long log records may stay buffered if no output is waiting for them. The delay lets one disk
-/// sync cover these records and later ones.
-const LINGER: Span = Span::from_ms(10);
 /// The notifier thread is not woken for each saved log record that needs no indexing, such as a
 /// vote. It is woken once this many notifications have accumulated.
 const NEWS_HELD_MAX: usize = 256;
-
-/// The destinations of the driver's outputs. It is a trait so that tests can observe their order.
-pub(crate) trait Ports {
-    /// Sends `frame`, which is the encoded `message`.
-    fn send(&mut self, to: &[MemberId], message: &Message, frame: Bytes);
-    /// Sends a message of the gossip protocol (overlay). It uses UDP if `may_be_lost` is set and
-    /// UDP works.
-    fn send_overlay(&mut self, to: MemberId, message: &Message, may_be_lost: bool);
-    /// Returns whether `member` runs the same gossip protocol (overlay) as we do.
-    fn shares_overlay(&self, member: &MemberId) -> bool;
-    /// Appends a group of records to the log, which responds with [`ToReplica::Durable`].
-    fn save(&mut self, number: u64, records: Vec<(u8, Bytes)>);
-    /// Deletes the log files below this number.
-    fn prune(&mut self, before: u64);
-    /// Passes work to the `executor` thread.
-    fn execute(&mut self, work: ApplicationWork);
-    /// Passes a job to the `engine` thread, which returns it in [`ToReplica::Computed`].
-    fn compute(&mut self, job: Job);
-    /// Passes a peer's request to a thread that serves it from disk.
-    fn serve(&mut self, member: MemberId, sync_request: SyncRequest);
-    /// Passes work to the `keys` thread.
-    fn keys(&mut self, work: KeyWork);
-    /// Updates the peers after the membership register has changed.
-    fn meet(&mut self, before: &Register, register: &Register);
-    /// Runs the periodic tasks for joining and removed members. Returns the removed members that
-    /// have just lost normal access to this member.
-    fn tend_membership(&mut self, now: Time, replica: &Consortium) -> Vec<MemberId>;
-    /// Returns whether the removal of `member` has taken effect.
-    fn is_former(&self, member: &MemberId) -> bool;
-    /// Passes events and the positions of saved records to the `notifier` thread.
-    fn tell(&mut self, news: Vec<News>);
-}
 
 /// The driver's input queues.
 pub(crate) struct Sources {
@@ -90,15 +55,13 @@ pub(crate) struct Sources {
 
 /// The replica with its timers, and the barrier that holds back its outputs until earlier saves are
 /// durable.
-pub(crate) struct Driver<P> {
+pub(crate) struct Driver {
     replica: Consortium,
     outbox: Outbox<Consortium>,
-    barrier: SaveBarrier,
-    /// The deadline for writing the buffered records to the log, if no output is waiting for them.
-    lingers_until: Option<Time>,
+    barrier: SaveBarrier<Position>,
     timers: Timers<Timer>,
     clock: Clock,
-    ports: P,
+    ports: OutputPorts,
     overlay: OverlayPorts,
     /// The membership list from which the current peers were derived.
     register: Arc<Register>,
@@ -106,17 +69,18 @@ pub(crate) struct Driver<P> {
     others: Vec<MemberId>,
     observers: Vec<MemberId>,
     shared_status: Arc<SharedStatus>,
-    leaving: Vec<Leaving>,
+    released: Vec<Released<Position>>,
     news: Vec<News>,
 }
 
-impl<P: Ports> Driver<P> {
+impl Driver {
     /// Creates the driver. `observers` come from the settings, because the ledger's membership list
     /// does not include observers.
     pub(crate) fn new(
         replica: Consortium,
         observers: Vec<MemberId>,
-        (ports, overlay): (P, OverlayPorts),
+        ports: OutputPorts,
+        overlay: OverlayPorts,
         shared_status: Arc<SharedStatus>,
         clock: Clock,
     ) -> Self {
@@ -127,14 +91,13 @@ impl<P: Ports> Driver<P> {
             observers,
             replica,
             outbox: Outbox::new(),
-            barrier: SaveBarrier::new(),
-            lingers_until: None,
+            barrier: SaveBarrier::default(),
             timers: Timers::new(),
             clock,
             ports,
             overlay,
             shared_status,
-            leaving: Vec::new(),
+            released: Vec::new(),
             news: Vec::new(),
         }
     }
@@ -157,16 +120,13 @@ impl<P: Ports> Driver<P> {
                 Drained::Nothing if self.tend_membership() => self.finish_turn(),
                 Drained::Nothing => {
                     let timer = self.timers.next().filter(|_| !self.barrier.is_full());
-                    // If the log cannot accept more records, its next completed write wakes us, so
-                    // no deadline is needed.
-                    let lingers = self.lingers_until.filter(|_| self.barrier.has_room());
-                    let deadline = [timer, lingers].into_iter().flatten().min();
+                    let deadline = [timer, self.barrier.deadline()].into_iter().flatten().min();
                     let sleep = deadline.map_or(SLEEP_MAX, |at| self.clock.until(at));
                     sources.wakeup.sleep(sleep.min(SLEEP_MAX));
                 }
                 Drained::End => {
                     if let Some(last) = self.barrier.take_last() {
-                        self.ports.save(last.number, last.records);
+                        self.ports.save(last);
                     }
                     self.end_overlay();
                     return Ok(());
@@ -178,20 +138,9 @@ impl<P: Ports> Driver<P> {
     /// Returns whether the buffered log records have waited long enough and should now be written
     /// to the log.
     fn is_late(&self) -> bool {
-        let is_over = |at: Time| self.clock.now() >= at;
-        self.barrier.has_room() && self.lingers_until.is_some_and(is_over)
-    }
-
-    /// Submits the buffered records to the log if an output is waiting for them, or if `is_late`
-    /// says that they have been buffered for long enough.
-    fn save(&mut self, is_late: bool) {
-        if let Some(group) = self.barrier.take_group(is_late) {
-            self.lingers_until = None;
-            self.ports.save(group.number, group.records);
-        }
-        if self.barrier.gathers() && self.lingers_until.is_none() {
-            self.lingers_until = Some(self.clock.now() + LINGER);
-        }
+        self.barrier
+            .deadline()
+            .is_some_and(|at| self.clock.now() >= at)
     }
 
     /// Handles the queued inputs, up to the limit of one turn, and then the expired timers.
@@ -200,9 +149,9 @@ impl<P: Ports> Driver<P> {
         let mut count = 0;
         while count < TURN_INPUTS_MAX {
             match sources.to_replica.try_recv() {
-                Ok(told) => {
+                Ok(message) => {
                     count += 1;
-                    if self.take(told)? {
+                    if self.on_message(message)? {
                         return Ok(Drained::End);
                     }
                     continue;
@@ -217,7 +166,7 @@ impl<P: Ports> Driver<P> {
             match sources.inbox.try_recv() {
                 Ok(InboxItem::Inputs(inputs)) => {
                     count += inputs.len();
-                    self.handle_all(inputs);
+                    inputs.into_iter().for_each(|input| self.handle(input));
                 }
                 Ok(InboxItem::Groups(groups)) => {
                     count += groups.len();
@@ -234,8 +183,9 @@ impl<P: Ports> Driver<P> {
         Ok(Drained::of(count))
     }
 
-    fn take(&mut self, told: ToReplica) -> Result<bool, LogError> {
-        match told {
+    /// Handles a message from one of our own threads. Returns whether the driver must stop.
+    fn on_message(&mut self, message: ToReplica) -> Result<bool, LogError> {
+        match message {
             ToReplica::End => return Ok(true),
             ToReplica::Recall(client, sequence, reply) => {
                 let known = self.replica.ledger().executed(&client, sequence);
@@ -246,25 +196,21 @@ impl<P: Ports> Driver<P> {
             ToReplica::Computed(job) => {
                 let now = self.clock.now();
                 self.replica.finish_job(now, job, &mut self.outbox);
-                self.obey(now);
+                self.take_outputs(now);
             }
             ToReplica::Notice(notice) => self.notice(notice),
             ToReplica::UserEvent(event) => {
                 let now = self.clock.now();
                 self.replica.send_user_event(now, event, &mut self.outbox);
-                self.obey(now);
+                self.take_outputs(now);
             }
             ToReplica::Prune(before) => self.ports.prune(before),
             ToReplica::Durable(number, positions) => {
-                self.barrier.durable(number, positions?, &mut self.leaving);
+                self.barrier.durable(number, positions?, &mut self.released);
                 self.carry_out();
             }
         }
         Ok(false)
-    }
-
-    fn handle_all(&mut self, inputs: Inputs) {
-        inputs.into_iter().for_each(|input| self.handle(input));
     }
 
     /// Passes a client's transactions to the replica, or responds from memory if they have already
@@ -272,13 +218,13 @@ impl<P: Ports> Driver<P> {
     fn submit(&mut self, CheckedGroup { group, read_bytes }: CheckedGroup) {
         if let Some(answers) = self.replica.recall(&group.1) {
             self.barrier
-                .recall(group.1.digest, answers, &mut self.leaving);
+                .recall(group.1.digest, answers, &mut self.released);
             return self.carry_out();
         }
         let now = self.clock.now();
         self.replica
             .submit_reading(now, group, read_bytes, &mut self.outbox);
-        self.obey(now);
+        self.take_outputs(now);
     }
 
     fn handle(&mut self, input: Input<Consortium>) {
@@ -286,7 +232,7 @@ impl<P: Ports> Driver<P> {
         // still be queued.
         if let Input::Message { from, .. }
         | Input::Command(Command::Connected(from) | Command::Elsewhere(from, _)) = &input
-            && self.ports.is_former(from)
+            && self.ports.membership.mailbox.removed_at(from).is_some()
         {
             return;
         }
@@ -295,21 +241,21 @@ impl<P: Ports> Driver<P> {
         if !self.is_foreign(now, &input) {
             self.replica.handle(now, input, &mut self.outbox);
         }
-        self.obey(now);
+        self.take_outputs(now);
     }
 
     /// Takes the replica's outputs, holds back those that must wait for a log sync, and updates the
     /// timers.
-    fn obey(&mut self, now: Time) {
+    fn take_outputs(&mut self, now: Time) {
         for output in self.outbox.drain() {
             match output {
                 Output::Save(record) => self.barrier.save(record),
                 Output::Send { to, message } => {
-                    self.barrier.send(to, message, &mut self.leaving);
+                    self.barrier.send(to, message, &mut self.released);
                 }
                 // Clients are not told about admission to the pool, only about later stages.
                 Output::Emit(Event::Submitted(_, Ok(()))) => {}
-                Output::Emit(event) => self.barrier.emit(event, &mut self.leaving),
+                Output::Emit(event) => self.barrier.emit(event, &mut self.released),
                 Output::Arm { timer, after } => self.timers.arm(now, timer, after),
                 Output::Cancel(timer) => self.timers.cancel(&timer),
             }
@@ -319,31 +265,31 @@ impl<P: Ports> Driver<P> {
 
     /// Executes the outputs that no longer wait for a log sync.
     fn carry_out(&mut self) {
-        for leaving in std::mem::take(&mut self.leaving) {
-            match leaving {
-                Leaving::Send(to, message) => self.send(to, &message),
-                Leaving::Saved(name, position) => self.news.push(News::Saved(name, position)),
-                Leaving::Recalled(group, answers) => {
+        for released in std::mem::take(&mut self.released) {
+            match released {
+                Released::Send(to, message) => self.send(to, &message),
+                Released::Saved(name, position) => self.news.push(News::Saved(name, position)),
+                Released::Recalled(group, answers) => {
                     self.news.push(News::Recalled(group, answers));
                 }
-                Leaving::Emit(Event::Execute(block)) => {
+                Released::Emit(Event::Execute(block)) => {
                     self.ports.execute(ApplicationWork::Block(block))
                 }
-                Leaving::Emit(Event::Snapshot(base)) => {
+                Released::Emit(Event::Snapshot(base)) => {
                     self.ports.execute(ApplicationWork::Snapshot(base));
                 }
-                Leaving::Emit(Event::Serve(member, wanted)) => {
+                Released::Emit(Event::Serve(member, wanted)) => {
                     self.ports.serve(member, SyncRequest::Wanted(wanted));
                 }
-                Leaving::Emit(Event::Anchored(member, standing)) => {
+                Released::Emit(Event::Anchored(member, standing)) => {
                     self.ports.serve(member, SyncRequest::Anchor(standing));
                 }
-                Leaving::Emit(Event::MakeKey(call)) => {
+                Released::Emit(Event::MakeKey(call)) => {
                     let register = Arc::clone(self.replica.ledger().register());
                     self.ports.keys(KeyWork::Answer(call, register));
                 }
-                Leaving::Emit(Event::View(view)) => self.ports.keys(KeyWork::Enter(view)),
-                Leaving::Emit(event) => {
+                Released::Emit(Event::View(view)) => self.ports.keys(KeyWork::Enter(view)),
+                Released::Emit(event) => {
                     if let Event::Certified(certificate) = &event {
                         let height = certificate.ballot.height;
                         self.ports.execute(ApplicationWork::Certified(height));
@@ -357,7 +303,7 @@ impl<P: Ports> Driver<P> {
     fn send(&mut self, to: To<MemberId>, message: &Message) {
         if let (To::One(member), Message::Overlay(_)) = (to, message) {
             let may_be_lost = message.may_be_datagram(self.replica.hosted_overlay());
-            return self.ports.send_overlay(member, message, may_be_lost);
+            return send_overlay(&self.ports.net, member, message, may_be_lost);
         }
         let frame = message.to_bytes();
         match to {
@@ -373,20 +319,23 @@ impl<P: Ports> Driver<P> {
     }
 
     /// Updates the peers if the membership list has changed.
-    fn meet(&mut self) {
+    fn update_peers(&mut self) {
         let register = self.replica.ledger().register();
         if Arc::ptr_eq(register, &self.register) {
             return;
         }
         let before = std::mem::replace(&mut self.register, Arc::clone(register));
         self.others = others(&self.register, &self.observers, &self.replica);
-        self.ports.meet(&before, &self.register);
+        self.ports.membership.meet(&before, &self.register);
     }
 
     /// Runs the periodic tasks for joining and removed members. Returns whether this gave the
     /// replica any input.
     fn tend_membership(&mut self) -> bool {
-        let restricted = self.ports.tend_membership(self.clock.now(), &self.replica);
+        let restricted =
+            self.ports
+                .membership
+                .tend(self.clock.now(), &self.replica, &self.ports.members);
         for member in &restricted {
             self.handle(Input::Command(Command::Disconnected(*member)));
         }
@@ -396,22 +345,22 @@ impl<P: Ports> Driver<P> {
     /// Ends one iteration of the driver's loop: submits records to the log, sends events to the
     /// notifier and publishes the status.
     fn finish_turn(&mut self) {
-        self.meet();
+        self.update_peers();
         self.tend_membership();
         while let Some(job) = self.replica.take_job(self.clock.now()) {
             self.ports.compute(job);
         }
-        self.save(self.is_late());
+        if let Some(group) = self.barrier.take_group(self.clock.now()) {
+            self.ports.save(group);
+        }
         if self.is_news() {
-            self.ports.tell(std::mem::take(&mut self.news));
+            self.ports.notify(std::mem::take(&mut self.news));
         }
         self.shared_status
             .set(self.replica.overview(), self.barrier.held());
         self.shared_status.refuses(self.replica.untimely());
     }
-}
 
-impl<P> Driver<P> {
     /// Returns whether to wake the notifier. If the only updates are the log positions of saved
     /// votes, they can wait until the next block.
     fn is_news(&self) -> bool {

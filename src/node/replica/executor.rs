@@ -7,9 +7,10 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender};
 
-use consortium_application::{self as application, Application};
+use consortium_application::Application;
 use consortium_committee::Height;
-use consortium_replica::{Command, Execute, Execution, Outcome};
+use consortium_host::execute;
+use consortium_replica::{Command, Execute};
 
 use crate::forgettable::Watch;
 use crate::messages::{ApplicationWork, CheckpointWork, TableNote, ToReplica};
@@ -21,32 +22,6 @@ use crate::wakeup::WakingSender;
 /// gap means that the member is catching up. Without this limit, the state versions in the gap
 /// would fill its memory.
 const VERSIONS_MAX: u64 = 16;
-
-/// Executes `block` on `application`.
-pub fn execute(application: &mut dyn Application, block: &Execute) -> Execution {
-    let operations: Vec<&[u8]> = block.operations.iter().map(|bytes| &bytes[..]).collect();
-    let asked = application::Block {
-        height: block.height.0,
-        timestamp_us: block.timestamp_us,
-        operations: &operations,
-        sealed: block.is_sealed,
-    };
-    let executed = application.execute_signed(&asked, &block.signers);
-    assert_eq!(
-        executed.results.len(),
-        operations.len(),
-        "the application must return one result per operation"
-    );
-    let outcomes = executed.results.into_iter().map(|one| Outcome {
-        code: one.code,
-        bytes: one.bytes,
-    });
-    Execution {
-        height: block.height,
-        outcomes: outcomes.collect(),
-        state: executed.state_root,
-    }
-}
 
 /// The state of the `executor` thread.
 pub(crate) struct Executor {
@@ -135,7 +110,7 @@ mod tests {
             timestamp_us: height,
             is_sealed: true,
             operations: vec![Bytes::from(operation.expect("a small operation"))],
-            signers: application::Signers::default(),
+            signers: consortium_application::Signers::default(),
         })
     }
 

@@ -51,7 +51,7 @@ impl KeyWorker {
             checks,
             // A long expiry is harmless, because the ledger simply rejects a contribution that
             // arrives too late.
-            own_transaction: OwnTransaction::new(who, submission_queue, 512, 1),
+            own_transaction: OwnTransaction::new(who, submission_queue, 1),
             said: None,
             is_woken: Arc::default(),
         }
@@ -98,13 +98,13 @@ impl KeyWorker {
         };
         let next = height.next();
         let step = (generation.call(), generation.stage(next));
-        let is_said = self.said == Some(step) && self.own_transaction.waits(height);
+        let is_said = self.said == Some(step) && self.own_transaction.attempts().must_wait(height);
         let secret = self.keys.called(&generation.call());
         if let Some(secret) = secret.filter(|_| !is_said) {
             let me = MemberId::of(&self.identity.public());
             if let Some(operation) = generation.owed(&me, &secret, next) {
                 self.said = Some(step);
-                self.own_transaction.say(height, &operation);
+                self.own_transaction.submit(height, &operation);
             }
         }
     }

@@ -12,7 +12,7 @@ use consortium_membership::register::Register;
 use consortium_net::{Lane, Net};
 use consortium_replica::{Consortium, Wanted};
 
-use super::caught_up::CaughtUpNotice;
+use super::caught_up::CaughtUpReporter;
 use crate::messages::SyncRequest;
 use crate::peers::Peers;
 use crate::removal::frames::{Frame, Mailbox};
@@ -29,7 +29,7 @@ pub(crate) struct Membership {
     pub(crate) mailbox: Arc<Mailbox>,
     pub(crate) peers: Peers,
     pub(crate) own_removal: OwnRemoval,
-    pub(crate) caught_up: CaughtUpNotice,
+    pub(crate) caught_up: CaughtUpReporter,
 }
 
 impl Membership {

@@ -11,5 +11,4 @@ pub(super) mod membership;
 pub(super) mod notifier;
 pub(super) mod outputs;
 pub(super) mod own_transaction;
-pub(super) mod save_barrier;
 pub(super) mod write_behind;

@@ -4,16 +4,15 @@
 //! `write-behind` thread. This keeps that work off the replica's thread. The replica blocks if the
 //! notifier's queue is full, and the notifier blocks only on the `write-behind` queue.
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender};
 
-use consortium_blocks::Link;
 use consortium_committee::Height;
 use consortium_crypto::threshold;
-use consortium_replica::ledger::Effect;
+use consortium_host::anchor::Anchor;
+use consortium_host::snapshots::{CheckpointWatch, Retention};
 use consortium_replica::{Applied, Event};
 
 use super::driver::offer;
@@ -33,23 +32,18 @@ pub(crate) struct Notifier {
     pub(crate) keys: SyncSender<KeyWork>,
     pub(crate) checkpointer: SyncSender<CheckpointWork>,
     pub(crate) is_woken: Arc<AtomicBool>,
-    /// The heights whose certificates must be reported to the `checkpointer` thread. These are each
-    /// checkpoint block and the block after it, because that block's header refers to the
-    /// checkpoint.
-    pub(crate) due: BTreeSet<Height>,
+    /// Selects the certificates that must be reported to the `checkpointer` thread.
+    pub(crate) checkpoint_watch: CheckpointWatch,
     /// The data directory.
     pub(crate) data: PathBuf,
-    /// The recent block that a quorum signed while this member was bootstrapping from a snapshot.
-    /// When our chain reaches that height, it must contain the same block.
-    pub(crate) anchor: Option<Link>,
-    /// Whether this member is configured to keep blocks that are older than its checkpoints.
-    pub(crate) keeps_blocks: bool,
+    pub(crate) anchor: Anchor,
+    pub(crate) retention: Retention,
 }
 
 impl Notifier {
     /// Processes the replica's events until it has stopped.
     pub(crate) fn run(mut self, news: &Receiver<Vec<News>>) {
-        let mut told = self.shared_status.tip().header.height;
+        let mut checked = self.shared_status.tip().header.height;
         // At startup, give the newest certificate to the code that responds to waiting clients. It
         // covers the transactions from before the restart. Without it, a client that resubmits such
         // a transaction to an idle ledger would wait forever for a certificate.
@@ -70,7 +64,7 @@ impl Notifier {
                     }
                 }
             }
-            self.look(&mut told);
+            self.check_key_generation(&mut checked);
             if !notes.is_empty() && self.notes.send(notes).is_err() {
                 break;
             }
@@ -79,7 +73,7 @@ impl Notifier {
     }
 
     /// Restarts the member, and arranges for the next start to fetch a checkpoint.
-    fn go_back(&self) {
+    fn restart_for_state_sync(&self) {
         let local = self.shared_status.newest_certified();
         let local = local.map_or(Height(0), |held| held.header.height);
         match state_sync::want(&self.data, local) {
@@ -90,27 +84,23 @@ impl Notifier {
 
     /// Stops the member if our block differs from the one that a quorum signed for that height
     /// during our bootstrap.
-    fn compare(&mut self, applied: &Applied) {
-        let height = applied.block.header.height;
-        let Some(anchor) = self.anchor.take_if(|anchor| anchor.height <= height) else {
-            return;
-        };
-        if anchor.height == height && anchor.digest != applied.digest {
-            let (got, want) = (applied.digest, anchor.digest);
-            let what = format!(
-                "our block {height} has digest {got}, but a quorum of its view signed {want}"
-            );
-            return self.shared_status.fail(what);
+    fn compare_with_anchor(&mut self, applied: &Applied) {
+        match self
+            .anchor
+            .on_block(applied.block.header.height, applied.digest)
+        {
+            Ok(true) => state_sync::forget_anchor(&self.data),
+            Ok(false) => {}
+            Err(error) => self.shared_status.fail(error),
         }
-        state_sync::forget_anchor(&self.data);
     }
 
-    /// Checks whether we must contribute to generating a threshold key. `told` is the height at the
-    /// last check, and nothing is done unless a newer block has been applied.
-    fn look(&mut self, told: &mut Height) {
+    /// Checks whether we must contribute to generating a threshold key. `checked` is the height at
+    /// the last check, and nothing is done unless a newer block has been applied.
+    fn check_key_generation(&mut self, checked: &mut Height) {
         let (height, register) = self.shared_status.register();
-        if height > *told {
-            *told = height;
+        if height > *checked {
+            *checked = height;
             if !threshold::IS_BUILT && register.needs_threshold() {
                 self.shared_status.fail(error::UNFIT);
             }
@@ -132,11 +122,8 @@ impl Notifier {
             Event::Submitted(_, Ok(())) => {}
             Event::Ordered(height, names) => self.pending_replies.ordered(height, &names),
             Event::Applied(applied) => {
-                self.compare(&applied);
-                if applied.effect == Some(Effect::Checkpointed) {
-                    let height = applied.block.header.height;
-                    self.due.extend([height, height.next()]);
-                }
+                self.compare_with_anchor(&applied);
+                self.checkpoint_watch.on_applied(&applied);
                 let kept = Arc::new(kept(&applied));
                 self.index.applied(&applied, Arc::clone(&kept));
                 let register = applied.register.as_ref();
@@ -150,15 +137,13 @@ impl Notifier {
                 self.shared_status.certified(&certificate);
                 self.pending_replies.certified(&certificate);
                 let height = certificate.ballot.height;
-                let later = self.due.split_off(&height.next());
-                let due = std::mem::replace(&mut self.due, later);
-                if !due.is_empty()
+                if self.checkpoint_watch.on_certified(height)
                     && self
                         .checkpointer
                         .try_send(CheckpointWork::Certified)
                         .is_err()
                 {
-                    self.due.insert(height); // Its queue is full, so retry at the next certificate.
+                    self.checkpoint_watch.retry(height); // Its queue is full.
                 }
             }
             Event::Changed(change) => self.shared_status.changed(&change),
@@ -169,16 +154,14 @@ impl Notifier {
                 tracing::warn!(
                     "the other members have pruned the blocks that we need; fetching a checkpoint"
                 );
-                self.go_back();
+                self.restart_for_state_sync();
             }
-            // Do not skip ahead to a checkpoint if this member retains old blocks, or if it has
-            // only just fetched a checkpoint.
-            Event::Shorter if self.keeps_blocks || self.anchor.is_some() => {}
+            Event::Shorter if !self.anchor.allows_skipping(self.retention) => {}
             Event::Shorter => {
                 tracing::info!(
                     "fetching a checkpoint, because it is smaller than the missing blocks"
                 );
-                self.go_back();
+                self.restart_for_state_sync();
             }
             Event::Resaved(before, held) => {
                 notes.push(TableNote::Resaved(before, held));
@@ -195,20 +178,16 @@ impl Notifier {
 ///
 /// If our chain reached that height before the restart, our block is compared with the anchor now,
 /// before any vote is sent. Fails with [`NodeError::Snapshot`] if it differs.
-pub(crate) fn awaited(data: &Path, index: &Index) -> Result<Option<Link>, NodeError> {
-    let Some(anchor) = state_sync::anchor(data)? else {
-        return Ok(None);
-    };
-    let block = index.block_at(anchor.height).map_err(ReplayError::from)?;
-    let Some(block) = block else {
-        return Ok(Some(anchor));
-    };
-    if block.header.digest() != anchor.digest {
-        let (height, got, want) = (anchor.height, block.header.digest(), anchor.digest);
-        let reason =
-            format!("our block {height} has digest {got}, but a quorum of its view signed {want}");
-        return Err(NodeError::Snapshot { reason });
+pub(crate) fn awaited(data: &Path, index: &Index) -> Result<Anchor, NodeError> {
+    let mut anchor = Anchor::new(state_sync::anchor(data)?);
+    if let Some(height) = anchor.height()
+        && let Some(block) = index.block_at(height).map_err(ReplayError::from)?
+    {
+        let compared = anchor.on_block(height, block.header.digest());
+        compared.map_err(|error| NodeError::Snapshot {
+            reason: error.to_string(),
+        })?;
+        state_sync::forget_anchor(data);
     }
-    state_sync::forget_anchor(data);
-    Ok(None)
+    Ok(anchor)
 }

@@ -7,24 +7,22 @@ use std::sync::mpsc::SyncSender;
 
 use bytes::Bytes;
 use consortium_committee::MemberId;
-use consortium_machine::Time;
-use consortium_membership::register::Register;
+use consortium_host::save_barrier::Group;
 use consortium_net::Net;
 use consortium_replica::hosted::Job;
-use consortium_replica::{Consortium, Message};
+use consortium_replica::{Message, log_records};
 use consortium_storage::GroupCommit;
 
-use super::driver::Ports;
 use super::membership::Membership;
 use crate::intake::verifier::Checks;
 use crate::messages::{ApplicationWork, BlockRequest, KeyWork, News, SyncRequest, ToReplica};
-use crate::outbound::{send, send_overlay};
+use crate::outbound::send;
 use crate::sync::prefetched_blocks;
 use crate::sync::request_queue::RequestSender;
 use crate::sync::sync_server::SyncQueue;
 use crate::wakeup::WakingSender;
 
-/// The implementation of [`Ports`] for a real member.
+/// The destinations of the driver's outputs.
 pub(crate) struct OutputPorts {
     pub(crate) net: Arc<Net>,
     pub(crate) checks: Arc<Checks>,
@@ -41,8 +39,9 @@ pub(crate) struct OutputPorts {
     pub(crate) prefetched: Option<SyncSender<BlockRequest>>,
 }
 
-impl Ports for OutputPorts {
-    fn send(&mut self, to: &[MemberId], message: &Message, frame: Bytes) {
+impl OutputPorts {
+    /// Sends `frame`, which is the encoded `message`.
+    pub(super) fn send(&mut self, to: &[MemberId], message: &Message, frame: Bytes) {
         if let Message::Persist(vote) = message {
             self.checks.note_own(vote);
         }
@@ -51,15 +50,9 @@ impl Ports for OutputPorts {
         }
     }
 
-    fn send_overlay(&mut self, to: MemberId, message: &Message, may_be_lost: bool) {
-        send_overlay(&self.net, to, message, may_be_lost);
-    }
-
-    fn shares_overlay(&self, member: &MemberId) -> bool {
-        self.net.shares_overlay(&member.0)
-    }
-
-    fn save(&mut self, number: u64, records: Vec<(u8, Bytes)>) {
+    /// Appends a group of records to the log, which responds with [`ToReplica::Durable`].
+    pub(super) fn save(&mut self, Group { number, records }: Group) {
+        let records = records.into_iter().map(log_records::encode).collect();
         let to_replica = self.to_replica.clone();
         self.log.submit(records, move |positions| {
             // The replica may already have stopped. The outputs that wait for this save are then
@@ -68,7 +61,8 @@ impl Ports for OutputPorts {
         });
     }
 
-    fn prune(&mut self, before: u64) {
+    /// Deletes the log files below this number.
+    pub(super) fn prune(&mut self, before: u64) {
         let to_replica = self.to_replica.clone();
         self.log.prune(before, move |pruned| match pruned {
             Ok(0) => {}
@@ -81,16 +75,19 @@ impl Ports for OutputPorts {
         });
     }
 
-    fn execute(&mut self, work: ApplicationWork) {
+    /// Passes work to the `executor` thread.
+    pub(super) fn execute(&mut self, work: ApplicationWork) {
         // If the thread has stopped, it has reported why, and the member is shutting down.
         self.work.send(work).ok();
     }
 
-    fn compute(&mut self, job: Job) {
+    /// Passes a job to the `engine` thread, which returns it in [`ToReplica::Computed`].
+    pub(super) fn compute(&mut self, job: Job) {
         self.jobs.send(job).ok(); // see `execute`
     }
 
-    fn serve(&mut self, member: MemberId, sync_request: SyncRequest) {
+    /// Passes a peer's request to a thread that serves it from disk.
+    pub(super) fn serve(&mut self, member: MemberId, sync_request: SyncRequest) {
         let request_sender = match sync_request.sync_queue() {
             SyncQueue::Members => &self.members,
             SyncQueue::Newcomers => &self.newcomers,
@@ -98,23 +95,13 @@ impl Ports for OutputPorts {
         request_sender.offer(member, sync_request);
     }
 
-    fn keys(&mut self, work: KeyWork) {
+    /// Passes work to the `keys` thread.
+    pub(super) fn keys(&mut self, work: KeyWork) {
         self.keys.send(work).ok(); // see `execute`
     }
 
-    fn meet(&mut self, before: &Register, register: &Register) {
-        self.membership.meet(before, register);
-    }
-
-    fn tend_membership(&mut self, now: Time, replica: &Consortium) -> Vec<MemberId> {
-        self.membership.tend(now, replica, &self.members)
-    }
-
-    fn is_former(&self, member: &MemberId) -> bool {
-        self.membership.mailbox.removed_at(member).is_some()
-    }
-
-    fn tell(&mut self, news: Vec<News>) {
+    /// Passes events and the positions of saved records to the `notifier` thread.
+    pub(super) fn notify(&mut self, news: Vec<News>) {
         self.news.send(news).ok(); // see `execute`
     }
 }

@@ -1,12 +1,9 @@
 //! Submits transactions that this member signs itself, such as its contribution to a threshold key.
-//!
-//! The caller retries when [`OwnTransaction::waits`] returns false. The delay between attempts is
-//! measured in blocks that this member has applied, so a member that is far behind does not flood
-//! the ledger with retries.
 
-use consortium_blocks::{SignedGroup, Transaction};
+use consortium_blocks::SignedGroup;
 use consortium_committee::Height;
 use consortium_crypto::{Digest, SecretKey};
+use consortium_host::caught_up::Attempts;
 use consortium_membership::register::Operation;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -21,53 +18,44 @@ pub(crate) struct OwnTransaction {
     chain: Digest,
     identity: SecretKey,
     submission_queue: SubmissionQueue,
-    /// The number of blocks after which an attempt expires.
-    wait: u64,
-    /// The minimum number of blocks between two attempts.
-    rest: u64,
-    /// The height of the last attempt, and the channel for its result.
-    tried: Option<(Height, oneshot::Receiver<Result<Settlement, Refused>>)>,
+    attempts: Attempts,
+    /// The channel for the result of the pending attempt.
+    response: Option<oneshot::Receiver<Result<Settlement, Refused>>>,
 }
 
 impl OwnTransaction {
-    /// Creates a submitter whose attempts expire after `wait` blocks (or sooner, if the ledger
-    /// requires it) and are at least `rest` blocks apart.
-    pub(crate) fn new(who: &Who, submission_queue: SubmissionQueue, wait: u64, rest: u64) -> Self {
-        let most = who.genesis.parameters.expiry_blocks_max;
+    /// Creates a submitter whose attempts are at least `rest_blocks` apart.
+    pub(crate) fn new(who: &Who, submission_queue: SubmissionQueue, rest_blocks: u64) -> Self {
         Self {
             chain: who.genesis.chain(),
             identity: who.identity.clone(),
             submission_queue,
-            wait: wait.min(most.into()),
-            rest,
-            tried: None,
+            attempts: Attempts::new(&who.genesis.parameters, rest_blocks),
+            response: None,
         }
     }
 
-    /// Returns whether the last attempt is still pending at `height`, or is too recent to repeat.
-    pub(crate) fn waits(&mut self, height: Height) -> bool {
-        let (wait, rest) = (self.wait, self.rest);
-        self.tried.as_mut().is_some_and(|(at, answer)| {
-            let is_under_way = matches!(answer.try_recv(), Err(TryRecvError::Empty));
-            // An expired transaction may never get a response.
-            let is_open = is_under_way && height <= at.plus(wait);
-            is_open || height < at.plus(rest)
-        })
+    /// Returns the state of our attempts, after checking whether the last one has been answered.
+    pub(crate) fn attempts(&mut self) -> &Attempts {
+        let is_over = |response: &mut oneshot::Receiver<_>| {
+            !matches!(response.try_recv(), Err(TryRecvError::Empty))
+        };
+        if self.response.take_if(is_over).is_some() {
+            self.attempts.on_response();
+        }
+        &self.attempts
     }
 
     /// Signs and submits `operation`, given that our tip is at `height`. Returns false if no random
     /// sequence number could be generated.
-    pub(crate) fn say(&mut self, height: Height, operation: &Operation) -> bool {
+    pub(crate) fn submit(&mut self, height: Height, operation: &Operation) -> bool {
         let Ok([a, b, c, d, e, f, g, h, ..]) = keys::entropy() else {
             return false;
         };
-        let transaction = Transaction {
-            sequence: u64::from_le_bytes([a, b, c, d, e, f, g, h]),
-            expiry: height.plus(self.wait),
-            operation: operation.to_bytes().into(),
-        };
-        let (reply, answer) = oneshot::channel();
-        self.tried = Some((height, answer));
+        let sequence = u64::from_le_bytes([a, b, c, d, e, f, g, h]);
+        let transaction = self.attempts.begin(height, sequence, operation);
+        let (reply, response) = oneshot::channel();
+        self.response = Some(response);
         self.submission_queue.submit(Submission {
             group: SignedGroup::sign(&self.chain, &self.identity, &[transaction]),
             promise: Promise::Executed,

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex};
 use consortium_application::records;
 use consortium_bootstrap::QuotaOptions;
 use consortium_committee::MemberId;
+use consortium_host::snapshots::CheckpointWatch;
 use consortium_net::{self as net, Net};
 use consortium_replica::hosted::Job;
 use consortium_replica::{Command, PrefetchedBlocks};
@@ -33,8 +34,8 @@ use crate::peers::Peers;
 use crate::recovery::Recovered;
 use crate::removal::frames::Mailbox;
 use crate::removal::own::OwnRemoval;
-use crate::replica::caught_up::CaughtUpNotice;
-use crate::replica::checkpointer::{Checkpointer, Retention};
+use crate::replica::caught_up::CaughtUpReporter;
+use crate::replica::checkpointer::{Checkpointer, retention};
 use crate::replica::driver::{Driver, OverlayPorts, Sources};
 use crate::replica::executor::Executor;
 use crate::replica::key_worker::KeyWorker;
@@ -145,7 +146,7 @@ pub(super) fn start(
         mailbox: Arc::clone(&mailbox),
         peers,
         own_removal,
-        caught_up: CaughtUpNotice::new(&who, files.keys.admission(), submission_queue.clone()),
+        caught_up: CaughtUpReporter::new(&who, files.keys.admission(), submission_queue.clone()),
     };
     membership.update_links();
     let log = GroupCommit::start(recovered.log, GroupOptions::default())?;
@@ -164,7 +165,7 @@ pub(super) fn start(
         notes: to_write_behind.clone(),
         rules: parameters.checkpoints,
         span: parameters.expiry_blocks_max.into(),
-        retention: Retention::of(&config.resources),
+        retention: retention(&config.resources),
         shared_leases: shared_leases.clone(),
         clock,
         last: None,
@@ -247,10 +248,9 @@ pub(super) fn start(
         keys: to_keys.clone(),
         checkpointer: to_checkpointer,
         is_woken,
-        // The last block may be a checkpoint block.
-        due: [tip, tip.next()].into_iter().collect(),
+        checkpoint_watch: CheckpointWatch::new(tip),
         data,
-        keeps_blocks: Retention::of(&config.resources).blocks != Some(0),
+        retention: retention(&config.resources),
     };
     threads.start("notifier", move || notifier.run(&news))?;
 
@@ -282,10 +282,21 @@ pub(super) fn start(
         membership,
         prefetched: to_prefetched,
     };
-    let queues = (to_keeper, says_farewell);
-    let overlay = OverlayPorts::new(Arc::clone(&board), prepared.notices, queues, clock.now());
-    let ports = (ports, overlay);
-    let driver = Driver::new(replica, observers, ports, Arc::clone(&shared_status), clock);
+    let overlay = OverlayPorts::new(
+        Arc::clone(&board),
+        prepared.notices,
+        to_keeper,
+        says_farewell,
+        clock.now(),
+    );
+    let driver = Driver::new(
+        replica,
+        observers,
+        ports,
+        overlay,
+        Arc::clone(&shared_status),
+        clock,
+    );
     let sources = Sources {
         inbox: inputs,
         to_replica: from_threads,

@@ -14,6 +14,7 @@ use consortium_blocks::receipts::Receipt;
 use consortium_blocks::{Body, Step};
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::{Digest, PublicKey};
+use consortium_host::StoredChain;
 use consortium_replica::ledger::{ByPlace, remembered};
 use consortium_replica::serve::{self, Archive};
 use consortium_replica::{Applied, Block, Executed, Outcome, Record, Verdict, log_records};
@@ -520,6 +521,26 @@ impl Index {
 
     fn write(&self) -> RwLockWriteGuard<'_, Recent> {
         self.recent.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl StoredChain for Index {
+    type Error = IndexError;
+
+    fn block_at(&self, height: Height) -> Result<Option<Block>, IndexError> {
+        self.block_at(height)
+    }
+
+    fn certificate_from(&self, height: Height) -> Result<Option<Certificate>, IndexError> {
+        self.certificate_from(height)
+    }
+
+    fn batch_of(&self, digest: &Digest) -> Result<Option<Bytes>, IndexError> {
+        self.batch_of(digest)
+    }
+
+    fn first_block(&self) -> Result<Option<Height>, IndexError> {
+        self.first_block()
     }
 }
 

@@ -20,18 +20,17 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consortium_application::{Application, RestoreError};
-use consortium_blocks::body::Checkpoint;
+use consortium_application::Application;
+use consortium_blocks::Step;
 use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
-use consortium_blocks::{Header, Step};
 use consortium_checkpoint::{LEAF_BYTES, Leaf, Manifest, Section};
-use consortium_committee::{Certificate, Height, Taken, ViewId};
+use consortium_committee::{Height, Taken, ViewId};
 use consortium_crypto::Digest;
-use consortium_replica::Executed;
+use consortium_host::snapshots::{Catalog, Proof, Stock, StoredSnapshot, UnreadableError};
 use consortium_replica::ledger::Name;
-use consortium_replica::snapshot::{Content, CutError, Reader, Whole};
+use consortium_replica::snapshot::{Content, CutError, Whole};
+use consortium_replica::{Block, Executed};
 use consortium_storage::{PackError, Packs, SealedError, read_sealed, write_sealed};
-use serde::{Deserialize, Serialize};
 
 use super::disk_usage::DiskUsage;
 
@@ -50,37 +49,6 @@ const RESTS: u32 = 4;
 const REST_MAX: Duration = Duration::from_millis(200);
 /// The maximum total duration of the pauses while one snapshot is written.
 const RESTS_MAX: Duration = Duration::from_secs(300);
-
-/// The proof that a quorum certified a snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Proof {
-    /// The headers from the checkpoint block to the certified block, in order. If the certified
-    /// block's header refers directly to the checkpoint block, the headers between the two may be
-    /// omitted.
-    pub headers: Vec<Header>,
-    /// The body of the checkpoint block.
-    pub body: Checkpoint,
-    /// The certificate of the last header.
-    pub certificate: Certificate,
-}
-
-impl Proof {
-    /// Returns the height of the checkpoint block.
-    pub fn height(&self) -> Height {
-        self.headers
-            .first()
-            .map_or(Height(0), |header| header.height)
-    }
-}
-
-/// A snapshot that is stored completely.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
-    pub taken: Taken,
-    pub manifest: Manifest,
-    /// `None` until its checkpoint block is certified.
-    pub proof: Option<Proof>,
-}
 
 /// An error of the snapshot store.
 #[derive(Debug, thiserror::Error)]
@@ -112,30 +80,9 @@ pub enum SnapshotStoreError {
     },
 }
 
-/// The reason why the state cannot be restored from a stored snapshot.
-#[derive(Debug, thiserror::Error)]
-pub enum UnreadableError {
-    /// A segment is missing or unreadable.
-    #[error("snapshot {height}, segment {index}: {what}")]
-    Segment {
-        /// The height of the snapshot.
-        height: Height,
-        /// The segment's index in the manifest.
-        index: usize,
-        /// What is wrong with it.
-        what: String,
-    },
-    /// The ledger's segments are invalid.
-    #[error(transparent)]
-    Ledger(#[from] consortium_replica::snapshot::ReadError),
-    /// The application rejected its segments.
-    #[error(transparent)]
-    Application(#[from] RestoreError),
-}
-
 #[derive(Default)]
 struct Known {
-    held: BTreeMap<Height, Arc<Held>>,
+    catalog: Catalog,
     /// The height of each reconfiguration block, and the view that it starts.
     steps: BTreeMap<Height, ViewId>,
 }
@@ -177,12 +124,12 @@ impl SnapshotStore {
             known: RwLock::default(),
             disk_usage: DiskUsage::new(data),
         };
-        let known = snapshot_store.look()?;
+        let known = snapshot_store.read_directories()?;
         snapshot_store.known = RwLock::new(known);
         Ok(snapshot_store)
     }
 
-    fn look(&self) -> Result<Known, SnapshotStoreError> {
+    fn read_directories(&self) -> Result<Known, SnapshotStoreError> {
         let mut known = Known::default();
         for name in names(&self.views)? {
             if let Some((view, height)) = parse_step(&name) {
@@ -193,8 +140,9 @@ impl SnapshotStore {
             let Some(height) = parse_snapshot(&name) else {
                 continue;
             };
-            match self.read_held(&name, height) {
-                Ok(held) => drop(held.map(|held| known.held.insert(height, Arc::new(held)))),
+            match self.read_stored(&name, height) {
+                Ok(Some(stored)) => known.catalog.insert(stored),
+                Ok(None) => {}
                 Err(error) if self.is_strict => return Err(error),
                 Err(error) => {
                     tracing::error!(
@@ -206,7 +154,11 @@ impl SnapshotStore {
         Ok(known)
     }
 
-    fn read_held(&self, name: &str, height: Height) -> Result<Option<Held>, SnapshotStoreError> {
+    fn read_stored(
+        &self,
+        name: &str,
+        height: Height,
+    ) -> Result<Option<StoredSnapshot>, SnapshotStoreError> {
         let Some(bytes) = read_sealed(&self.snapshots, name)? else {
             return Ok(None);
         };
@@ -219,7 +171,7 @@ impl SnapshotStore {
             )
         })?;
         let proof = self.proof(&taken)?;
-        Ok(Some(Held {
+        Ok(Some(StoredSnapshot {
             taken,
             manifest,
             proof,
@@ -251,26 +203,24 @@ impl SnapshotStore {
         &self.disk_usage
     }
 
+    /// Returns the snapshots that are stored now.
+    pub fn catalog(&self) -> Catalog {
+        self.read().catalog.clone()
+    }
+
     /// Returns all stored snapshots, oldest first.
-    pub fn held(&self) -> Vec<Arc<Held>> {
-        self.read().held.values().cloned().collect()
+    pub fn held(&self) -> Vec<Arc<StoredSnapshot>> {
+        self.read().catalog.all().cloned().collect()
     }
 
     /// Returns the snapshot at `height`.
-    pub fn at(&self, height: Height) -> Option<Arc<Held>> {
-        self.read().held.get(&height).cloned()
+    pub fn at(&self, height: Height) -> Option<Arc<StoredSnapshot>> {
+        self.read().catalog.at(height).cloned()
     }
 
     /// Returns the newest certified snapshot.
-    pub fn newest(&self) -> Option<Arc<Held>> {
-        self.certified().into_iter().next()
-    }
-
-    /// Returns all certified snapshots, newest first.
-    pub fn certified(&self) -> Vec<Arc<Held>> {
-        let known = self.read();
-        let held = known.held.values().rev();
-        held.filter(|held| held.proof.is_some()).cloned().collect()
+    pub fn newest(&self) -> Option<Arc<StoredSnapshot>> {
+        self.read().catalog.certified().next().cloned()
     }
 
     /// Cuts the state into segments, stores them, and makes the snapshot available once it is
@@ -320,41 +270,30 @@ impl SnapshotStore {
         self.packs.sync()?;
         let bytes = write_snapshot(&taken, &manifest);
         write_sealed(&self.snapshots, &snapshot_name(taken.height), &bytes)?;
-        let held = Held {
+        self.write().catalog.insert(StoredSnapshot {
             taken,
             manifest,
             proof: None,
-        };
-        self.write().held.insert(taken.height, Arc::new(held));
+        });
         Ok(())
     }
 
     /// Stores the proof of a snapshot. Returns false if we have no matching snapshot.
-    pub(crate) fn certify(&self, proof: Proof) -> Result<bool, SnapshotStoreError> {
-        let taken = proof.body.taken();
-        let Some(held) = self.at(taken.height).filter(|held| held.taken == taken) else {
+    pub(crate) fn certify(&self, proof: &Proof) -> Result<bool, SnapshotStoreError> {
+        let Some(proved) = self.catalog().proved_by(proof) else {
             return Ok(false);
         };
-        let name = checkpoint_name(taken.height);
-        write_sealed(&self.snapshots, &name, &codec::encode(&proof))?;
-        let held = Held {
-            proof: Some(proof),
-            ..(*held).clone()
-        };
-        self.write().held.insert(taken.height, Arc::new(held));
+        let name = checkpoint_name(proved.taken.height);
+        write_sealed(&self.snapshots, &name, &codec::encode(proof))?;
+        self.write().catalog.insert(proved);
         Ok(true)
     }
 
     /// Deletes the snapshots whose heights are not in `keep`, and the segments that no remaining
     /// snapshot uses. Returns the number of bytes freed.
     pub(crate) fn keep(&self, keep: &BTreeSet<Height>) -> Result<u64, SnapshotStoreError> {
-        let gone: Vec<Height> = {
-            let known = self.read();
-            let heights = known.held.keys().copied();
-            heights.filter(|height| !keep.contains(height)).collect()
-        };
-        for height in gone {
-            self.write().held.remove(&height);
+        for height in self.catalog().other_than(keep) {
+            self.write().catalog.remove(height);
             // Delete the proof before the snapshot. A crash in between then leaves a snapshot
             // without a proof, which is harmless because such a snapshot is never trusted.
             for name in [checkpoint_name(height), snapshot_name(height)] {
@@ -373,11 +312,7 @@ impl SnapshotStore {
             path: self.snapshots.clone(),
             source,
         })?;
-        let mut live = BTreeSet::new();
-        for held in self.held() {
-            live.extend(held.manifest.leaves().iter().map(|leaf| leaf.digest));
-        }
-        Ok(self.packs.retain(&live)?)
+        Ok(self.packs.retain(&self.catalog().segments())?)
     }
 
     /// Reads a segment and checks it against the manifest.
@@ -405,38 +340,18 @@ impl SnapshotStore {
     /// error, `application` must be discarded.
     pub fn restore(
         &self,
-        held: &Held,
+        snapshot: &StoredSnapshot,
         chain: &Digest,
         application: &mut dyn Application,
         go_on: &dyn Fn(u64) -> bool,
     ) -> Result<Content, UnreadableError> {
-        let height = held.taken.height;
-        let leaves = held.manifest.leaves();
-        let read = |index: usize, leaf: &Leaf| {
-            let segment = if go_on(leaf.bytes.into()) {
+        snapshot.restore(chain, application, |leaf| {
+            if go_on(leaf.bytes.into()) {
                 self.segment(leaf)
             } else {
                 Err("the restore was cancelled".into())
-            };
-            segment.map_err(|what| UnreadableError::Segment {
-                height,
-                index,
-                what,
-            })
-        };
-        let own = leaves.partition_point(|leaf| leaf.section != Section::Application);
-        let mut reader = Reader::default();
-        for (index, leaf) in leaves[..own].iter().enumerate() {
-            reader.take(leaf.section, &read(index, leaf)?)?;
-        }
-        let content = reader.finish(chain)?;
-        let pieces = leaves[own..].iter().enumerate();
-        let mut pieces = pieces.map(|(index, leaf)| {
-            read(own + index, leaf).map_err(|error| io::Error::other(error.to_string()))
-        });
-        application.restore(&mut pieces)?;
-        content.check(&held.taken, &application.state_digest())?;
-        Ok(content)
+            }
+        })
     }
 
     /// Durably stores a step of the view chain, which is a reconfiguration block with its
@@ -492,6 +407,36 @@ impl SnapshotStore {
 
     fn write(&self) -> RwLockWriteGuard<'_, Known> {
         self.known.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// During state sync, the snapshot store is all that a member can serve.
+impl Stock for SnapshotStore {
+    type Error = SnapshotStoreError;
+
+    fn newest_view(&self) -> ViewId {
+        self.read()
+            .steps
+            .values()
+            .copied()
+            .max()
+            .unwrap_or_default()
+    }
+
+    fn step(&self, view: ViewId) -> Result<Option<Step>, SnapshotStoreError> {
+        let found = self
+            .steps()
+            .into_iter()
+            .find(|(_, started)| *started == view);
+        found.map_or(Ok(None), |(height, _)| self.step(height))
+    }
+
+    fn block(&self, _: Height) -> Option<Block> {
+        None
+    }
+
+    fn segment(&self, leaf: &Leaf) -> Option<Bytes> {
+        self.segment(leaf).ok()
     }
 }
 

@@ -3,7 +3,6 @@
 //! The protocols are in `bootstrap` and `consortium::catchup`. This module connects them to the
 //! disk and the network.
 
-pub(super) mod partial_snapshot;
 pub(super) mod prefetched_blocks;
 pub(super) mod request_queue;
 pub(super) mod state_sync;

@@ -42,7 +42,7 @@ impl PrefetchedServer {
         let mut bytes = 0;
         while !self.deferred.is_empty() {
             match requests.recv_timeout(LOOK_EVERY) {
-                Ok(request) => match self.grant(request) {
+                Ok((to, asked)) => match self.serve(&to, asked) {
                     Some(given) => bytes += given,
                     None => return,
                 },
@@ -60,10 +60,10 @@ impl PrefetchedServer {
 
     /// Serves one request, and returns the number of bytes found locally, or `None` if the replica
     /// has stopped.
-    fn grant(&mut self, (to, asked): BlockRequest) -> Option<usize> {
+    fn serve(&mut self, to: &[MemberId], asked: Message) -> Option<usize> {
         let (found, rest) = self.deferred.answer(asked);
         if let Some(rest) = rest {
-            send(&self.net, &to, &rest, rest.to_bytes());
+            send(&self.net, to, &rest, rest.to_bytes());
         }
         let bytes = found.iter().map(|(_, frame)| frame.len()).sum();
         for frames in found.chunks(FRAMES_AT_ONCE) {

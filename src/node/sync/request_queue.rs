@@ -119,8 +119,8 @@ impl RequestQueue {
         mut may: impl FnMut(MemberId) -> Result<(), Duration>,
     ) -> Option<(MemberId, SyncRequest)> {
         loop {
-            while let Ok(request) = self.requests.try_recv() {
-                self.take_in(request);
+            while let Ok((member, request)) = self.requests.try_recv() {
+                self.enqueue(member, request);
             }
             let mut wait: Option<Duration> = None;
             for member in self.turns() {
@@ -129,19 +129,19 @@ impl RequestQueue {
                     Err(span) => wait = Some(wait.map_or(span, |wait| wait.min(span))),
                 }
             }
-            let came = match wait {
+            let received = match wait {
                 Some(wait) => self.requests.recv_timeout(wait),
                 None => self.requests.recv().map_err(RecvTimeoutError::from),
             };
-            match came {
-                Ok(request) => self.take_in(request),
+            match received {
+                Ok((member, request)) => self.enqueue(member, request),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return None,
             }
         }
     }
 
-    fn take_in(&mut self, (member, sync_request): (MemberId, SyncRequest)) {
+    fn enqueue(&mut self, member: MemberId, sync_request: SyncRequest) {
         if sync_request.begins_anew() {
             let before = self
                 .by_member

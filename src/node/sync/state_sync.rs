@@ -1,20 +1,13 @@
-//! Drives the bootstrap state machine with a real network and disk, to fetch a checkpoint.
+//! Runs `host::state_sync` with a real network and disk, to fetch a checkpoint.
 //!
-//! This runs during startup, before the replica exists. It stores the view chain, the segments and
-//! the checkpoint's proof in the snapshot store, unless it turns out that replaying blocks is
-//! enough. Meanwhile it prefetches the blocks above the snapshot, runs the overlay, and serves
-//! other new members.
+//! This happens during startup, before the replica exists. The view chain, the segments and the
+//! checkpoint's proof go to the snapshot store. Meanwhile the member serves other new members.
 //!
 //! The directory `bootstrap/` contains `wanted` (our own height) until the bootstrap is complete,
 //! the description of the snapshot being fetched, and `anchor`, which is the recent block that our
 //! chain must reach.
-//!
-//! Invariants:
-//! - An interrupted bootstrap resumes from the data on disk.
-//! - A snapshot is listed only after it has been verified and is completely durable.
 
 mod files;
-mod overlay;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -24,34 +17,33 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use consortium_blocks::Genesis;
 use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
-use consortium_blocks::{Genesis, Header, Link, Step};
 use consortium_bootstrap::{
-    Ask, Assembled, Bootstrap, Command, Contact, Event, Fresh, HeldError, Message, Options, Pin,
-    Quota, Record, Target, Timer, snapshot_source as answers,
+    Ask, Bootstrap, Contact, Event, HeldError, Options, Pin, Quota, snapshot_source,
 };
-use consortium_committee::{Certificate, Height, MemberId, ViewId};
+use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::{PublicKey, SecretKey, Verifier};
-use consortium_machine::{Input, Machine, Outbox, Output, Time, To};
+use consortium_host::snapshots::Server;
+use consortium_host::state_sync::{Action, StateSync, SyncError, Timer, Write};
 use consortium_membership::Notice;
 use consortium_net::{self as net, Inbound, Net};
-use consortium_replica::newcomer_overlay::{self, NewcomerOverlay};
-use consortium_replica::{Message as Frame, PrefetchedBlocks};
+use consortium_replica::newcomer_overlay::{Command, NewcomerOverlay};
+use consortium_replica::{Message, PrefetchedBlocks};
 use consortium_storage::write_sealed;
 
-use self::files::{ANCHOR, TARGET, WANTED, forget_from, forget_target, held, page_name};
+use self::files::{ANCHOR, TARGET, WANTED, forget_steps, forget_target, held, page_name};
 pub(crate) use self::files::{FOLDER, anchor, forget_anchor, want, wanted};
-use super::partial_snapshot::PartialSnapshot;
 use super::sync_server::quota;
 use crate::clock::Clock;
 use crate::config::{Neighbours, Resources};
 use crate::error::{NodeError, RootError};
-use crate::outbound::send;
+use crate::outbound::{send, send_overlay};
 use crate::overlay::Prepared;
 use crate::progress::Progress;
 use crate::removal::frames::Frame as RemovalFrame;
 use crate::store::pack_flusher::PackFlusher;
-use crate::store::snapshot_store::{Proof, SnapshotStore};
+use crate::store::snapshot_store::SnapshotStore;
 use crate::timers::Timers;
 
 /// The capacity of the input queue. If it is full, the network waits.
@@ -117,34 +109,29 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
         own: setup.own,
     };
     let folder = setup.data.join(FOLDER);
-    let machine = machine(options, (&snapshot_store, &folder), setup.progress)?;
+    let machine = machine(options, &snapshot_store, &folder, setup.progress)?;
     let ended = thread::scope(|scope| {
-        let mut state_sync = StateSync {
+        let mut driver = Driver {
             flusher: Some(PackFlusher::start(scope, snapshot_store.packs())),
-            machine,
-            outbox: Outbox::new(),
+            state_sync: StateSync::new(machine, overlay, local, Verifier::ed25519()),
             timers: Timers::new(),
-            overlay,
-            overlay_timers: Timers::new(),
             clock: Clock::start(),
             net: &net,
             snapshot_store: &snapshot_store,
             folder,
-            local,
             me,
             neighbours: setup.neighbours,
             genesis: setup.genesis,
             progress: setup.progress,
             quota: Quota::new(quota(setup.resources)),
-            told: Instant::now(),
-            before: 0,
-            linked: BTreeSet::new(),
+            logged_at: Instant::now(),
+            logged_bytes: 0,
             refusing: BTreeSet::new(),
-            deferred: None,
             is_over: false,
         };
-        let ended = state_sync.run(prepared.notices, &received);
-        state_sync.settle().and(ended).map(|()| state_sync.deferred)
+        let ended = driver.run(prepared.notices, &received);
+        driver.stop_flusher().and(ended)?;
+        Ok(driver.state_sync.into_prefetched())
     });
     drop(received); // Unblock any network thread that is waiting for room.
     net.shutdown();
@@ -156,7 +143,8 @@ pub(crate) fn run(setup: Setup<'_>) -> Result<Option<PrefetchedBlocks>, NodeErro
 /// always kept, because each segment is checked against its digest before it is used.
 fn machine(
     options: Options,
-    (snapshot_store, folder): (&SnapshotStore, &Path),
+    snapshot_store: &SnapshotStore,
+    folder: &Path,
     progress: &Progress,
 ) -> Result<Bootstrap, NodeError> {
     let unusable = |error: HeldError| NodeError::Snapshot {
@@ -168,7 +156,8 @@ fn machine(
             Err(RootError::OwnLog { view }.into())
         }
         Err(HeldError::OtherRoot { view }) => {
-            forget_from(ViewId(0), view, snapshot_store, folder)?;
+            forget_target(folder)?;
+            forget_steps(ViewId(0), view, snapshot_store)?;
             Bootstrap::new(options, held(snapshot_store, folder, progress)?).map_err(unusable)
         }
         Err(error @ (HeldError::Genesis(_) | HeldError::Steps(_))) => Err(unusable(error)),
@@ -181,217 +170,157 @@ enum Arrival {
 }
 
 /// A bootstrap in progress.
-struct StateSync<'a> {
+struct Driver<'a> {
     /// The background sync thread, until all segments have arrived.
     flusher: Option<PackFlusher<'a>>,
-    machine: Bootstrap,
-    outbox: Outbox<Bootstrap>,
+    state_sync: StateSync,
     timers: Timers<Timer>,
-    overlay: Option<NewcomerOverlay>,
-    overlay_timers: Timers<newcomer_overlay::Timer>,
     clock: Clock,
     net: &'a Net,
     snapshot_store: &'a SnapshotStore,
     folder: PathBuf,
-    /// The height of our own ledger.
-    local: Height,
     me: MemberId,
     neighbours: &'a Neighbours,
     genesis: &'a Genesis,
     progress: &'a Progress,
     /// The bandwidth limit for serving other new members.
     quota: Quota,
-    told: Instant,
+    /// The time of the last progress line.
+    logged_at: Instant,
     /// The number of bytes that had been received at the last progress line.
-    before: u64,
-    /// The connected peers from which we may prefetch blocks.
-    linked: BTreeSet<MemberId>,
+    logged_bytes: u64,
     /// The peers that have told us that we were removed from the ledger.
     refusing: BTreeSet<MemberId>,
-    /// The blocks above the snapshot, once the snapshot has been chosen.
-    deferred: Option<PrefetchedBlocks>,
     is_over: bool,
 }
 
-impl StateSync<'_> {
+impl Driver<'_> {
     fn run(&mut self, notices: Vec<Notice>, received: &Receiver<Arrival>) -> Result<(), NodeError> {
         tracing::info!("fetching a checkpoint from the other members");
-        self.tell();
+        self.report_progress();
         for notice in notices {
-            self.tell_overlay(Input::Command(newcomer_overlay::Command::Notice(notice)))?;
+            self.state_sync
+                .tell_overlay(self.clock.now(), Command::Notice(notice));
         }
-        self.handle(Input::Command(Command::Start))?;
-        while !self.is_over {
-            self.progress.go_on()?;
+        self.state_sync.start(self.clock.now());
+        loop {
             let now = self.clock.now();
+            self.carry_out()?;
             while let Some(timer) = self.timers.due(now) {
-                self.handle(Input::Timer(timer))?;
+                self.state_sync.on_timer(self.clock.now(), timer);
+                self.carry_out()?;
             }
-            while let Some(timer) = self.overlay_timers.due(now) {
-                self.tell_overlay(Input::Timer(timer))?;
-            }
+            self.report_progress();
             if self.is_over {
-                break;
+                return Ok(());
             }
-            let next = self
+            self.progress.go_on()?;
+            let wait = self
                 .timers
                 .next()
-                .into_iter()
-                .chain(self.overlay_timers.next());
-            let wait = next.min().map_or(LOOK_EVERY, |at| self.clock.until(at));
+                .map_or(LOOK_EVERY, |at| self.clock.until(at));
             match received.recv_timeout(wait.min(LOOK_EVERY)) {
-                Ok(arrival) => self.take(arrival)?,
+                Ok(Arrival::Link(net::Event::Up(peer))) => {
+                    self.check_overlay(MemberId(peer));
+                    self.state_sync
+                        .on_link(self.clock.now(), MemberId(peer), true);
+                }
+                Ok(Arrival::Link(net::Event::Down(peer))) => {
+                    self.state_sync
+                        .on_link(self.clock.now(), MemberId(peer), false);
+                }
+                Ok(Arrival::Frame(frame)) => self.on_frame(&frame),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }
-            self.defer();
-            self.tell();
         }
-        Ok(())
     }
 
-    fn take(&mut self, arrival: Arrival) -> Result<(), NodeError> {
-        let input = match arrival {
-            Arrival::Link(net::Event::Up(peer)) => {
-                if !self.machine.is_banned(&MemberId(peer)) {
-                    self.linked.insert(MemberId(peer));
-                }
-                self.link_overlay(MemberId(peer), true)?;
-                Input::Command(Command::Connected(MemberId(peer)))
+    fn on_frame(&mut self, frame: &Inbound) {
+        let from = MemberId(frame.from);
+        if let Some(RemovalFrame::Notice(removal)) = RemovalFrame::from_bytes(&frame.payload) {
+            if self.refusing.insert(from) {
+                tracing::warn!(
+                    %from,
+                    "a peer will not serve a checkpoint, because this member was {removal}"
+                );
             }
-            Arrival::Link(net::Event::Down(peer)) => {
-                self.linked.remove(&MemberId(peer));
-                self.link_overlay(MemberId(peer), false)?;
-                Input::Command(Command::Disconnected(MemberId(peer)))
-            }
-            Arrival::Frame(frame) => {
-                let from = MemberId(frame.from);
-                if let Some(RemovalFrame::Notice(removal)) =
-                    RemovalFrame::from_bytes(&frame.payload)
-                {
-                    if self.refusing.insert(from) {
-                        tracing::warn!(
-                            %from,
-                            "a peer will not serve a checkpoint, because this member was {removal}"
-                        );
-                    }
-                    return Ok(());
-                }
-                match codec::decode(&frame.payload, ENCODED_BYTES_MAX) {
-                    Ok(Frame::Bootstrap(message)) => Input::Message {
-                        from,
-                        message: *message,
-                    },
-                    Ok(Frame::Overlay(bytes)) => return self.hear_overlay(from, bytes),
-                    Ok(Frame::Certificate(certificate)) => {
-                        Input::Command(Command::Seen(from, certificate.ballot.height))
-                    }
-                    // This is not a bootstrap message. Peers also send us ordinary protocol
-                    // messages, which include the blocks that we are prefetching.
-                    Ok(message) => {
-                        self.keep(from, &message);
-                        return Ok(());
-                    }
-                    Err(_) => return Ok(()),
-                }
-            }
+        } else if let Ok(message) = codec::decode(&frame.payload, ENCODED_BYTES_MAX)
+            && (!matches!(message, Message::Overlay(_)) || self.check_overlay(from))
+        {
+            self.state_sync.on_message(self.clock.now(), from, message);
+        }
+    }
+
+    /// Returns whether `member` runs the same gossip protocol (overlay) as we do, and also tells
+    /// our overlay.
+    fn check_overlay(&mut self, member: MemberId) -> bool {
+        let shares = self.net.shares_overlay(&member.0);
+        self.state_sync
+            .tell_overlay(self.clock.now(), Command::Shares(member, shares));
+        shares
+    }
+
+    /// Carries out all actions that are due.
+    fn carry_out(&mut self) -> Result<(), NodeError> {
+        let failed = |error| match error {
+            SyncError::Storage(error) => NodeError::from(error),
+            SyncError::OwnLog { view } => RootError::OwnLog { view }.into(),
+            SyncError::MissingStep { .. } => NodeError::Snapshot {
+                reason: error.to_string(),
+            },
         };
-        self.handle(input)
-    }
-
-    fn handle(&mut self, input: Input<Bootstrap>) -> Result<(), NodeError> {
-        let now = self.clock.now();
-        self.machine.handle(now, input, &mut self.outbox);
-        self.obey(now)
-    }
-
-    /// Executes the state machine's outputs.
-    fn obey(&mut self, now: Time) -> Result<(), NodeError> {
-        let outputs: Vec<_> = self.outbox.drain().collect();
-        for output in outputs {
-            match output {
-                Output::Save(record) => self.save(record)?,
-                Output::Send { to, message } => {
-                    self.send(to, message);
+        let (now, stock) = (self.clock.now(), self.snapshot_store);
+        while let Some(action) = self.state_sync.next_action(now, stock).map_err(failed)? {
+            match action {
+                Action::Write(write) => self.write(write)?,
+                Action::Send(to, message) => drop(self.send(to, &message)),
+                Action::Arm(timer, after) => self.timers.arm(now, timer, after),
+                Action::Cancel(timer) => self.timers.cancel(&timer),
+                Action::Event(event) => self.on_event(event)?,
+                Action::InvalidBlocks(from, error) => {
+                    tracing::warn!(%from, %error, "a member sent invalid blocks");
                 }
-                Output::Arm { timer, after } => self.timers.arm(now, timer, after),
-                Output::Cancel(timer) => self.timers.cancel(&timer),
-                Output::Emit(event) => self.on_event(event)?,
             }
         }
         Ok(())
     }
 
-    fn save(&mut self, record: Record) -> Result<(), NodeError> {
-        match record {
-            Record::Step(bytes) => {
-                // Decoding cannot fail, because the state machine has already verified this
-                // reconfiguration block.
-                if let Ok(step) = Step::from_bytes(&bytes) {
-                    self.add_step(&step)?;
-                }
+    fn write(&mut self, write: Write) -> Result<(), NodeError> {
+        let (store, folder) = (self.snapshot_store, &self.folder);
+        match write {
+            Write::Step(step) => store.add_step(&step)?,
+            Write::ForgetSteps(view) => forget_steps(view, view, store)?,
+            Write::Target(target) => write_sealed(folder, TARGET, &codec::encode(&*target))?,
+            Write::Page(page) => {
+                write_sealed(
+                    folder,
+                    &page_name(page.page as usize),
+                    &codec::encode(&*page),
+                )?;
             }
-            Record::Target(target) => {
-                forget_target(&self.folder)?;
-                write_sealed(&self.folder, TARGET, &codec::encode(&*target))?;
+            Write::ForgetTarget => forget_target(folder)?,
+            Write::Snapshot(taken, manifest) => {
+                self.stop_flusher()?;
+                store.list(*taken, Arc::unwrap_or_clone(manifest))?;
             }
-            Record::Page(page) => {
-                let name = page_name(page.page as usize);
-                write_sealed(&self.folder, &name, &codec::encode(&*page))?;
+            Write::Proof(proof) => {
+                store.certify(&proof)?;
+                let (height, bytes) = (proof.body.height, proof.body.bytes);
+                let tally = self.state_sync.machine().tally();
+                tracing::info!(%height, bytes, ?tally, "fetched the checkpoint");
+            }
+            Write::Anchor(link) => write_sealed(folder, ANCHOR, &codec::encode(&link))?,
+            Write::Finish => {
+                let path = folder.join(WANTED);
+                fs::remove_file(&path).map_err(|source| NodeError::System {
+                    what: format!("cannot remove {}", path.display()),
+                    source,
+                })?;
+                self.is_over = true;
             }
         }
         Ok(())
-    }
-
-    /// Stores a reconfiguration block with its certificate. A different block may already be stored
-    /// for the same view. That block comes from a chain that conflicts with the `pin` setting, so
-    /// it is discarded. Fails if our own log belongs to the conflicting chain.
-    fn add_step(&self, step: &Step) -> Result<(), NodeError> {
-        let view = step.body.next;
-        let held = self.snapshot_store.steps().into_iter();
-        let held = held.filter(|(_, made)| *made == view).map(|(at, _)| at);
-        for height in held {
-            let held = self.snapshot_store.step(height)?;
-            if held.is_none_or(|held| held.header == step.header) {
-                continue;
-            }
-            if self.local > Height(0) {
-                return Err(RootError::OwnLog { view }.into());
-            }
-            forget_from(view, view, self.snapshot_store, &self.folder)?;
-        }
-        Ok(self.snapshot_store.add_step(step)?)
-    }
-
-    /// Prefetches the blocks above the snapshot while its segments are being fetched.
-    fn defer(&mut self) {
-        let Some(gathering) = self.machine.gathering() else {
-            return;
-        };
-        let snapshot = gathering.taken().height;
-        let deferred = self.deferred.take();
-        let deferred = deferred.filter(|deferred| deferred.snapshot() == snapshot);
-        let deferred = deferred.unwrap_or_else(|| {
-            let views = self.machine.views().clone();
-            PrefetchedBlocks::above(snapshot, views, Verifier::ed25519())
-        });
-        let asked = { self.deferred.insert(deferred) }.ask(self.clock.now(), &self.linked);
-        if let Some((member, ask)) = asked {
-            self.send(To::One(member), Message::Ask(ask));
-        }
-    }
-
-    /// Stores the prefetched blocks that `message` contains. A peer that sends invalid ones is not
-    /// asked again.
-    fn keep(&mut self, from: MemberId, message: &Frame) {
-        let now = self.clock.now();
-        let heard = { self.deferred.as_mut() }.map_or(Ok(()), |one| one.hear(now, from, message));
-        if let Err(error) = heard {
-            tracing::warn!(
-                %from, %error, "a member sent invalid blocks"
-            );
-            self.linked.remove(&from);
-        }
     }
 
     /// Serves another new member from the data that we already have, within its quota.
@@ -399,34 +328,38 @@ impl StateSync<'_> {
         if self.quota.admit(self.clock.now(), who).is_err() {
             return; // It will ask again.
         }
-        let partial = PartialSnapshot {
-            snapshot_store: self.snapshot_store,
-            gathering: self.machine.gathering(),
+        let server = Server {
+            stock: self.snapshot_store,
+            catalog: &self.snapshot_store.catalog(),
+            download: self.state_sync.machine().gathering(),
             genesis: self.genesis,
         };
-        let answers = answers::answer(&partial, ask).into_iter();
-        let sent = answers.map(|message| self.send(To::One(who), message));
+        let answers = snapshot_source::answer(&server, ask).into_iter();
+        let sent = answers.map(|answer| self.send(who, &Message::Bootstrap(Box::new(answer))));
         let bytes = sent.sum();
         self.quota.spend(&who, ask.things(), bytes);
     }
 
-    /// Sends a message, and returns its size.
-    fn send(&self, to: To<MemberId>, message: Message) -> usize {
-        let message = Frame::Bootstrap(Box::new(message));
+    /// Sends a message, and returns the number of bytes that count towards the receiver's quota.
+    fn send(&self, to: MemberId, message: &Message) -> usize {
+        if let (Message::Overlay(_), Some(overlay)) = (message, self.state_sync.overlay()) {
+            send_overlay(
+                self.net,
+                to,
+                message,
+                message.may_be_datagram(overlay.overlay()),
+            );
+            return 0;
+        }
         let frame = message.to_bytes();
         let bytes = frame.len();
-        if let To::One(member) = to {
-            send(self.net, &[member], &message, frame);
-        }
+        send(self.net, &[to], message, frame);
         bytes
     }
 
     fn on_event(&mut self, event: Event) -> Result<(), NodeError> {
         match event {
-            Event::Members(contacts) => {
-                self.net.set_peers(self.peers(&contacts));
-                self.tell_overlay(Input::Command(newcomer_overlay::Command::Members(contacts)))?;
-            }
+            Event::Members(contacts) => self.net.set_peers(self.peers(&contacts)),
             Event::Stage(stage) => {
                 tracing::info!(stage = stage.name(), "bootstrap");
                 self.progress.entered(stage);
@@ -435,14 +368,13 @@ impl StateSync<'_> {
                 self.snapshot_store.packs().append(&leaf.digest, &bytes)?;
                 let flusher = self.flusher.as_mut();
                 if flusher.is_some_and(|flusher| !flusher.stored(leaf.bytes.into())) {
-                    self.settle()?;
+                    self.stop_flusher()?;
                 }
             }
             Event::Banned(who, misdeed) => {
                 tracing::warn!(
                     %who, %misdeed, "a member sent invalid data and will not be asked again"
                 );
-                self.linked.remove(&who);
             }
             Event::Serve(who, ask) => self.serve(who, &ask),
             Event::NotFresh { view, have, need } => tracing::warn!(
@@ -473,84 +405,16 @@ impl StateSync<'_> {
                     height = %fresh.header.height, "no checkpoint is needed; fetching blocks \
                         instead"
                 );
-                self.finish(&fresh)?;
             }
-            Event::Assembled(assembled) => self.assembled(*assembled)?,
+            Event::Assembled(_) => {}
         }
         Ok(())
-    }
-
-    /// Records the complete snapshot and its proof in the snapshot store, and finishes the
-    /// bootstrap.
-    fn assembled(&mut self, assembled: Assembled) -> Result<(), NodeError> {
-        let Assembled { target, manifest } = assembled;
-        let taken = target.taken();
-        let Target {
-            anchor,
-            checkpoint,
-            body,
-        } = target;
-        let certificate = match &anchor.certificate {
-            Some(certificate) => certificate.clone(),
-            None => self.opening_certificate(&anchor.header)?,
-        };
-        let mut headers = vec![checkpoint];
-        if headers[0] != anchor.header {
-            headers.push(anchor.header.clone());
-        }
-        self.settle()?;
-        self.snapshot_store
-            .list(taken, Arc::unwrap_or_clone(manifest))?;
-        self.snapshot_store.certify(Proof {
-            headers,
-            body,
-            certificate,
-        })?;
-        let (height, bytes) = (taken.height, taken.bytes);
-        let tally = self.machine.tally();
-        tracing::info!(%height, bytes, ?tally, "fetched the checkpoint");
-        self.finish(&anchor)
     }
 
     /// Stops the background sync thread, and returns its error if it failed.
-    fn settle(&mut self) -> Result<(), NodeError> {
+    fn stop_flusher(&mut self) -> Result<(), NodeError> {
         let flusher = self.flusher.take();
         flusher.map_or(Ok(()), |flusher| Ok(flusher.settle()?))
-    }
-
-    /// Returns the certificate of `header`, which is the block that started the newest view.
-    fn opening_certificate(&self, header: &Header) -> Result<Certificate, NodeError> {
-        let step = self.snapshot_store.step(header.height)?;
-        let step = step.filter(|step| step.header == *header);
-        step.map(|step| step.certificate)
-            .ok_or_else(|| NodeError::Snapshot {
-                reason: format!(
-                    "the block at height {} is missing from the stored history of committee \
-                     changes",
-                    header.height
-                ),
-            })
-    }
-
-    /// Finishes the bootstrap. `fresh` is the recent block that a quorum signed for us. It is
-    /// stored, so that we can check later that our chain contains it.
-    fn finish(&mut self, fresh: &Fresh) -> Result<(), NodeError> {
-        let link = Link {
-            height: fresh.header.height,
-            digest: fresh.header.digest(),
-        };
-        if link.height > Height(0) {
-            write_sealed(&self.folder, ANCHOR, &codec::encode(&link))?;
-        }
-        forget_target(&self.folder)?;
-        let path = self.folder.join(WANTED);
-        let removed = fs::remove_file(&path);
-        removed.map_err(|source| NodeError::System {
-            what: format!("cannot remove {}", path.display()),
-            source,
-        })?;
-        self.is_over = true;
-        Ok(())
     }
 
     fn peers(&self, contacts: &[Contact]) -> Vec<net::Peer> {
@@ -572,20 +436,20 @@ impl StateSync<'_> {
     }
 
     /// Updates the progress, and logs it periodically.
-    fn tell(&mut self) {
-        let view = self.machine.views().newest().view.id();
+    fn report_progress(&mut self) {
+        let view = self.state_sync.machine().views().newest().view.id();
         self.progress.note(|told| told.view = Some(view));
-        let Some(assembler) = self.machine.gathering() else {
+        let Some(assembler) = self.state_sync.machine().gathering() else {
             return;
         };
         self.progress.gathered(assembler);
-        if self.told.elapsed() < PROGRESS_EVERY || self.progress.is_shown() {
+        if self.logged_at.elapsed() < PROGRESS_EVERY || self.progress.is_shown() {
             return;
         }
         let tally = assembler.tally();
-        let seconds = self.told.elapsed().as_secs_f64();
-        let rate = gained(self.before, tally.bytes_received) as f64 / seconds / 1e6;
-        (self.told, self.before) = (Instant::now(), tally.bytes_received);
+        let seconds = self.logged_at.elapsed().as_secs_f64();
+        let rate = gained(self.logged_bytes, tally.bytes_received) as f64 / seconds / 1e6;
+        (self.logged_at, self.logged_bytes) = (Instant::now(), tally.bytes_received);
         tracing::info!(
             segments = tally.segments_held,
             of = tally.segments,

@@ -9,15 +9,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_blocks::body::Checkpoint;
-use consortium_blocks::{Body, Genesis, Header};
+use consortium_blocks::{Genesis, Step};
 use consortium_bootstrap::{Ask, Leases, Message, Quota, QuotaOptions, snapshot_source};
-use consortium_checkpoint::{Holding, Manifest, Page};
+use consortium_checkpoint::Leaf;
 use consortium_committee::{Height, MemberId, Taken, ViewId};
-use consortium_crypto::Digest;
+use consortium_host::snapshots::{self, Catalog, Server, Stock};
 use consortium_machine::Time;
 use consortium_net::Net;
-use consortium_replica::{Message as Frame, Standing, Wanted, serve};
+use consortium_replica::{Block, Message as Frame, Standing, Wanted, serve};
 
 use super::request_queue::RequestQueue;
 use crate::clock::Clock;
@@ -28,7 +27,7 @@ use crate::removal::frames::Mailbox;
 use crate::removal::serve::Truncated;
 use crate::status::SharedStatus;
 use crate::store::index::Index;
-use crate::store::snapshot_store::Held;
+use crate::store::proofs::LookError;
 use crate::store::view_chain::{self, Opened};
 
 /// The leases, which keep a snapshot from being deleted while a joining member downloads it. The
@@ -166,21 +165,21 @@ impl SyncServer {
     /// Responds to a joining member. If it asks whether we have a snapshot, that snapshot is
     /// reserved so that it is not deleted during the download.
     fn answer_newcomer(&self, now: Time, member: MemberId, ask: &Ask) -> Vec<Frame> {
-        if let Ask::Holding(manifest) = ask
-            && let Some(held) = self.held(manifest)
-        {
-            self.shared_leases.hold(now, member, &held.taken);
+        let catalog = self.index.snapshot_store().catalog();
+        if let Some(taken) = snapshots::leased_by(ask, &catalog) {
+            self.shared_leases.hold(now, member, &taken);
         }
         if let Some(wanted) = serve::above(ask) {
             return serve::answer(&*self.index, &wanted);
         }
-        let answers = snapshot_source::answer(self, ask).into_iter();
+        let answers = snapshot_source::answer(&self.server(&catalog), ask).into_iter();
         answers.map(framed).collect()
     }
 
     fn answer_anchor(&self, standing: Standing) -> Vec<Frame> {
         let Standing { vote, certificate } = standing;
-        let anchor = snapshot_source::anchor(self, vote, certificate);
+        let catalog = self.index.snapshot_store().catalog();
+        let anchor = snapshot_source::anchor(&self.server(&catalog), vote, certificate);
         anchor.into_iter().map(framed).collect()
     }
 
@@ -191,9 +190,13 @@ impl SyncServer {
         bytes
     }
 
-    fn held(&self, manifest: &Digest) -> Option<Arc<Held>> {
-        let mut held = self.index.snapshot_store().held().into_iter();
-        held.find(|held| held.taken.manifest == *manifest)
+    fn server<'a>(&'a self, catalog: &'a Catalog) -> Server<'a, Self> {
+        Server {
+            stock: self,
+            catalog,
+            download: None,
+            genesis: &self.genesis,
+        }
     }
 
     /// Returns the newest view that our certificates prove.
@@ -212,63 +215,22 @@ fn framed(message: Message) -> Frame {
     Frame::Bootstrap(Box::new(message))
 }
 
-/// Returns a page of a manifest.
-pub(crate) fn page_of(manifest: &Manifest, page: u32) -> Option<Page> {
-    manifest.page(page)
-}
+impl Stock for SyncServer {
+    type Error = LookError;
 
-impl snapshot_source::SnapshotSource for SyncServer {
-    fn newest(&self) -> ViewId {
+    fn newest_view(&self) -> ViewId {
         self.last().view
     }
 
-    fn opened(&self, view: ViewId) -> Option<Digest> {
-        if view == ViewId(0) {
-            return Some(self.genesis.header().digest());
-        }
-        let steps = view_chain::steps(&self.index, view, self.last(), (1, usize::MAX)).ok()?;
-        Some(steps.first()?.header.digest())
+    fn step(&self, view: ViewId) -> Result<Option<Step>, LookError> {
+        Ok(view_chain::steps(&self.index, view, self.last(), (1, usize::MAX))?.pop())
     }
 
-    fn step(&self, view: ViewId) -> Option<Bytes> {
-        let steps = view_chain::steps(&self.index, view, self.last(), (1, usize::MAX)).ok()?;
-        Some(steps.first()?.to_bytes().into())
+    fn block(&self, height: Height) -> Option<Block> {
+        self.index.block_at(height).ok()?
     }
 
-    fn header(&self, height: Height) -> Option<Header> {
-        if height == Height(0) {
-            return Some(self.genesis.header());
-        }
-        Some(self.index.block_at(height).ok()??.header)
-    }
-
-    fn checkpoint(&self, height: Height) -> Option<(Header, Checkpoint)> {
-        if let Ok(Some(block)) = self.index.block_at(height)
-            && let Body::Checkpoint(body) = block.body
-        {
-            return Some((block.header, body));
-        }
-        let held = self.index.snapshot_store().held().into_iter();
-        let proofs = held.filter_map(|held| held.proof.clone());
-        let mut blocks =
-            proofs.filter_map(|proof| Some((proof.headers.first()?.clone(), proof.body)));
-        blocks.find(|(header, _)| header.height == height)
-    }
-
-    fn holding(&self, manifest: &Digest) -> Holding {
-        match self.held(manifest) {
-            Some(_) => Holding::All,
-            None => Holding::Nothing,
-        }
-    }
-
-    fn page(&self, manifest: &Digest, page: u32) -> Option<Page> {
-        page_of(&self.held(manifest)?.manifest, page)
-    }
-
-    fn segment(&self, manifest: &Digest, index: u32) -> Option<Bytes> {
-        let held = self.held(manifest)?;
-        let leaf = held.manifest.leaves().get(index as usize)?;
+    fn segment(&self, leaf: &Leaf) -> Option<Bytes> {
         self.index.snapshot_store().segment(leaf).ok()
     }
 }

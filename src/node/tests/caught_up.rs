@@ -9,12 +9,12 @@ use super::register::{Members, id, key};
 use crate::Refused;
 use crate::identity::Who;
 use crate::intake::verifier::{Submission, SubmissionQueue};
-use crate::replica::caught_up::CaughtUpNotice;
+use crate::replica::caught_up::CaughtUpReporter;
 
 /// Member 3, which has asked for a seat with consensus key 21.
 struct Rejoining {
     members: Members,
-    notice: CaughtUpNotice,
+    notice: CaughtUpReporter,
     submitted: Receiver<Submission>,
 }
 
@@ -29,7 +29,7 @@ impl Rejoining {
             client: None,
         };
         let (queue, submitted) = sync_channel(8);
-        let notice = CaughtUpNotice::new(&who, Some(key(21).public()), SubmissionQueue(queue));
+        let notice = CaughtUpReporter::new(&who, Some(key(21).public()), SubmissionQueue(queue));
         Self {
             members,
             notice,

@@ -14,12 +14,13 @@ use consortium_blocks::body::Checkpoint;
 use consortium_checkpoint::{Leaf, Manifest, Section};
 use consortium_committee::{Certificate, Height, MemberId, Seat, Taken};
 use consortium_crypto::{Digest, Signature};
+use consortium_host::snapshots::Retention;
 use consortium_replica::{Ledger, Record};
 
 use crate::clock::Clock;
 use crate::error::NodeError;
 use crate::messages::{CheckpointWork, TableNote};
-use crate::replica::checkpointer::{Checkpointer, Retention, fits_checkpoints};
+use crate::replica::checkpointer::{Checkpointer, fits_checkpoints};
 use crate::status::view_health::tests::overview;
 use crate::status::{SharedStatus, Tip};
 use crate::store::index::Index;

@@ -384,8 +384,11 @@ async fn who_was_away_for_long_takes_the_checkpoint_where_blocks_are_the_longer_
         let dir = member_dir(folder.path(), number);
         assert_eq!(log_files(&dir)[0], 1, "nothing was pruned");
         let snapshot_store = SnapshotStore::read_only(&dir.join("data")).expect("readable");
-        let held = snapshot_store.expect("there are snapshots").certified();
-        assert!((1..=2).contains(&held.len()), "keep_checkpoints is 2");
+        let catalog = snapshot_store.expect("there are snapshots").catalog();
+        assert!(
+            (1..=2).contains(&catalog.certified().count()),
+            "keep_checkpoints is 2"
+        );
     }
     nodes.push(back);
     ends_well(folder.path(), nodes).await;

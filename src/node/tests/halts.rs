@@ -5,11 +5,12 @@ use std::fs;
 use consortium_api::Host;
 use consortium_committee::{Height, Taken};
 use consortium_crypto::Digest;
+use consortium_host::snapshots::StoredSnapshot;
 use consortium_replica::Change;
 
 use super::cluster::{prepare_as, put, start};
 use crate::init::member_dir;
-use crate::store::snapshot_store::{Held, SNAPSHOTS, SnapshotStore, parse_checkpoint};
+use crate::store::snapshot_store::{SNAPSHOTS, SnapshotStore, parse_checkpoint};
 use crate::tests::checkpoints::parameters;
 use crate::{Node, Promise};
 
@@ -37,8 +38,9 @@ async fn a_snapshot_that_was_found_to_differ_hinders_each_start_though_others_fo
     // The older one is another than was certified, and was never proved here.
     let data = member_dir(folder.path(), 0).join("data");
     let snapshot_store = SnapshotStore::open(&data, &|| true).expect("a snapshot store");
-    let held = snapshot_store.certified();
-    let older: &Held = held.last().expect("two");
+    let catalog = snapshot_store.catalog();
+    let held: Vec<_> = catalog.certified().collect();
+    let older: &StoredSnapshot = held.last().expect("two");
     assert!(older.taken.height < held[0].taken.height);
     let state = Digest([9; 32]);
     let taken = Taken {

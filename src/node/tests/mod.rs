@@ -16,7 +16,6 @@ mod removal;
 mod repeats;
 #[cfg(feature = "threshold")]
 mod samples;
-mod save_barrier;
 mod seat_keys;
 mod selftest;
 mod single_member;

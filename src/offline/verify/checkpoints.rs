@@ -10,9 +10,10 @@ use std::sync::Arc;
 use consortium_blocks::{Link, Step, ViewChain};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::Verifier;
+use consortium_host::snapshots::{Proof, StoredSnapshot};
 use consortium_node::store::snapshot_store::{
-    Held, Proof, SNAPSHOTS, SnapshotStore, SnapshotStoreError, VIEWS, parse_checkpoint,
-    parse_snapshot, parse_step,
+    SNAPSHOTS, SnapshotStore, SnapshotStoreError, VIEWS, parse_checkpoint, parse_snapshot,
+    parse_step,
 };
 use consortium_storage::is_pack_name;
 
@@ -27,7 +28,7 @@ pub(super) struct VerifiedSnapshots {
     /// The valid prefix of the stored view chain.
     pub(super) steps: Vec<Step>,
     /// The trusted snapshots, oldest first.
-    pub(super) bases: Vec<Arc<Held>>,
+    pub(super) bases: Vec<Arc<StoredSnapshot>>,
     /// The number of signatures that were verified.
     pub(super) signatures: u64,
 }
@@ -137,7 +138,7 @@ impl VerifiedSnapshots {
 
     /// Returns the oldest snapshot from which replay can start if the log's first block is at
     /// height `first`.
-    pub(super) fn base_for(&self, first: Height) -> Option<Arc<Held>> {
+    pub(super) fn base_for(&self, first: Height) -> Option<Arc<StoredSnapshot>> {
         let mut bases = self.bases.iter();
         bases
             .find(|held| held.taken.height.next() >= first)

@@ -6,8 +6,9 @@ use consortium_application::Application;
 use consortium_blocks::{Group, Header};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_node::execute;
-use consortium_node::store::snapshot_store::{Held, SnapshotStore};
+use consortium_host::execute;
+use consortium_host::snapshots::StoredSnapshot;
+use consortium_node::store::snapshot_store::SnapshotStore;
 use consortium_replica::{Applied, Block, Decided, Ledger};
 
 use super::walk::Context;
@@ -47,7 +48,7 @@ impl Replay {
         &mut self,
         context: &Context,
         snapshot_store: &SnapshotStore,
-        held: &Held,
+        held: &StoredSnapshot,
     ) -> Result<Header, String> {
         let mut application = (context.make)();
         let chain = context.genesis.chain();

@@ -8,7 +8,8 @@ use std::time::Instant;
 use consortium_blocks::ViewChain;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_node::store::snapshot_store::{Held, SNAPSHOTS, SnapshotStore, UnreadableError};
+use consortium_host::snapshots::{StoredSnapshot, UnreadableError};
+use consortium_node::store::snapshot_store::{SNAPSHOTS, SnapshotStore};
 use consortium_storage::Store;
 use serde::Serialize;
 
@@ -172,7 +173,7 @@ impl Attempt {
     fn segments(
         &mut self,
         snapshot_store: &SnapshotStore,
-        held: &Held,
+        held: &StoredSnapshot,
         on_bytes: &mut dyn FnMut(u64),
     ) {
         for (index, leaf) in (0..).zip(held.manifest.leaves()) {
@@ -185,7 +186,7 @@ impl Attempt {
 
     /// Verifies a snapshot's proof. Does nothing if the chain of views is invalid, because that
     /// fault has already been reported.
-    fn proof(&mut self, chain: Option<&ViewChain>, held: &Held) {
+    fn proof(&mut self, chain: Option<&ViewChain>, held: &StoredSnapshot) {
         let Some((chain, proof)) = chain.zip(held.proof.as_ref()) else {
             return;
         };
@@ -202,7 +203,7 @@ impl Attempt {
         &mut self,
         context: &super::walk::Context,
         snapshot_store: &SnapshotStore,
-        held: &Held,
+        held: &StoredSnapshot,
     ) {
         let mut application = (context.make)();
         let chain = context.genesis.chain();
@@ -215,7 +216,7 @@ impl Attempt {
         }
     }
 
-    fn fault(&mut self, held: &Held, segment: Option<u32>, file: String, what: String) {
+    fn fault(&mut self, held: &StoredSnapshot, segment: Option<u32>, file: String, what: String) {
         if self.faults.len() < FAULTS_MAX {
             self.faults.push(SnapshotFault {
                 file,

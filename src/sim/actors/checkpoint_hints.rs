@@ -11,6 +11,7 @@
 use std::collections::BTreeMap;
 
 use consortium_committee::{Height, MemberId};
+use consortium_host::snapshots::Retention;
 use consortium_machine::To;
 use consortium_replica::{Message, Wanted, serve};
 
@@ -26,8 +27,7 @@ const KEEPING: u64 = 500;
 const KEEPERS: u64 = 250;
 /// The possible sizes of a log file. They are small because simulated blocks are.
 const FILE_BYTES: [u64; 3] = [1 << 10, 4 << 10, 16 << 10];
-/// The possible values for how many recent checkpoints a simulated member retains blocks for when
-/// it prunes.
+/// The possible values for how many recent checkpoints a simulated member retains when it prunes.
 const CHECKPOINTS: [usize; 3] = [2, 4, 8];
 /// The probability, in thousandths, that a Byzantine member sends an unsolicited checkpoint hint
 /// after it applies a block.
@@ -58,33 +58,24 @@ impl Keeping {
     }
 
     /// Returns the retention of member `n`.
-    pub(crate) fn of(&self, n: usize) -> Retention {
+    pub(crate) fn of(&self, n: usize) -> History {
         let keeps_all = Rng::new(self.seed, 10_000 + n as u64).chance(KEEPERS);
-        Retention {
+        History {
             file_bytes: self.file_bytes,
-            checkpoints: (!keeps_all).then_some(self.checkpoints),
+            retention: Retention {
+                checkpoints: self.checkpoints,
+                blocks: (!keeps_all).then_some(0),
+            },
         }
     }
 }
 
 /// What one member retains below its newest checkpoint.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Retention {
-    file_bytes: u64,
-    checkpoints: Option<usize>,
-}
-
-impl Retention {
-    /// Returns the size of its log files.
-    pub(crate) fn file_bytes(self) -> u64 {
-        self.file_bytes
-    }
-
-    /// Returns for how many recent checkpoints the member retains blocks, or `None` if it retains
-    /// all blocks.
-    pub(crate) fn checkpoints(self) -> Option<usize> {
-        self.checkpoints
-    }
+pub(crate) struct History {
+    /// The size of its log files.
+    pub(crate) file_bytes: u64,
+    pub(crate) retention: Retention,
 }
 
 /// The hints that members have received.
@@ -208,9 +199,7 @@ impl World {
     }
 
     /// Restarts a lagging member so that it fetches a checkpoint. This is called when more than f
-    /// peers have said that the checkpoint is faster to fetch than the blocks. The advice is
-    /// ignored if the member retains all blocks, or is still catching up from the previous
-    /// checkpoint.
+    /// peers have said that the checkpoint is faster to fetch than the blocks.
     pub(crate) fn on_shorter(&mut self, index: usize) {
         let member = &self.members[index];
         let Some(running) = &member.running else {
@@ -228,12 +217,10 @@ impl World {
             );
             return self.oracle.breaks("hint", what);
         }
-        let retention = member.disk.retention();
-        let keeps_all = retention.is_some_and(|kept| kept.checkpoints().is_none());
-        if keeps_all || member.disk.snapshot_store().awaited().is_some() {
+        if !running.anchor.allows_skipping(member.disk.retention()) {
             return self.count("checkpoint hints not followed");
         }
         self.count("checkpoint hints followed");
-        self.go_back(index);
+        self.restart_for_state_sync(index);
     }
 }

@@ -3,35 +3,36 @@
 //! This is the simulator's counterpart of the driver in `node`. It also shows every event to the
 //! oracles, and passes all inputs and outputs of a Byzantine member through its [`Villain`].
 
-use consortium_application::Registry;
-use consortium_bootstrap::Leases;
-use consortium_committee::{Height, MemberId};
+use consortium_committee::MemberId;
 use consortium_crypto::{Digest, Domain, SecretKey};
+use consortium_host::anchor::Anchor;
+use consortium_host::save_barrier::LINGER;
 use consortium_machine::mutants::{self, Mutant};
 use consortium_machine::{Input, Span, Time, To};
+use consortium_replica::serve::Archive;
 use consortium_replica::{
     Applied, Change, Command, Consortium, Event, Execute, MemoryUse, Options as ReplicaOptions,
     Wanted,
 };
 
+use super::caught_up::Announcement;
 use super::member::{Fate, Leaving, Running};
 use crate::audit::brief;
 use crate::disks::keyring::Keyring;
-use crate::disks::log::{self, Disk, Recovered, Root, Unreadable};
+use crate::disks::log::{Disk, Unreadable};
 use crate::event_queue::Happening;
 use crate::villain::{Stage, Villain};
 use crate::world::{Ground, World};
 
-/// The maximum number of outputs that may wait for a log sync. The oracle `bound` reports a
-/// violation if there are more.
+/// The maximum number of records and outputs that may wait for a log sync. The oracle `bound`
+/// reports a violation if there are more.
 const WAITING_MAX: usize = 20_000;
 
-/// A member that has recovered from its disk. `from` is the height of its stored state, and
-/// `applied` has the blocks that it replayed from the log above that height.
+/// A member that has recovered from its disk.
 pub(crate) struct Booted {
     pub(crate) running: Running,
-    from: Height,
-    applied: Vec<Applied>,
+    /// The blocks that it replayed from the log.
+    replayed: Vec<Applied>,
 }
 
 impl Ground {
@@ -57,46 +58,30 @@ impl Ground {
     }
 
     /// Recovers a member from its disk, given its identity key and its consensus keys.
+    ///
+    /// # Errors
+    ///
+    /// Fails if something that recovery needs is missing from the disk, which is a bug.
     pub(crate) fn boot(
         &self,
-        me: MemberId,
-        (identity, keys): (&SecretKey, &Keyring),
+        identity: &SecretKey,
+        keys: &Keyring,
         disk: &mut Disk,
         now: Time,
-    ) -> Booted {
-        let registry = Registry::standard().expect("the applications must have distinct names");
-        let plugin = registry.get(&self.genesis.parameters.application);
-        let app = (plugin
-            .expect("the simulated application must be registered")
-            .make)();
-        let root = Root {
-            genesis: &self.genesis,
-            view: &self.view,
-            me,
-            keys,
-            verifier: self.verifier,
-        };
-        let Recovered {
-            restored,
-            app,
-            from,
-            applied,
-        } = disk.recover(&root, app);
+    ) -> Result<Booted, String> {
+        let me = MemberId::of(&identity.public());
+        let recovered = disk.recover(self, &|view| keys.secret(view, &me).cloned())?;
         let options = self.replica_options(me, identity, now);
-        let mut replica = Consortium::new(options, restored, now)
+        let mut replica = Consortium::new(options, recovered.restored, now)
             .expect("the founding members must form a valid first view");
         self.introduce(&mut replica, now);
-        let running = Running::new(replica, app);
-        Booted {
-            running,
-            from,
-            applied,
-        }
+        let announcement = Announcement::new(self, me, keys.unused());
+        Ok(Booted {
+            running: Running::new(replica, recovered.app, announcement),
+            replayed: recovered.replayed,
+        })
     }
 }
-
-/// The longest time for which a log sync is postponed when no output is waiting for that sync.
-pub(crate) const LINGERS_US: u64 = 10_000;
 
 impl World {
     /// Starts a member from its disk.
@@ -112,18 +97,23 @@ impl World {
             return self.unreadable(index, why);
         }
         member.clock.start();
-        member.leases = Leases::new();
-        if let Some(local) = member.disk.snapshot_store().wanted() {
+        if let Some(local) = member.disk.snapshot_store.wanted {
             return self.begin_state_sync(index, local);
         }
         let now = member.clock.read(self.now);
         member.keys.restart();
-        let keys = (&member.identity, &member.keys);
+        let booted = self
+            .ground
+            .boot(&member.identity, &member.keys, &mut member.disk, now);
         let Booted {
-            running,
-            from,
-            applied,
-        } = self.ground.boot(member.id, keys, &mut member.disk, now);
+            mut running,
+            replayed,
+        } = match booted {
+            Ok(booted) => booted,
+            Err(why) => return self.breaks("recovery", format!("member {index}: {why}")),
+        };
+        running.anchor = Anchor::new(member.disk.snapshot_store.anchor);
+        let anchored = running.anchor.height().and_then(|at| member.disk.block(at));
         let height = running.replica.ledger().height();
         // Report this view to the oracles, which may not know it yet. The member may have entered
         // it and lost power before it reported the change.
@@ -132,7 +122,6 @@ impl World {
         let is_whole = member.keys.resume(&view, &member.id);
         member.running = Some(running);
         member.life += 1;
-        member.tried = None;
         member.ended = member.ended.max(view.id());
         member.forgot += 1;
         if !is_whole && !self.oracle.may_lapse(index) {
@@ -146,20 +135,27 @@ impl World {
         // The member may also have saved a new leader term, and lost power before it reported the
         // change.
         self.on_regency(index, regency);
-        self.oracle.started(index, from, &applied);
+        self.oracle
+            .started(index, height.minus(replayed.len() as u64), &replayed);
         if !self.oracle.is_faulty(index) {
-            applied
+            replayed
                 .iter()
                 .for_each(|block| self.membership_plan.follow(block));
         }
-        applied.iter().for_each(|block| self.record(index, block));
-        self.members[index]
-            .disk
-            .snapshot_store_mut()
-            .came_to(height);
+        replayed.iter().for_each(|block| self.record(index, block));
+        if let Some(block) = anchored {
+            self.compare_with_anchor(index, block.header.height, block.header.digest());
+        }
         self.note(1, index, [height.0]);
         self.input(index, Input::Command(Command::Start));
-        if let Some(taken) = self.members[index].disk.snapshot_store().newest_taken() {
+        self.settle_checkpoints(index);
+        let newest = self.members[index]
+            .disk
+            .snapshot_store
+            .catalog()
+            .all()
+            .next_back();
+        if let Some(taken) = newest.map(|newest| newest.taken) {
             self.input(index, Input::Command(Command::Taken(taken)));
         }
         self.connect(index);
@@ -201,7 +197,7 @@ impl World {
         }
         let other = self.members[other].id;
         if self.members[index].state_sync.is_some() {
-            return self.state_sync_link(index, other, is_up);
+            return self.drive_state_sync(index, |host, now| host.on_link(now, other, is_up));
         }
         let command = if is_up {
             Command::Connected(other)
@@ -234,7 +230,7 @@ impl World {
             return;
         };
         running.replica.set_wall(now, member.clock.wall(self.now));
-        running.handle(now, input, &mut member.disk, &mut leaving);
+        running.handle(now, input, &mut leaving);
         let most = MemoryUse::most(&self.ground.genesis.parameters);
         if let Some(part) = running.replica.memory_use().excess(&most) {
             let what = format!("member {index} retains too many {part}");
@@ -242,6 +238,7 @@ impl World {
         }
         self.sync(index);
         self.leave(index, leaving);
+        self.announce_caught_up(index);
     }
 
     /// Carries out a member's outputs. If the member is Byzantine, its strategy ([`Villain`])
@@ -293,25 +290,25 @@ impl World {
         }
     }
 
-    /// Starts a sync if there are unsynced records and no sync is running.
+    /// Starts a sync if there are buffered records and no sync is running.
     fn sync(&mut self, index: usize) {
         let member = &mut self.members[index];
-        let Some(running) = member.running.as_mut().filter(|running| !running.syncs) else {
+        let Some(running) = member.running.as_mut().filter(|one| !one.is_writing()) else {
             return;
         };
-        let (written, life) = (member.disk.written(), member.life);
-        if written > member.disk.durable() {
-            running.syncs = true;
-            let slow = member.slow_disk;
-            // Postpone the log sync if no output is waiting for it, as a real member does (see
-            // `node::replica::driver`).
-            let lingers = match running.waits() {
-                0 => self.rng.below(LINGERS_US),
-                _ => 0,
-            };
-            let after = lingers + self.rng.delay(self.ground.setting.sync_us) * slow;
-            self.later(after, Happening::Synced(index, life, written));
-        }
+        let (group, lingers) = match running.barrier.take_group(member.clock.read(self.now)) {
+            Some(group) => (group, 0),
+            // No output is waiting for the records. Instead of a timer for the barrier's deadline,
+            // the simulator delays their sync by a random time up to that deadline.
+            None => match running.barrier.take_last() {
+                Some(group) => (group, self.rng.below(LINGER.0)),
+                None => return,
+            },
+        };
+        running.write(group, &mut member.disk);
+        let synced = Happening::Synced(index, member.life, member.disk.written());
+        let after = lingers + self.rng.delay(self.ground.setting.sync_us) * member.slow_disk;
+        self.later(after, synced);
     }
 
     pub(crate) fn synced(&mut self, index: usize, life: u64, upto: usize) {
@@ -325,9 +322,8 @@ impl World {
         }
         let mut leaving = Vec::new();
         if let Some(running) = &mut member.running {
-            running.syncs = false;
-            running.release(&member.disk, &mut leaving);
-            if running.waits() > WAITING_MAX {
+            running.release(&mut leaving);
+            if running.barrier.held() > WAITING_MAX {
                 self.oracle.breaks(
                     "bound",
                     format!("member {index} has too many outputs waiting for a disk sync"),
@@ -336,6 +332,7 @@ impl World {
         }
         self.sync(index);
         self.leave(index, leaving);
+        self.settle_checkpoints(index);
     }
 
     /// Crashes a member whose sync failed, because the contents of its disk are now unknown.
@@ -351,7 +348,7 @@ impl World {
         for what in leaving {
             match what {
                 Leaving::Send(to, message) => {
-                    if let Some(message) = self.recall(index, message) {
+                    if let Some(message) = self.answer_from_prefetched(index, message) {
                         self.send(index, to, message);
                     }
                 }
@@ -378,37 +375,25 @@ impl World {
                 let life = self.members[index].life;
                 self.note(5, index, [brief(&group)]);
                 self.clients.told(&group, result.is_ok(), index, life);
-                if result.is_err() {
-                    self.refused(index, &group);
+                if let (Err(_), Some(running)) = (result, &mut self.members[index].running) {
+                    running.announcement.on_rejected(&group);
                 }
             }
             Event::Ordered(height, names) => {
                 self.oracle.ordered(index, height, names);
                 self.on_decision(index, height);
             }
-            Event::Applied(applied) => {
-                self.note(6, index, [brief(&applied.digest)]);
-                self.oracle.applied(index, &applied);
-                let height = applied.block.header.height;
-                self.members[index]
-                    .disk
-                    .snapshot_store_mut()
-                    .came_to(height);
-                self.forget_deferred(index, height);
-                self.whisper(index);
-                self.count_abuse(&applied);
-                self.record(index, &applied);
-                if self.has_membership_plan {
-                    self.follow(index, &applied);
-                }
-                if self.ground.options.sample {
-                    self.give_part(index, &applied);
-                }
-            }
+            Event::Applied(applied) => self.on_applied(index, &applied),
             Event::Certified(certificate) => {
                 self.note(7, index, [brief(&certificate.ballot.digest)]);
                 self.oracle.certified(index, &certificate);
-                self.prune(index, &certificate);
+                let height = certificate.ballot.height;
+                if let Some(running) = &mut self.members[index].running
+                    && running.checkpoint_watch.on_certified(height)
+                {
+                    running.settles_at = Some(height);
+                    self.settle_checkpoints(index);
+                }
             }
             Event::Serve(member, Wanted::Bootstrap(ask)) => {
                 self.answer_newcomer(index, member, &ask)
@@ -421,8 +406,11 @@ impl World {
             Event::Changed(change) => self.on_change(index, change),
             Event::Snapshot(base) => self.take_snapshot(index, *base),
             Event::Resaved(..) | Event::Settled(_) => {}
-            Event::Anchored(member, standing) => self.anchor(index, member, *standing),
-            Event::TooFar => self.fall_behind(index),
+            Event::Anchored(member, standing) => self.answer_anchor(index, member, *standing),
+            Event::TooFar => {
+                self.count("bootstraps");
+                self.restart_for_state_sync(index);
+            }
             Event::Shorter => self.on_shorter(index),
             Event::MakeKey(call) => self.make_key(index, call),
             Event::View(view) => {
@@ -430,6 +418,33 @@ impl World {
                 *ended = (*ended).max(view.id());
                 self.step_over(index, &view);
             }
+        }
+    }
+
+    fn on_applied(&mut self, index: usize, applied: &Applied) {
+        self.note(6, index, [brief(&applied.digest)]);
+        self.oracle.applied(index, applied);
+        let height = applied.block.header.height;
+        let member = &mut self.members[index];
+        if let Some(running) = &mut member.running {
+            running.checkpoint_watch.on_applied(applied);
+            running.announcement.on_applied(applied);
+        }
+        if let Some(prefetched) = &mut member.prefetched {
+            prefetched.applied(height);
+        }
+        member
+            .prefetched
+            .take_if(|prefetched| prefetched.is_empty());
+        self.compare_with_anchor(index, height, applied.digest);
+        self.whisper(index);
+        self.count_abuse(applied);
+        self.record(index, applied);
+        if self.has_membership_plan && !self.oracle.is_faulty(index) {
+            self.membership_plan.follow(applied);
+        }
+        if self.ground.options.sample {
+            self.give_part(index, applied);
         }
     }
 
@@ -511,7 +526,7 @@ impl World {
         let Some(running) = &mut member.running else {
             return;
         };
-        let mut execution = log::run(&mut *running.app, block);
+        let mut execution = consortium_host::execute(&mut *running.app, block);
         if let Some(outcome) = execution.outcomes.first_mut().filter(|_| planted) {
             outcome.code ^= 1;
         }

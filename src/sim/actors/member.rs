@@ -1,24 +1,24 @@
 //! The state of one simulated member: its replica, application, disk and keys.
 //!
-//! [`Running`] drives the replica's state machine without threads. It follows the same rules as a
-//! real driver (see the `machine` module).
+//! [`Running`] drives the replica's state machine without threads. Its outputs pass through the
+//! same save barrier as in a real member.
 //!
-//! Invariants:
-//! - After the replica saves a log record, its later outputs wait until that record is durable.
-//!   Only bulk messages do not wait.
-//! - If a timer is cancelled or set again, its earlier deadline does not fire.
+//! If a timer is cancelled or set again, its earlier deadline does not fire.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_application::Application;
 use consortium_bootstrap::Leases;
 use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::SecretKey;
+use consortium_host::anchor::Anchor;
+use consortium_host::save_barrier::{Group, Released, SaveBarrier};
+use consortium_host::snapshots::CheckpointWatch;
 use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
 use consortium_replica::{Consortium, Event, Lane, Message, PrefetchedBlocks, Timer};
 
-use super::caught_up::Tried;
+use super::caught_up::Announcement;
 use super::state_sync::StateSync;
 use super::threshold_keys::Part;
 use crate::disks::keyring::Keyring;
@@ -49,16 +49,31 @@ pub(crate) struct Running {
     pub(crate) replica: Consortium,
     pub(crate) app: Box<dyn Application>,
     outbox: Outbox<Consortium>,
-    /// Outputs that wait for a log sync, each with the number of records that must be durable
-    /// first.
-    waiting: VecDeque<(usize, Leaving)>,
+    /// The simulated log needs no positions, because the disk indexes its own records.
+    pub(crate) barrier: SaveBarrier<()>,
+    /// The write to the log that is in progress.
+    writing: Option<Writing>,
+    /// Whether to report the admission of transactions. The simulated clients need these events for
+    /// the oracles, whereas a real member drops them.
+    pub(crate) reports_admissions: bool,
     timers: BTreeMap<Timer, u64>,
     armed: u64,
-    /// Whether a sync is running.
-    pub(crate) syncs: bool,
+    pub(crate) announcement: Announcement,
+    pub(crate) anchor: Anchor,
+    pub(crate) checkpoint_watch: CheckpointWatch,
+    /// The height of a certificate after which the member must look for proofs and prune.
+    pub(crate) settles_at: Option<Height>,
+    /// The snapshots that this member has promised not to prune while other members download them.
+    pub(crate) leases: Leases,
     /// The member's ledger height at the moment when its replica decided to fetch a checkpoint
     /// instead of the missing blocks.
     pub(crate) hinted_at: Option<Height>,
+}
+
+/// A group of records that the log is writing.
+struct Writing {
+    number: u64,
+    records: usize,
 }
 
 /// A simulated machine, whether it is running or not.
@@ -72,8 +87,6 @@ pub(crate) struct Member {
     pub(crate) ended: ViewId,
     /// Whether the member lost its disk and has not been on the committee since.
     pub(crate) is_wiped: bool,
-    /// The member's latest attempt to announce that it has caught up.
-    pub(crate) tried: Option<Tried>,
     /// The member's latest contribution to the generation of a threshold key.
     pub(crate) part: Option<Part>,
     /// Its Byzantine behaviour, or `None` for a correct member.
@@ -83,9 +96,7 @@ pub(crate) struct Member {
     /// Present while the member is fetching a checkpoint.
     pub(crate) state_sync: Option<StateSync>,
     /// Blocks that were fetched together with a checkpoint and have not been applied yet.
-    pub(crate) deferred: Option<PrefetchedBlocks>,
-    /// The snapshots that this member has promised not to prune while other members download them.
-    pub(crate) leases: Leases,
+    pub(crate) prefetched: Option<PrefetchedBlocks>,
     /// The number of snapshot bytes that this member has sent to bootstrapping members.
     pub(crate) served: u64,
     /// The number of times that it has started. One run of its process is called a *life*, and
@@ -114,7 +125,18 @@ impl Member {
 
     /// Returns the height of the snapshot that it is downloading.
     pub(crate) fn gathers(&self) -> Option<Height> {
-        self.state_sync.as_ref()?.gathers()
+        let download = self.state_sync.as_ref()?.host.machine().gathering()?;
+        Some(download.taken().height)
+    }
+
+    /// Stops the replica, and returns it if it was running. Its buffered records are written, but
+    /// not synced: the caller decides whether they survive.
+    pub(crate) fn stop(&mut self) -> Option<Consortium> {
+        let mut running = self.running.take()?;
+        if let Some(last) = running.barrier.take_last() {
+            self.disk.write(last.records);
+        }
+        Some(running.replica)
     }
 
     /// Returns whether the member runs in the final phase, after the faults have ended.
@@ -137,15 +159,26 @@ pub(crate) enum Fate {
 }
 
 impl Running {
-    pub(crate) fn new(replica: Consortium, app: Box<dyn Application>) -> Self {
+    pub(crate) fn new(
+        replica: Consortium,
+        app: Box<dyn Application>,
+        announcement: Announcement,
+    ) -> Self {
         Self {
+            checkpoint_watch: CheckpointWatch::new(replica.ledger().height()),
             replica,
             app,
             outbox: Outbox::new(),
-            waiting: VecDeque::new(),
+            barrier: SaveBarrier::default(),
+            writing: None,
+            reports_admissions: true,
             timers: BTreeMap::new(),
             armed: 0,
-            syncs: false,
+            announcement,
+            anchor: Anchor::default(),
+            // A snapshot may have been certified just before the member stopped.
+            settles_at: Some(Height(0)),
+            leases: Leases::new(),
             hinted_at: None,
         }
     }
@@ -165,23 +198,20 @@ impl Running {
         &mut self,
         now: Time,
         input: Input<Consortium>,
-        disk: &mut Disk,
         leaving: &mut Vec<Leaving>,
     ) {
         self.replica.handle(now, input, &mut self.outbox);
-        let mut outbox = std::mem::take(&mut self.outbox);
-        for output in outbox.drain() {
+        let mut released = Vec::new();
+        for output in self.outbox.drain() {
             match output {
-                Output::Save(record) => disk.write(record),
-                Output::Send { to, message } => {
-                    let overtakes = message.lane() == Lane::Bulk;
-                    self.leave(Leaving::Send(to, message), overtakes, disk, leaving);
-                }
+                Output::Save(record) => self.barrier.save(record),
+                Output::Send { to, message } => self.barrier.send(to, message, &mut released),
+                Output::Emit(Event::Submitted(_, Ok(()))) if !self.reports_admissions => {}
                 Output::Emit(event) => {
                     if event == Event::Shorter {
                         self.hinted_at = Some(self.replica.ledger().height());
                     }
-                    self.leave(Leaving::Emit(event), false, disk, leaving);
+                    self.barrier.emit(event, &mut released);
                 }
                 Output::Arm { timer, after } => {
                     self.armed += 1;
@@ -190,40 +220,42 @@ impl Running {
                 }
                 Output::Cancel(timer) => drop(self.timers.remove(&timer)),
             }
-        }
-        self.outbox = outbox;
-    }
-
-    fn leave(&mut self, what: Leaving, overtakes: bool, disk: &Disk, leaving: &mut Vec<Leaving>) {
-        let is_free = self.waiting.is_empty() && disk.durable() == disk.written();
-        if overtakes || is_free {
-            leaving.push(what);
-        } else {
-            self.waiting.push_back((disk.written(), what));
+            leaving.extend(released.drain(..).filter_map(Leaving::of));
         }
     }
 
-    /// Appends to `leaving` the waiting outputs whose records are now durable.
-    pub(crate) fn release(&mut self, disk: &Disk, leaving: &mut Vec<Leaving>) {
-        while self
-            .waiting
-            .front()
-            .is_some_and(|(behind, _)| *behind <= disk.durable())
-        {
-            leaving.extend(self.waiting.pop_front().map(|(_, what)| what));
+    /// Returns whether the log is writing a group of records. The simulated log writes only one at
+    /// a time.
+    pub(crate) fn is_writing(&self) -> bool {
+        self.writing.is_some()
+    }
+
+    /// Appends a group of records from the barrier to the log.
+    pub(crate) fn write(&mut self, group: Group, disk: &mut Disk) {
+        self.writing = Some(Writing {
+            number: group.number,
+            records: group.records.len(),
+        });
+        disk.write(group.records);
+    }
+
+    /// Notes that the log has been synced, and appends the outputs that waited for it to `leaving`.
+    pub(crate) fn release(&mut self, leaving: &mut Vec<Leaving>) {
+        let mut released = Vec::new();
+        if let Some(Writing { number, records }) = self.writing.take() {
+            self.barrier
+                .durable(number, vec![(); records], &mut released);
         }
+        leaving.extend(released.into_iter().filter_map(Leaving::of));
     }
+}
 
-    /// Returns whether a real member would sync its log immediately for any of the waiting outputs.
-    /// An output that reports the successful admission of a transaction is not urgent, because the
-    /// client is not told about it.
-    pub(crate) fn awaits_sync(&self) -> bool {
-        let mut waiting = self.waiting.iter();
-        waiting.any(|(_, what)| !matches!(what, Leaving::Emit(Event::Submitted(_, Ok(())))))
-    }
-
-    /// Returns the number of outputs that are waiting for a log sync.
-    pub(crate) fn waits(&self) -> usize {
-        self.waiting.len()
+impl Leaving {
+    fn of(released: Released<()>) -> Option<Self> {
+        match released {
+            Released::Send(to, message) => Some(Self::Send(to, message)),
+            Released::Emit(event) => Some(Self::Emit(event)),
+            Released::Saved(..) | Released::Recalled(..) => None,
+        }
     }
 }

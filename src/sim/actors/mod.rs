@@ -3,6 +3,7 @@
 pub(super) mod abuser;
 pub(super) mod caught_up;
 pub(super) mod checkpoint_hints;
+mod checkpoints;
 pub(super) mod clients;
 pub(super) mod lifecycle;
 pub(super) mod member;
@@ -10,7 +11,6 @@ pub(super) mod membership_plan;
 pub(super) mod newcomers;
 pub(super) mod operators;
 mod overlays;
-pub(super) mod prefetched_blocks;
 pub(super) mod readers;
 pub(super) mod spaces;
 pub(super) mod state_sync;

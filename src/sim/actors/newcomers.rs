@@ -109,7 +109,7 @@ impl World {
         self.newcomer_group.late = Some((index, self.now, self.oracle.certified));
         let member = &mut self.members[index];
         member.fate = Fate::Healthy;
-        member.disk.snapshot_store_mut().want(Some(Height(0)));
+        member.disk.snapshot_store.wanted = Some(Height(0));
         self.later(0, Happening::Start(index));
         let delays = self.ground.setting.weather.delay_us * ANCHOR_DELAYS_MAX;
         let bound = ANCHOR_US_MAX + delays;

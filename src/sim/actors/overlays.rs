@@ -5,12 +5,11 @@
 //! become members. Datagrams are simulated as ordinary frames.
 
 use consortium_committee::MemberId;
-use consortium_machine::{Input, Machine, Outbox, Output, Time};
+use consortium_machine::{Input, Machine, Outbox, Time};
 use consortium_membership::Notice;
 use consortium_replica::newcomer_overlay::{Command, NewcomerOverlay};
 use consortium_replica::{Consortium, Heard};
 
-use super::state_sync::StateSyncTimer;
 use crate::world::{Ground, World};
 
 impl Ground {
@@ -73,37 +72,6 @@ impl Ground {
 }
 
 impl World {
-    /// Gives one input to the overlay of a machine that is fetching a checkpoint, if it has one.
-    pub(crate) fn tell_newcomer_overlay(&mut self, index: usize, input: Input<NewcomerOverlay>) {
-        let member = &mut self.members[index];
-        let (now, mut out) = (member.clock.read(self.now), Outbox::new());
-        let Some(overlay) = member
-            .state_sync
-            .as_mut()
-            .and_then(|it| it.overlay.as_mut())
-        else {
-            return;
-        };
-        overlay.handle(now, input, &mut out);
-        for output in out.drain() {
-            match output {
-                Output::Send { to, message } => self.send_plain(index, to, message),
-                Output::Arm { timer, after } => {
-                    self.set_state_sync_timer(index, StateSyncTimer::Overlay(timer), Some(after));
-                }
-                Output::Cancel(timer) => {
-                    self.set_state_sync_timer(index, StateSyncTimer::Overlay(timer), None);
-                }
-                Output::Emit(hint) => {
-                    self.drive_state_sync(index, |machine, now, out| machine.hint(now, hint, out));
-                }
-            }
-            if self.members[index].state_sync.is_none() {
-                return; // The machine crashed or has finished fetching.
-            }
-        }
-    }
-
     /// Counts the blocks and batches that a machine had to request because gossip did not deliver
     /// them. This applies only to non-founders, and only if the options select a gossip protocol
     /// (overlay).

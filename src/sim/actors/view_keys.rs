@@ -34,7 +34,7 @@ impl World {
             return;
         }
         let setting = &self.ground.setting;
-        let make = || setting.key_for((index, member.life), &call);
+        let make = || setting.key_for(index, member.life, &call);
         let key = member.keys.answer(call, make);
         let proof = KeyProof::make(&chain, call.next, &call.assemble, &member.identity, &key);
         let identity = member.identity.public();

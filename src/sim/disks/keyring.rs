@@ -91,6 +91,12 @@ impl Keyring {
         (!present.is_bound).then(|| present.secret.clone())
     }
 
+    /// Returns the key from the member's request to join, unless it has been used on a committee.
+    pub(crate) fn unused(&self) -> Option<PublicKey> {
+        let unused = self.present.as_ref().filter(|key| !key.is_bound);
+        unused.map(|key| key.secret.public())
+    }
+
     /// Returns the key for the next view that was generated for the request `call`, if any.
     pub(crate) fn called(&self, call: &Call) -> Option<&SecretKey> {
         let next = self.next.as_ref().filter(|(held, _)| held == call);

@@ -1,7 +1,8 @@
-//! The simulated log of one member, and its recovery after a restart.
+//! The simulated log of one member, and the blocks that the member can read from it.
 //!
 //! Most simulations model the log as a list of records, of which a prefix is durable. Simulations
-//! with real keys also write the records through the real log (see `real_log`).
+//! with real keys also write the records through the real log (see `real_log`). Pruning deletes no
+//! records. It only raises the height up to which blocks can no longer be read.
 //!
 //! Invariants:
 //! - A record is durable only after a sync that covers it has completed.
@@ -11,22 +12,20 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use consortium_application::Application;
-use consortium_blocks::{BatchRef, CheckedBatch, Genesis, Group, Parameters};
-use consortium_committee::{Certificate, Height, MemberId, View};
-use consortium_crypto::internal::vouch;
-use consortium_crypto::{Digest, Domain, SecretKey, Verified, Verifier};
-use consortium_replica::log_replay::{self, Beside, LogReplay};
+use consortium_blocks::{Body, Header, Step};
+use consortium_checkpoint::Leaf;
+use consortium_committee::{Certificate, Height, ViewId};
+use consortium_crypto::{Digest, Domain};
+use consortium_host::StoredChain;
+use consortium_host::snapshots::{Retained, Retention, Stock};
 use consortium_replica::serve::{self, Archive};
-use consortium_replica::{
-    Applied, Block, Decided, Execute, Execution, Ledger, Outcome, Record, Restored, log_records,
-};
+use consortium_replica::{Block, Record, log_records};
 use consortium_storage::simulated::Crash;
 
-use super::keyring::Keyring;
 use super::real_log::RealLog;
-use super::snapshot_store::{Snapshot, SnapshotStore};
-use crate::actors::checkpoint_hints::Retention;
+use super::recovery::Tables;
+use super::snapshot_store::SnapshotStore;
+use crate::actors::checkpoint_hints::History;
 use crate::rng::Rng;
 
 /// The probability, in thousandths, that a power loss destroys the member's stored state, so that
@@ -41,7 +40,8 @@ pub(crate) struct Disk {
     durable: usize,
     /// The real log, if this run uses it.
     stored: Option<RealLog>,
-    tables: Option<Tables>,
+    /// The local database, or `None` if it is empty.
+    pub(super) tables: Option<Tables>,
     /// The index of a record that a flipped bit has damaged.
     flipped: Option<usize>,
     /// Whether the next sync fails.
@@ -49,61 +49,14 @@ pub(crate) struct Disk {
     blocks: BTreeMap<Height, usize>,
     certificates: BTreeMap<Height, usize>,
     batches: BTreeMap<Digest, usize>,
-    snapshot_store: SnapshotStore,
+    /// Blocks up to this height have been pruned, or were skipped by fetching a snapshot.
+    floor: Height,
+    pub(crate) snapshot_store: SnapshotStore,
     /// What is retained below the newest checkpoint, or `None` if everything there is pruned.
-    retention: Option<Retention>,
+    history: Option<History>,
     /// For each durable record, the total size of the log up to that record. It is tracked only if
-    /// `retention` is set.
+    /// `history` is set.
     offsets: Vec<u64>,
-}
-
-/// The ledger state that a real member stores in its local database, so that it need not replay the
-/// whole log when it starts. The simulator saves this state each time the member starts. A power
-/// loss sometimes destroys the state, which forces a full replay.
-struct Tables {
-    ledger: Ledger,
-    rows: Vec<(Bytes, Bytes)>,
-    /// The number of log records that this state already includes.
-    folded: usize,
-    /// The stored batches that no block has included yet.
-    open: Vec<Verified<CheckedBatch>>,
-}
-
-impl Tables {
-    fn new(root: &Root<'_>) -> Self {
-        Self {
-            ledger: Ledger::genesis(root.genesis).with_verifier(root.verifier),
-            rows: Vec::new(),
-            folded: 0,
-            open: Vec::new(),
-        }
-    }
-
-    /// Returns the stored state that `snapshot` restores.
-    fn of(root: &Root<'_>, snapshot: &Snapshot) -> Self {
-        let (ledger, app) = snapshot.restore(root);
-        Self {
-            ledger: ledger.with_verifier(root.verifier),
-            rows: app.entries().collect(),
-            folded: 0,
-            open: Vec::new(),
-        }
-    }
-
-    /// Loads the stored state into the application.
-    fn load(&self, app: &mut dyn Application) {
-        let height = self.ledger.height();
-        if height > Height(0) {
-            let loaded = app.load(&mut self.rows.iter().cloned().map(Ok), height.0);
-            loaded.expect("an application must be able to load its own stored entries");
-            if let Some(root) = self.ledger.tip().state {
-                assert!(
-                    app.retain(height.0, &root),
-                    "the loaded state must match the state root in its header"
-                );
-            }
-        }
-    }
 }
 
 /// Why a member cannot start from its disk.
@@ -126,25 +79,64 @@ impl Disk {
     }
 
     /// Sets what the member retains below its newest checkpoint.
-    pub(crate) fn keeping(self, retention: Option<Retention>) -> Self {
-        Self { retention, ..self }
+    pub(crate) fn keeping(self, history: Option<History>) -> Self {
+        Self { history, ..self }
     }
 
-    /// Returns what the member retains below its newest checkpoint.
-    pub(crate) fn retention(&self) -> Option<Retention> {
-        self.retention
+    /// Returns the member's retention settings.
+    pub(crate) fn retention(&self) -> Retention {
+        let least = Retention {
+            checkpoints: 1,
+            blocks: Some(0),
+        };
+        self.history.map_or(least, |history| history.retention)
     }
 
-    /// Prunes the blocks up to the snapshot at `height`, except those that the member is configured
-    /// to retain.
-    pub(crate) fn prune(&mut self, height: Height) {
-        let kept = self.retention.map_or(Some(1), Retention::checkpoints);
-        self.snapshot_store.prune(height, kept);
+    /// Deletes the snapshots and blocks that are not `retained`.
+    pub(crate) fn prune(&mut self, retained: &Retained) {
+        self.snapshot_store.retain(&retained.snapshots);
+        self.floor = self.floor.max(retained.floor.unwrap_or_default());
+        // A real member writes its database up to the pruned blocks first. The simulator writes it
+        // only at a start, so it discards an outdated one, and the next start restores a snapshot.
+        self.tables
+            .take_if(|tables| tables.ledger.height() < self.floor);
     }
 
-    /// Appends a record, which is not durable yet.
-    pub(crate) fn write(&mut self, record: Record) {
-        self.records.push(record);
+    /// Notes that the state was restored from the snapshot at `height`. If the log does not reach
+    /// that height, the member has skipped blocks, and serves none below the snapshot.
+    pub(super) fn skip_to(&mut self, height: Height) {
+        if !self.blocks.contains_key(&height) {
+            self.floor = height;
+        }
+    }
+
+    /// Returns the height up to which blocks have been pruned or skipped.
+    pub(crate) fn floor(&self) -> Height {
+        self.floor
+    }
+
+    /// Returns the height of the newest durable certificate.
+    pub(crate) fn certified(&self) -> Height {
+        self.certificates
+            .keys()
+            .next_back()
+            .copied()
+            .unwrap_or_default()
+    }
+
+    /// Returns the header that the newest durable certificate signs.
+    pub(crate) fn certified_header(&self) -> Option<Header> {
+        Some(Archive::block(self, self.certified())?.header)
+    }
+
+    /// Appends records, which are not durable yet.
+    pub(crate) fn write(&mut self, records: Vec<Record>) {
+        self.records.extend(records);
+    }
+
+    /// Returns all records, in the order in which they were written.
+    pub(super) fn records(&self) -> &[Record] {
+        &self.records
     }
 
     /// Returns the number of records written.
@@ -157,15 +149,13 @@ impl Disk {
         self.durable
     }
 
-    /// Returns the records that are written but not durable.
-    pub(crate) fn unsynced(&self) -> &[Record] {
-        &self.records[self.durable..]
-    }
-
-    /// Returns whether the block with this header digest is durable.
+    /// Returns whether the block with this header digest is durable, either in the log or as the
+    /// last block of a certified snapshot.
     pub(crate) fn holds(&self, height: Height, header: &Digest) -> bool {
         let record = self.blocks.get(&height).map(|index| &self.records[*index]);
+        let snapshot = self.snapshot_store.catalog().at(height);
         matches!(record, Some(Record::Block(block)) if block.header.digest() == *header)
+            || snapshot.is_some_and(|one| one.proof.is_some() && one.taken.header == *header)
     }
 
     /// Makes the next sync fail.
@@ -191,7 +181,7 @@ impl Disk {
     /// Marks the first `upto` records as durable, and indexes them so that they can be served.
     fn take(&mut self, upto: usize) {
         for index in self.durable..upto {
-            if self.retention.is_some() {
+            if self.history.is_some() {
                 let (_, payload) = log_records::encode(self.records[index].clone());
                 let before = self.offsets.last().copied().unwrap_or_default();
                 self.offsets.push(before + payload.len() as u64);
@@ -201,8 +191,8 @@ impl Disk {
                 Record::Certificate(certificate) => {
                     let height = certificate.ballot.height;
                     self.certificates.insert(height, index);
-                    if let Some(block) = self.held(height) {
-                        self.snapshot_store.step_of(&block, certificate);
+                    if let Some(block) = self.logged_block(height) {
+                        self.snapshot_store.on_certified(&block, certificate);
                     }
                 }
                 Record::Batch(bytes) => {
@@ -221,7 +211,7 @@ impl Disk {
         if rng.chance(TABLES_LOST) {
             self.tables = None;
         }
-        self.snapshot_store.crash(how, rng);
+        self.snapshot_store.packs.crash(how, rng);
         let open = self.records.len() - self.durable;
         match &mut self.stored {
             Some(stored) => stored.crash(&self.records, how, rng),
@@ -242,7 +232,7 @@ impl Disk {
     /// Shuts down cleanly, which makes every record durable.
     pub(crate) fn close(&mut self) {
         self.fails = false;
-        self.snapshot_store.close();
+        self.snapshot_store.packs.close();
         self.stored
             .iter_mut()
             .for_each(|stored| stored.close(&self.records));
@@ -264,8 +254,9 @@ impl Disk {
         *self = Self {
             records,
             stored,
+            floor: snapshot_store.newest_certified().unwrap_or_default(),
             snapshot_store,
-            retention: self.retention,
+            history: self.history,
             ..Self::default()
         };
         self.take(kept);
@@ -309,134 +300,9 @@ impl Disk {
         Ok(())
     }
 
-    /// Recovers a replica's state and brings `app` to the same height.
-    pub(crate) fn recover(&mut self, root: &Root<'_>, mut app: Box<dyn Application>) -> Recovered {
-        let base = self.snapshot_store.base();
-        let tables = self
-            .tables
-            .take()
-            .filter(|tables| tables.ledger.height() >= base);
-        let tables = tables.unwrap_or_else(|| match self.snapshot_store.at(base) {
-            Some(snapshot) => Tables::of(root, snapshot),
-            None => Tables::new(root),
-        });
-        tables.load(&mut *app);
-        let Tables {
-            mut ledger,
-            mut open,
-            folded,
-            ..
-        } = tables;
-        let from = ledger.height();
-        let mut applied = Vec::new();
-        let mut log_replay = LogReplay::default();
-        // The certificates of views below the snapshot come from the stored reconfiguration blocks,
-        // and the rest come from the log.
-        let steps = self.snapshot_store.steps();
-        let below = steps.filter(|step| step.header.height <= base);
-        below.for_each(|step| log_replay.take(&Record::Certificate(step.certificate.clone())));
-        for (index, record) in self.records.iter().enumerate() {
-            log_replay.take(record);
-            match record {
-                Record::Batch(bytes) if index >= folded => open.push(root.batch(bytes)),
-                Record::Block(block) if index >= folded && block.header.height <= base => {
-                    let named: Vec<Digest> = block.body.batches().map(BatchRef::digest).collect();
-                    open.retain(|held| !named.contains(&held.digest));
-                }
-                Record::Block(block) if index >= folded => {
-                    applied.push(self.replay(root, block, &open, (&mut ledger, &mut *app)));
-                    let named: Vec<Digest> = block.body.batches().map(BatchRef::digest).collect();
-                    open.retain(|held| !named.contains(&held.digest));
-                }
-                Record::Batch(_) | Record::Block(_) | Record::Certificate(_) => {}
-                Record::Voter(..) | Record::Payload(..) | Record::Decision(_) => {}
-                Record::Engine(..) | Record::Fault(_) => {}
-            }
-        }
-        self.tables = Some(Tables {
-            ledger: ledger.clone(),
-            rows: app.entries().collect(),
-            folded: self.records.len(),
-            open: open.clone(),
-        });
-        let recent = self.recent(log_replay.certified(), ledger.parameters());
-        let restored = log_replay.finish(Beside {
-            ledger,
-            recent,
-            batches: open,
-            founders: root.view,
-            block: &|height| self.block(height),
-            secret: &|view| root.secret(view),
-        });
-        let restored = restored.expect("each block that starts a view must already be applied");
-        Recovered {
-            restored,
-            app,
-            from,
-            applied,
-        }
-    }
-
-    /// Executes a stored block again, and asserts that it gives the same result.
-    fn replay(
-        &self,
-        root: &Root<'_>,
-        block: &Block,
-        open: &[Verified<CheckedBatch>],
-        (ledger, app): (&mut Ledger, &mut dyn Application),
-    ) -> Applied {
-        let mut groups: Vec<Group> = Vec::new();
-        for batch in block.body.batches() {
-            match batch {
-                BatchRef::Inline(bytes) => groups.extend(root.batch(bytes).into_inner().groups),
-                BatchRef::Named(digest) => {
-                    let held = open.iter().find(|batch| batch.digest == *digest).cloned();
-                    let stored = || Some(root.batch(&self.batch(digest)?));
-                    let batch = held.or_else(stored);
-                    let batch =
-                        batch.expect("a batch must be durable before a block that refers to it");
-                    groups.extend(batch.into_inner().groups);
-                }
-            }
-        }
-        let execute = ledger.begin(Decided::replay(block.clone(), groups));
-        let applied = ledger.finish(run(app, &execute));
-        let applied = applied.expect("an application must return one outcome per operation");
-        let name = root.me;
-        assert_eq!(
-            applied.block, *block,
-            "member {name} got a different block when it replayed its log"
-        );
-        applied
-    }
-
-    /// Returns the blocks from height `certified` on. Each is given by its height, its header's
-    /// digest, and a flag that says whether the committee signs its header.
-    fn recent(&self, certified: Height, parameters: &Parameters) -> Vec<(Height, Digest, bool)> {
-        let blocks = self.blocks.range(certified..);
-        let blocks = blocks.filter_map(|(_, index)| match &self.records[*index] {
-            Record::Block(block) => Some(log_replay::recent(block, parameters)),
-            Record::Voter(..) | Record::Payload(..) | Record::Decision(_) => None,
-            Record::Batch(_) | Record::Certificate(_) => None,
-            Record::Engine(..) | Record::Fault(_) => None,
-        });
-        blocks.collect()
-    }
-}
-
-impl Disk {
-    /// Returns the member's snapshots and chain of views.
-    pub(crate) fn snapshot_store(&self) -> &SnapshotStore {
-        &self.snapshot_store
-    }
-
-    pub(crate) fn snapshot_store_mut(&mut self) -> &mut SnapshotStore {
-        &mut self.snapshot_store
-    }
-
     /// Returns the block at `height`. This also works for a pruned block, because simulated pruning
     /// deletes nothing.
-    fn held(&self, height: Height) -> Option<Block> {
+    fn logged_block(&self, height: Height) -> Option<Block> {
         let Record::Block(block) = &self.records[*self.blocks.get(&height)?] else {
             return None;
         };
@@ -453,14 +319,19 @@ impl Disk {
 
 impl Archive for Disk {
     fn block(&self, height: Height) -> Option<Block> {
-        let is_pruned = height <= self.snapshot_store.floor();
-        let held = self.held(height).filter(|_| !is_pruned);
-        held.or_else(|| self.snapshot_store.block(height))
+        let logged = (height > self.floor).then(|| self.logged_block(height));
+        logged.flatten().or_else(|| {
+            let step = self.snapshot_store.step_at(height)?;
+            Some(Block {
+                header: step.header.clone(),
+                body: Body::Reconfiguration(step.body.clone()),
+            })
+        })
     }
 
     fn certificate_at_or_after(&self, height: Height) -> Option<Certificate> {
-        if let Some(certificate) = self.snapshot_store.certificate(height) {
-            return Some(certificate);
+        if let Some(step) = self.snapshot_store.step_at(height) {
+            return Some(step.certificate.clone());
         }
         let (_, index) = self.certificates.range(height..).next()?;
         let Record::Certificate(certificate) = &self.records[*index] else {
@@ -470,15 +341,15 @@ impl Archive for Disk {
     }
 
     fn first(&self) -> Height {
-        self.snapshot_store.floor().next()
+        self.floor.next()
     }
 
     fn shorter(&self, from: Height) -> Option<Height> {
-        let file_bytes = self.retention?.file_bytes();
-        let taken = self.snapshot_store.newest_certified()?;
+        let file_bytes = self.history?.file_bytes;
+        let taken = self.snapshot_store.catalog().certified().next()?.taken;
         let file = |height| Ok::<_, Infallible>(self.file_of(height, file_bytes));
-        let shorter = serve::shorter(from, &taken, file_bytes, file);
-        shorter.unwrap_or_else(|never| match never {})
+        let Ok(shorter) = serve::shorter(from, &taken, file_bytes, file);
+        shorter
     }
 
     fn batch(&self, digest: &Digest) -> Option<Bytes> {
@@ -489,59 +360,47 @@ impl Archive for Disk {
     }
 }
 
-/// The result of recovering from a disk.
-pub(crate) struct Recovered {
-    pub(crate) restored: Restored,
-    pub(crate) app: Box<dyn Application>,
-    /// The height of the stored state from which recovery started.
-    pub(crate) from: Height,
-    /// The blocks that were replayed from the log, above the height `from`.
-    pub(crate) applied: Vec<Applied>,
-}
+impl StoredChain for Disk {
+    type Error = Infallible;
 
-/// What recovery needs to know in addition to the disk.
-pub(crate) struct Root<'a> {
-    pub(crate) genesis: &'a Genesis,
-    pub(crate) view: &'a View,
-    pub(crate) me: MemberId,
-    /// The member's consensus keys that have not been erased.
-    pub(crate) keys: &'a Keyring,
-    /// The simulation's signature scheme.
-    pub(crate) verifier: Verifier,
-}
-
-impl Root<'_> {
-    /// Returns the member's key in `view`, if it is on the committee and has not erased the key.
-    fn secret(&self, view: &View) -> Option<SecretKey> {
-        self.keys.secret(view, &self.me).cloned()
+    fn block_at(&self, height: Height) -> Result<Option<Block>, Infallible> {
+        Ok(Archive::block(self, height))
     }
 
-    fn batch(&self, bytes: &Bytes) -> Verified<CheckedBatch> {
-        let bounds = self.genesis.parameters.bounds();
-        let decoded = CheckedBatch::decode(bytes.clone(), self.view.chain(), &bounds);
-        let (batch, _) =
-            decoded.expect("a batch must be valid, because it was checked before it was logged");
-        vouch(batch)
+    fn certificate_from(&self, height: Height) -> Result<Option<Certificate>, Infallible> {
+        Ok(self.certificate_at_or_after(height))
+    }
+
+    fn batch_of(&self, digest: &Digest) -> Result<Option<Bytes>, Infallible> {
+        Ok(self.batch(digest))
+    }
+
+    fn first_block(&self) -> Result<Option<Height>, Infallible> {
+        Ok(self
+            .blocks
+            .range(self.first()..)
+            .next()
+            .map(|(height, _)| *height))
     }
 }
 
-/// Executes a block on an application.
-pub(crate) fn run(app: &mut dyn Application, block: &Execute) -> Execution {
-    let operations: Vec<&[u8]> = block.operations.iter().map(|bytes| &bytes[..]).collect();
-    let asked = consortium_application::Block {
-        height: block.height.0,
-        timestamp_us: block.timestamp_us,
-        operations: &operations,
-        sealed: block.is_sealed,
-    };
-    let executed = app.execute_signed(&asked, &block.signers);
-    let outcomes = executed.results.into_iter().map(|one| Outcome {
-        code: one.code,
-        bytes: one.bytes,
-    });
-    Execution {
-        height: block.height,
-        outcomes: outcomes.collect(),
-        state: executed.state_root,
+impl Stock for Disk {
+    type Error = Infallible;
+
+    fn newest_view(&self) -> ViewId {
+        let newest = self.snapshot_store.steps().next_back();
+        newest.map_or(ViewId(0), |step| step.body.next)
+    }
+
+    fn step(&self, view: ViewId) -> Result<Option<Step>, Infallible> {
+        Ok(self.snapshot_store.step(view).cloned())
+    }
+
+    fn block(&self, height: Height) -> Option<Block> {
+        Archive::block(self, height)
+    }
+
+    fn segment(&self, leaf: &Leaf) -> Option<Bytes> {
+        self.snapshot_store.segment(leaf)
     }
 }

@@ -5,4 +5,5 @@ pub(super) mod keyring;
 pub(super) mod log;
 pub(super) mod real_log;
 pub(super) mod real_packs;
+pub(super) mod recovery;
 pub(super) mod snapshot_store;

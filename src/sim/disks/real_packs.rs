@@ -1,8 +1,7 @@
 //! Stores the segments that a bootstrapping member fetches in the real pack files, on a simulated
 //! disk.
 //!
-//! This module syncs at the same points as `node::sync::state_sync`. A synced segment must be read
-//! back unchanged, even if a power loss tore the data next to it.
+//! A synced segment must be read back unchanged, even if a power loss tore the data next to it.
 
 use std::collections::BTreeSet;
 

@@ -1,16 +1,18 @@
 //! Crashes members while they bootstrap from a snapshot, and checks that they resume without
 //! repeating work.
 //!
-//! A crash can happen between any two outputs of the bootstrap machine. After the restart,
+//! A crash can happen between any two actions of state sync. After the restart,
 //! [`Regained`] records what the disk still contained. The oracle `resumption` reports a violation
 //! if the member requests or saves any of that data again.
 
 use std::collections::BTreeSet;
 
-use consortium_bootstrap::{Ask, Held, Record};
+use consortium_bootstrap::{self as bootstrap, Ask, Event, Held};
 use consortium_checkpoint::Assembler;
 use consortium_committee::ViewId;
 use consortium_crypto::Digest;
+use consortium_host::state_sync::{Action, Write};
+use consortium_replica::Message;
 
 use super::Fault;
 use crate::event_queue::Happening;
@@ -31,6 +33,8 @@ const REPLAY_US_MAX: u64 = 500_000;
 /// phase that fetches segments has a higher limit, because it produces more outputs.
 const OUTPUTS_MAX: u64 = 8;
 const SEGMENT_OUTPUTS_MAX: u64 = 60;
+/// A complete download is followed by an event and five writes, and a crash can precede each.
+const LISTING_OUTPUTS_MAX: u64 = 5;
 
 /// A phase of bootstrapping from a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,8 +122,7 @@ impl NewcomerCrashes {
         let most = match step {
             Step::Segments => SEGMENT_OUTPUTS_MAX,
             Step::Walk | Step::Anchor | Step::Checkpoint | Step::Page => OUTPUTS_MAX,
-            // The crash comes either before the snapshot is registered or directly after.
-            Step::Listing => 1,
+            Step::Listing => LISTING_OUTPUTS_MAX,
             Step::Restore | Step::Replay => 0,
         };
         let left = self.rng.within(0, most);
@@ -239,19 +242,32 @@ impl Regained {
         }
     }
 
-    /// If `record` saves data that is already on the member's disk, returns a description of that
-    /// data.
-    pub(crate) fn judge_record(&self, record: &Record) -> Option<String> {
-        match record {
-            Record::Step(bytes) => {
-                let step = consortium_blocks::Step::from_bytes(bytes).ok()?;
+    /// If `action` requests or saves data that is already on the member's disk, returns a
+    /// description of that data.
+    pub(crate) fn judge(
+        &mut self,
+        action: &Action,
+        download: Option<&Assembler>,
+    ) -> Option<String> {
+        match action {
+            Action::Write(Write::Step(step)) => {
                 (step.body.next <= self.view).then(|| format!("the step to {}", step.body.next))
             }
-            Record::Target(_) => self.target.map(|_| "a target".into()),
-            Record::Page(page) => {
+            Action::Write(Write::Target(_)) => self.target.map(|_| "a target".into()),
+            Action::Write(Write::Page(page)) => {
                 let is_held = self.target.is_some() && self.pages.contains(&page.page);
                 is_held.then(|| format!("page {}", page.page))
             }
+            Action::Send(_, Message::Bootstrap(message)) => match &**message {
+                bootstrap::Message::Ask(ask) => self.judge_ask(ask, download),
+                bootstrap::Message::Answer(_) => None,
+            },
+            Action::Event(Event::Gone(_)) => {
+                self.gone();
+                None
+            }
+            Action::Write(_) | Action::Send(..) | Action::Event(_) => None,
+            Action::Arm(..) | Action::Cancel(_) | Action::InvalidBlocks(..) => None,
         }
     }
 }

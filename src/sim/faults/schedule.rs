@@ -282,8 +282,8 @@ impl World {
         let member = &mut self.members[index];
         member.paused = None;
         let was_questing = member.state_sync.take().is_some();
-        member.deferred = None;
-        if member.running.take().is_none() && !was_questing {
+        member.prefetched = None;
+        if member.stop().is_none() && !was_questing {
             return false;
         }
         if !was_questing && self.members.iter().any(|one| one.gathers().is_some()) {

@@ -3,4 +3,5 @@
 pub(super) mod leader_loss;
 pub(super) mod ledger;
 pub(super) mod promises;
+mod snapshots;
 pub(super) mod views;

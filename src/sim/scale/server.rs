@@ -10,6 +10,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::Digest;
+use consortium_host::execute;
 use consortium_machine::{Input, Time, To};
 use consortium_replica::{
     Applied, Change, Command, Consortium, Denied, Event, Message, Timer, Verdict, log_records,
@@ -20,9 +21,8 @@ use super::cluster::{Happening, Shared};
 use super::costs::{Purpose, Work, nanoseconds};
 use super::frame::Frame;
 use super::load::{OPERATION_BYTES, Request};
-use crate::actors::lifecycle::LINGERS_US;
 use crate::actors::member::{Leaving, Member, Running};
-use crate::disks::log::{self, Disk};
+use crate::disks::log::Disk;
 use crate::world::{BEGINNING_US, Ground};
 
 /// How long a client waits after a rejection that does not say when to retry.
@@ -57,25 +57,32 @@ pub(super) struct Server {
     known: HashSet<Digest>,
     /// The latest message that its overlay signed.
     envelope: Bytes,
-    lingers_until_ns: Option<u64>,
+    /// The deadline of the save barrier for which a [`Task::Lingered`] has been scheduled.
+    lingers_until: Option<Time>,
     /// The unanswered requests, each with its block's height once it has executed.
     open: Vec<(Option<Height>, Box<Request>)>,
 }
 
 impl Server {
     pub(super) fn new(index: usize, mut member: Member, ground: &Ground) -> Self {
-        let keys = (&member.identity, &member.keys);
-        let booted = ground.boot(member.id, keys, &mut member.disk, Time(BEGINNING_US));
+        let booted = ground.boot(
+            &member.identity,
+            &member.keys,
+            &mut member.disk,
+            Time(BEGINNING_US),
+        );
+        let mut running = booted.expect("an empty disk must be recoverable").running;
+        running.reports_admissions = false;
         Self {
             index,
             id: member.id,
-            running: booted.running,
+            running,
             disk: member.disk,
             clock_ns: 0,
             inbox: Vec::new(),
             known: HashSet::new(),
             envelope: Bytes::new(),
-            lingers_until_ns: None,
+            lingers_until: None,
             open: Vec::new(),
         }
     }
@@ -135,30 +142,32 @@ impl Server {
     }
 
     fn handle(&mut self, input: Input<Consortium>, shared: &mut Shared) {
-        let now = Time(BEGINNING_US + self.clock_ns / 1_000);
         let mut leaving = Vec::new();
-        self.running
-            .handle(now, input, &mut self.disk, &mut leaving);
+        self.running.handle(self.now(), input, &mut leaving);
         self.carry_out(leaving, shared);
     }
 
-    /// Starts a log sync if an output is waiting for one, or if the unsynced records have waited
-    /// too long. Does nothing if a sync is already running.
+    fn now(&self) -> Time {
+        Time(BEGINNING_US + self.clock_ns / 1_000)
+    }
+
+    /// Starts a log sync if the save barrier asks for one and no sync is running.
     fn sync(&mut self, shared: &mut Shared) {
-        if self.running.syncs || self.disk.unsynced().is_empty() {
+        if self.running.is_writing() {
             return;
         }
-        let is_late = self.lingers_until_ns.is_some_and(|at| at <= self.clock_ns);
-        if is_late || self.running.awaits_sync() {
-            let records = self.disk.unsynced().iter().cloned();
+        let now = self.now();
+        if let Some(group) = self.running.barrier.take_group(now) {
+            let records = group.records.iter().cloned();
             let bytes = records.map(|one| log_records::encode(one).1.len()).sum();
             self.charge(Work::Sync { bytes }, shared);
-            (self.running.syncs, self.lingers_until_ns) = (true, None);
+            self.running.write(group, &mut self.disk);
             let wait_ns = nanoseconds(shared.costs.sync_wait_us);
             self.later(wait_ns, Task::Synced(self.disk.written()), shared);
-        } else if self.lingers_until_ns.is_none() {
-            self.lingers_until_ns = Some(self.clock_ns + LINGERS_US * 1_000);
-            self.later(LINGERS_US * 1_000, Task::Lingered, shared);
+        } else if let Some(deadline) = self.running.barrier.deadline()
+            && self.lingers_until.replace(deadline) != Some(deadline)
+        {
+            self.later((deadline - now).0 * 1_000, Task::Lingered, shared);
         }
     }
 
@@ -168,9 +177,8 @@ impl Server {
             is_durable,
             "a disk sync must not fail in a scale experiment"
         );
-        self.running.syncs = false;
         let mut leaving = Vec::new();
-        self.running.release(&self.disk, &mut leaving);
+        self.running.release(&mut leaving);
         self.carry_out(leaving, shared);
     }
 
@@ -225,7 +233,7 @@ impl Server {
             Event::Execute(block) => {
                 let transactions = block.operations.len();
                 self.charge(Work::Execute { transactions }, shared);
-                let executed = Command::Executed(log::run(&mut *self.running.app, &block));
+                let executed = Command::Executed(execute(&mut *self.running.app, &block));
                 self.later(0, Task::Command(Box::new(executed)), shared);
             }
             Event::Applied(applied) => {

@@ -7,7 +7,6 @@ use consortium_replica::Execute;
 
 use super::*;
 use crate::actors::abuser::large_reads;
-use crate::disks::log;
 
 fn abused(seed: u64, faults: &str) -> Options {
     Options {
@@ -44,7 +43,7 @@ fn an_application_that_copies_the_result_of_every_read_is_found() {
         operations: large_reads(0),
         signers: Signers::default(),
     };
-    let mut execution = log::run(&mut Kv::new(), &block);
+    let mut execution = consortium_host::execute(&mut Kv::new(), &block);
     let mut world = World::new(&abused(1, "none"));
     world.judge_results(0, &block, &execution);
     assert_eq!(world.oracle.broken, []);

@@ -91,7 +91,7 @@ fn sixteen_newcomers_at_once_go_on_from_a_snapshot_and_burden_every_server_alike
     let mut most = 0;
     let is_whole = |world: &World, index: usize| {
         let member = &world.members[index];
-        member.running.is_some() && member.disk.snapshot_store().base() > Height(0)
+        member.running.is_some() && member.disk.floor() > Height(0)
     };
     for _ in 0..2_000 {
         world.run_for(100_000);
@@ -143,7 +143,7 @@ fn a_newcomer_that_asks_for_what_its_disk_gave_back_is_found() {
     world.begin();
     let has_some = |world: &World, index: usize| {
         let member = &world.members[index];
-        let held = member.disk.snapshot_store().to_go_on();
+        let held = member.disk.snapshot_store.progress();
         member.gathers().is_some() && held.segments.len() > 1
     };
     let newcomer = (0..20_000).find_map(|_| {
@@ -154,8 +154,8 @@ fn a_newcomer_that_asks_for_what_its_disk_gave_back_is_found() {
     let gathering = member
         .state_sync
         .as_ref()
-        .and_then(|one| one.machine.gathering());
-    let held = member.disk.snapshot_store().to_go_on();
+        .and_then(|one| one.host.machine().gathering());
+    let held = member.disk.snapshot_store.progress();
     let mut regained = Regained::of(&held);
     let manifest = gathering
         .map(|one| one.taken().manifest)

@@ -53,7 +53,7 @@ impl KeyHolder {
     fn second(stage: &Stage<'_>, key: &NextKey) -> NextKey {
         let chain = stage.ground.genesis.chain();
         let Call { next, assemble } = key.call;
-        let secret = stage.ground.setting.key_for((usize::MAX, 0), &key.call);
+        let secret = stage.ground.setting.key_for(usize::MAX, 0, &key.call);
         NextKey {
             proof: KeyProof::make(&chain, next, &assemble, stage.identity, &secret),
             ..*key

@@ -73,8 +73,10 @@ impl<'a> Stage<'a> {
 
     /// Starts another instance of its member from `disk`.
     fn boot(&self, disk: &mut Disk) -> Running {
-        let keys = (self.identity, self.keys);
-        self.ground.boot(self.me, keys, disk, self.now).running
+        let booted = self.ground.boot(self.identity, self.keys, disk, self.now);
+        booted
+            .expect("a disk without faults must be recoverable")
+            .running
     }
 }
 
@@ -282,7 +284,7 @@ impl Villain for Cloak {
         let Some((view, secret)) = stage.seat() else {
             return Vec::new();
         };
-        let mut tools = Toolbox::new(stage, (view, secret), &mut self.rng);
+        let mut tools = Toolbox::new(stage, view, secret, &mut self.rng);
         match input {
             Input::Message { message, .. } => {
                 self.misbehaviour.overhear(&mut tools, &as_message(message))
@@ -296,7 +298,7 @@ impl Villain for Cloak {
         let Some((view, secret)) = stage.seat() else {
             return leaving;
         };
-        let mut tools = Toolbox::new(stage, (view, secret), &mut self.rng);
+        let mut tools = Toolbox::new(stage, view, secret, &mut self.rng);
         let mut left = Vec::new();
         for what in leaving {
             match what {
@@ -316,7 +318,7 @@ impl Villain for Cloak {
             return Vec::new();
         };
         self.misbehaviour
-            .wake(&mut Toolbox::new(stage, (view, secret), &mut self.rng))
+            .wake(&mut Toolbox::new(stage, view, secret, &mut self.rng))
     }
 }
 

@@ -12,6 +12,7 @@ use consortium_bootstrap::{Anchor, Answer, Message as Word};
 use consortium_checkpoint::Holding;
 use consortium_committee::{Height, MemberId, ViewId, Voter};
 use consortium_crypto::{Digest, SecretKey};
+use consortium_host::snapshots::StoredSnapshot;
 use consortium_machine::{Span, To};
 use consortium_replica::Message;
 use consortium_replica::serve::Archive;
@@ -230,18 +231,21 @@ impl World {
 
     /// Returns a false replacement for `answer`, or `None` if `habit` does not apply to it.
     fn twist(&self, index: usize, habit: Habit, answer: &Answer) -> Option<Answer> {
-        let snapshot_store = self.members[index].disk.snapshot_store();
+        let snapshot_store = &self.members[index].disk.snapshot_store;
         match (habit, answer) {
             (Habit::Segment(how), Answer::Segment(manifest, number, bytes)) => {
-                let (number, bytes) =
-                    twist_segment(snapshot_store, how, (manifest, *number, bytes))?;
+                let (number, bytes) = twist_segment(snapshot_store, how, manifest, *number, bytes)?;
                 Some(Answer::Segment(*manifest, number, bytes))
             }
             (Habit::Page(how), Answer::Page(manifest, page)) => {
                 let mut page = (**page).clone();
                 match how {
                     Leaves::Wrong => page.leaves.first_mut()?.bytes ^= 1,
-                    Leaves::Mixed => page = snapshot_store.other(manifest)?.page(page.page)?,
+                    Leaves::Mixed => {
+                        page = other_snapshot(snapshot_store, manifest)?
+                            .manifest
+                            .page(page.page)?
+                    }
                 }
                 Some(Answer::Page(*manifest, Box::new(page)))
             }
@@ -258,7 +262,10 @@ impl World {
                 let mut block = block.clone();
                 match how {
                     Block::Old => {
-                        *block = snapshot_store.other(&block.1.manifest)?.block()?.clone()
+                        let proof = other_snapshot(snapshot_store, &block.1.manifest)?
+                            .proof
+                            .clone()?;
+                        *block = (proof.headers.first()?.clone(), proof.body);
                     }
                     Block::Wrong => block.1.manifest.0[0] ^= 1,
                 }
@@ -347,13 +354,28 @@ impl World {
     }
 }
 
+/// Returns the oldest certified snapshot other than the one with this manifest.
+fn other_snapshot<'a>(store: &'a SnapshotStore, manifest: &Digest) -> Option<&'a StoredSnapshot> {
+    let others = store.catalog().certified();
+    Some(
+        others
+            .filter(|one| one.taken.manifest != *manifest)
+            .last()?,
+    )
+}
+
 /// Returns a segment with a wrong number or wrong contents.
 fn twist_segment(
     snapshot_store: &SnapshotStore,
     how: Piece,
-    (manifest, number, bytes): (&Digest, u32, &Bytes),
+    manifest: &Digest,
+    number: u32,
+    bytes: &Bytes,
 ) -> Option<(u32, Bytes)> {
     let is_other = |other: &Bytes| other != bytes;
+    let segment = |snapshot: &StoredSnapshot, number: u32| {
+        snapshot_store.segment(snapshot.manifest.leaves().get(number as usize)?)
+    };
     let mut wrong = bytes.to_vec();
     match how {
         Piece::Wrong => wrong[0] ^= 1,
@@ -361,11 +383,14 @@ fn twist_segment(
         Piece::Oversized => wrong.push(0),
         Piece::Misnumbered => return Some((number ^ 1, bytes.clone())),
         Piece::Swapped => {
-            let other = snapshot_store.segment(manifest, number ^ 1);
+            let other = segment(
+                snapshot_store.catalog().with_manifest(manifest)?,
+                number ^ 1,
+            );
             return Some((number, other.filter(is_other)?));
         }
         Piece::Mixed => {
-            let other = snapshot_store.other(manifest)?.segment(number).cloned();
+            let other = segment(other_snapshot(snapshot_store, manifest)?, number);
             return Some((number, other.filter(is_other)?));
         }
     }

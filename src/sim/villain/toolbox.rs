@@ -60,7 +60,8 @@ pub(super) struct Toolbox<'a> {
 impl<'a> Toolbox<'a> {
     pub(super) fn new(
         stage: &Stage<'a>,
-        (view, secret): (&'a View, &'a SecretKey),
+        view: &'a View,
+        secret: &'a SecretKey,
         rng: &'a mut Rng,
     ) -> Self {
         Self {

@@ -8,13 +8,14 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use consortium_committee::MemberId;
+use consortium_host::execute;
 use consortium_machine::{Input, To};
 use consortium_replica::{Command, Consortium, Event, Message, Timer, serve};
 
 use super::toolbox::{Half, receivers, say};
 use super::{Stage, Villain};
 use crate::actors::member::{Leaving, Running};
-use crate::disks::log::{self, Disk};
+use crate::disks::log::Disk;
 use crate::rng::Rng;
 
 /// The second replica.
@@ -43,14 +44,17 @@ impl Twin {
         let mut said = Vec::new();
         while let (Some(input), Some(running)) = (inputs.pop_front(), &mut self.running) {
             let mut leaving = Vec::new();
-            running.handle(stage.now, input, &mut self.disk, &mut leaving);
-            self.disk.synced(self.disk.written());
-            running.release(&self.disk, &mut leaving);
+            running.handle(stage.now, input, &mut leaving);
+            if let Some(group) = running.barrier.take_last() {
+                running.write(group, &mut self.disk);
+                self.disk.synced(self.disk.written());
+                running.release(&mut leaving);
+            }
             for what in leaving {
                 match what {
                     Leaving::Send(to, message) => self.say(stage, to, &message, &mut said),
                     Leaving::Emit(Event::Execute(block)) => {
-                        let executed = self.running.as_mut().map(|r| log::run(&mut *r.app, &block));
+                        let executed = self.running.as_mut().map(|r| execute(&mut *r.app, &block));
                         let executed = executed.map(Command::Executed).map(Input::Command);
                         inputs.extend(executed);
                     }

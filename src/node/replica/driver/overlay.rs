@@ -12,13 +12,13 @@ use consortium_machine::{Input, Output, Span, Time};
 use consortium_membership::Notice;
 use consortium_replica::{Command, Consortium, Heard, Message};
 
-use super::{Driver, Ports};
+use super::Driver;
 use crate::overlay::board::{Board, Look};
 
 /// The minimum interval between publishing copies of the overlay's state for other threads.
 const SHOW_EVERY: Span = Span::from_ms(250);
 /// The interval at which the overlay's persistent state is saved.
-const KEEP_EVERY: Span = Span::from_ms(10_000);
+const SAVE_EVERY: Span = Span::from_ms(10_000);
 
 /// The destinations of the overlay's outputs.
 pub(crate) struct OverlayPorts {
@@ -28,12 +28,12 @@ pub(crate) struct OverlayPorts {
     notices: Vec<Notice>,
     to_keeper: SyncSender<Bytes>,
     /// State that could not be queued for saving yet.
-    unkept: Option<Bytes>,
+    unsaved: Option<Bytes>,
     /// Dropping this sender signals that the network may shut down. It is dropped once we have
     /// queued the message that tells our peers about the shutdown.
     farewell: Option<SyncSender<()>>,
     shown: Time,
-    kept: Time,
+    saved: Time,
 }
 
 impl OverlayPorts {
@@ -41,22 +41,23 @@ impl OverlayPorts {
     pub(crate) fn new(
         board: Arc<Board>,
         notices: Vec<Notice>,
-        (to_keeper, farewell): (SyncSender<Bytes>, SyncSender<()>),
+        to_keeper: SyncSender<Bytes>,
+        farewell: SyncSender<()>,
         now: Time,
     ) -> Self {
         Self {
             board,
             notices,
             to_keeper,
-            unkept: None,
+            unsaved: None,
             farewell: Some(farewell),
             shown: Time(0),
-            kept: now,
+            saved: now,
         }
     }
 }
 
-impl<P: Ports> Driver<P> {
+impl Driver {
     /// Initializes the gossip overlay with its saved state, this member's tags and the list of
     /// observers.
     pub(super) fn prepare_overlay(&mut self) {
@@ -68,7 +69,7 @@ impl<P: Ports> Driver<P> {
     pub(super) fn notice(&mut self, notice: Notice) {
         let now = self.clock.now();
         self.replica.tell_overlay(now, notice, &mut self.outbox);
-        self.obey(now);
+        self.take_outputs(now);
     }
 
     /// If `input` is a new connection or a gossip message, tells the replica whether the peer runs
@@ -83,7 +84,7 @@ impl<P: Ports> Driver<P> {
             } => (*from, true),
             Input::Command(_) | Input::Message { .. } | Input::Timer(_) => return false,
         };
-        let shares = self.ports.shares_overlay(&member);
+        let shares = self.ports.net.shares_overlay(&member.0);
         let replica = &mut self.replica;
         replica.set_shares_overlay(now, member, shares, &mut self.outbox);
         is_message && !shares
@@ -103,13 +104,13 @@ impl<P: Ports> Driver<P> {
                 .board
                 .show(Look::at(self.replica.hosted_overlay(), ids));
         }
-        if now - ports.kept >= KEEP_EVERY {
-            ports.kept = now;
-            let newest = self.replica.take_overlay_kept().or(ports.unkept.take());
+        if now - ports.saved >= SAVE_EVERY {
+            ports.saved = now;
+            let newest = self.replica.take_overlay_kept().or(ports.unsaved.take());
             if let Some(Err(TrySendError::Full(bytes))) =
                 newest.map(|bytes| ports.to_keeper.try_send(bytes))
             {
-                ports.unkept = Some(bytes);
+                ports.unsaved = Some(bytes);
             }
         }
     }
@@ -135,8 +136,8 @@ impl<P: Ports> Driver<P> {
             }
         }
         self.overlay.farewell.take();
-        let unkept = self.overlay.unkept.take();
-        if let Some(bytes) = self.replica.take_overlay_kept().or(unkept) {
+        let unsaved = self.overlay.unsaved.take();
+        if let Some(bytes) = self.replica.take_overlay_kept().or(unsaved) {
             self.overlay.to_keeper.send(bytes).ok(); // fails if the overlay has no thread
         }
     }

@@ -56,20 +56,18 @@ pub(crate) fn forget_anchor(data: &Path) {
     fs::remove_dir(folder).ok(); // fails if another bootstrap has files there
 }
 
-/// Discards data from an earlier bootstrap attempt: its choice of snapshot, and the reconfiguration
-/// blocks for view `first` and later views.
-pub(crate) fn forget_from(
+/// Discards the reconfiguration blocks for view `first` and later views, because they conflict with
+/// the `pinned` view.
+pub(crate) fn forget_steps(
     first: ViewId,
     pinned: ViewId,
     snapshot_store: &SnapshotStore,
-    folder: &Path,
 ) -> Result<(), NodeError> {
     tracing::warn!(
         view = %pinned,
         "discarding the membership history on disk, because it does not match the pinned \
          (trusted) view"
     );
-    forget_target(folder)?;
     Ok(snapshot_store.forget_steps(first)?)
 }
 

@@ -123,7 +123,7 @@ impl World {
             .filter(|_| member.paused.is_none())?;
         let certificate = running.replica.certificate()?.clone();
         let header = member.disk.block(certificate.ballot.height)?.header;
-        let steps = member.disk.snapshot_store().steps();
+        let steps = member.disk.snapshot_store.steps();
         let steps = steps.filter(|step| step.body.next <= header.view);
         let steps: Vec<Step> = steps.cloned().collect();
         // A member can know a certificate before the oracles have seen its block being applied.

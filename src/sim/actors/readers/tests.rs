@@ -60,8 +60,8 @@ fn the_oracles_find_each_lie_if_a_client_believes_it() {
     let truth = [world.respond(honest, &key).expect("a response")];
     for (lie, _) in VALUE_LIES {
         let claim = readers.liar.value(&world, &key, lie).expect("a response");
-        let believed = (claim.proof.header.height, claim.value.as_ref());
-        readers.judge_read(&mut world, &key, believed, &truth);
+        let height = claim.proof.header.height;
+        readers.judge_read(&mut world, &key, height, claim.value.as_ref(), &truth);
         let found = std::mem::take(&mut world.oracle.broken);
         assert!(found.iter().any(|it| it.oracle == "read"), "{lie:?}");
     }

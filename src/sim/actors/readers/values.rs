@@ -67,7 +67,7 @@ impl Readers {
             }
         }
         if let Some(read) = freshest.into_newest() {
-            self.judge_read(world, key, (read.height, read.value.as_ref()), &honest);
+            self.judge_read(world, key, read.height, read.value.as_ref(), &honest);
             self.known = self.known.max(read.height);
             world.count("values read");
         }
@@ -83,7 +83,8 @@ impl Readers {
         &self,
         world: &mut World,
         key: &[u8],
-        (height, value): (Height, Option<&Bytes>),
+        height: Height,
+        value: Option<&Bytes>,
         honest: &[Response],
     ) {
         if value != self.history.value(key, height) {

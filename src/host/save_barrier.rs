@@ -12,27 +12,32 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
 use consortium_committee::MemberId;
 use consortium_crypto::Digest;
-use consortium_machine::To;
+use consortium_machine::mutants::{self, Mutant};
+use consortium_machine::{Span, Time, To};
 use consortium_replica::log_records::{self, Name};
 use consortium_replica::{Answer, Event, Lane, Message, Record};
-use consortium_storage::Position;
 
-use crate::messages::GROUPS_MAX;
+/// The maximum number of groups of records that the log is writing at once. Further records are
+/// buffered.
+pub const GROUPS_MAX: usize = 8;
+
+/// How long log records may stay buffered if no output is waiting for them. The delay lets one disk
+/// sync cover these records and later ones.
+pub const LINGER: Span = Span::from_ms(10);
 
 /// Once this many records are buffered, they are passed to the log even if no output is waiting for
 /// them.
-const GATHERED_MAX: usize = 256;
+const BUFFERED_MAX: usize = 256;
 
 /// The number of held outputs at which the driver stops accepting external inputs. Peers and
 /// clients then wait in their own bounded queues until the log catches up.
-pub(crate) const HELD_MAX: usize = 65_536;
+pub const HELD_MAX: usize = 65_536;
 
-/// An output that the barrier has released.
+/// An output that the barrier has released. `P` is the position of a record in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Leaving {
+pub enum Released<P> {
     /// A message to send.
     Send(To<MemberId>, Message),
     /// An event for the other threads.
@@ -41,89 +46,101 @@ pub(crate) enum Leaving {
     /// submitted group of transactions.
     Recalled(Digest, Vec<Answer>),
     /// The log record with this identifier is durable at this position.
-    Saved(Name, Position),
+    Saved(Name, P),
 }
 
 /// A group of records for the log. Its number must later be passed to [`SaveBarrier::durable`].
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Group {
+pub struct Group {
     /// The number of this group of log records. The first group has number 1.
-    pub(crate) number: u64,
-    /// The kind and payload of each record.
-    pub(crate) records: Vec<(u8, Bytes)>,
+    pub number: u64,
+    /// The records, in the order in which they must be appended.
+    pub records: Vec<Record>,
 }
 
 /// The queue of outputs that wait for saves.
-#[derive(Debug, Default)]
-pub(crate) struct SaveBarrier {
-    held: VecDeque<Held>,
-    gathered: Vec<(u8, Bytes)>,
+#[derive(Debug)]
+pub struct SaveBarrier<P> {
+    held: VecDeque<Waiting<P>>,
+    buffered: Vec<Record>,
+    /// When the buffered records must be written even though no output is waiting for them.
+    lingers_until: Option<Time>,
     /// Whether an output is waiting for the buffered log records to become durable.
     is_awaited: bool,
     /// The number that the next group of log records will have.
     group: u64,
     /// The number of the newest group of log records that is durable.
     durable: u64,
-    positions: VecDeque<Position>,
+    positions: VecDeque<P>,
 }
 
 #[derive(Debug)]
-enum Held {
+enum Waiting<P> {
     Save(u64, Name),
-    Other(Leaving),
+    Output(Released<P>),
 }
 
-impl SaveBarrier {
-    /// Creates an empty barrier.
-    pub(crate) fn new() -> Self {
+impl<P> Default for SaveBarrier<P> {
+    fn default() -> Self {
         Self {
+            held: VecDeque::new(),
+            buffered: Vec::new(),
+            lingers_until: None,
+            is_awaited: false,
             group: 1,
-            ..Self::default()
+            durable: 0,
+            positions: VecDeque::new(),
         }
     }
+}
 
+impl<P> SaveBarrier<P> {
     /// Buffers a log record. Later outputs wait until it is durable.
-    pub(crate) fn save(&mut self, record: Record) {
+    pub fn save(&mut self, record: Record) {
         let name = log_records::name(&record);
-        self.gathered.push(log_records::encode(record));
-        self.held.push_back(Held::Save(self.group, name));
+        self.buffered.push(record);
+        self.held.push_back(Waiting::Save(self.group, name));
     }
 
     /// Adds an outgoing message. It is released immediately if it is bulk data, or if nothing is
     /// waiting for a log sync.
-    pub(crate) fn send(&mut self, to: To<MemberId>, message: Message, out: &mut Vec<Leaving>) {
-        let overtakes = message.lane() == Lane::Bulk;
-        self.pass(Leaving::Send(to, message), overtakes, out);
+    pub fn send(&mut self, to: To<MemberId>, message: Message, out: &mut Vec<Released<P>>) {
+        let overtakes = message.lane() == Lane::Bulk || mutants::is(Mutant::SendOvertakesSave);
+        self.pass(Released::Send(to, message), overtakes, out);
     }
 
     /// Adds an event. It is released immediately if nothing is waiting for a log sync.
-    pub(crate) fn emit(&mut self, event: Event, out: &mut Vec<Leaving>) {
-        self.pass(Leaving::Emit(event), false, out);
+    pub fn emit(&mut self, event: Event, out: &mut Vec<Released<P>>) {
+        self.pass(Released::Emit(event), false, out);
     }
 
     /// Adds the cached results for a client's resubmitted transactions. Like events, the results
     /// are held until earlier log records are durable, so that the client does not receive a result
     /// before its block is on disk.
-    pub(crate) fn recall(&mut self, group: Digest, answers: Vec<Answer>, out: &mut Vec<Leaving>) {
-        self.pass(Leaving::Recalled(group, answers), false, out);
+    pub fn recall(&mut self, group: Digest, answers: Vec<Answer>, out: &mut Vec<Released<P>>) {
+        self.pass(Released::Recalled(group, answers), false, out);
     }
 
-    fn pass(&mut self, leaving: Leaving, overtakes: bool, out: &mut Vec<Leaving>) {
+    fn pass(&mut self, output: Released<P>, overtakes: bool, out: &mut Vec<Released<P>>) {
         if overtakes || self.held.is_empty() {
-            out.push(leaving);
+            out.push(output);
         } else {
-            self.is_awaited |= !self.gathered.is_empty();
-            self.held.push_back(Held::Other(leaving));
+            self.is_awaited |= !self.buffered.is_empty();
+            self.held.push_back(Waiting::Output(output));
         }
     }
 
     /// Returns the buffered records as one group to write to the log. Returns `None` if there are
     /// none, or if the log is already writing [`GROUPS_MAX`] groups.
     ///
-    /// If no output is waiting for the records, they stay buffered until `is_late` is set or many
-    /// have accumulated. This lets them share a sync with later records.
-    pub(crate) fn take_group(&mut self, is_late: bool) -> Option<Group> {
-        let is_due = self.is_awaited || is_late || self.gathered.len() >= GATHERED_MAX;
+    /// If no output is waiting for the records, they stay buffered until [`Self::deadline`] or
+    /// until many have accumulated. This lets them share a sync with later records.
+    pub fn take_group(&mut self, now: Time) -> Option<Group> {
+        if self.buffered.is_empty() {
+            return None;
+        }
+        let is_late = now >= *self.lingers_until.get_or_insert(now + LINGER);
+        let is_due = self.is_awaited || is_late || self.buffered.len() >= BUFFERED_MAX;
         if is_due && self.has_room() {
             self.take_last()
         } else {
@@ -131,32 +148,34 @@ impl SaveBarrier {
         }
     }
 
-    /// Returns whether the log can accept another group of records.
-    pub(crate) fn has_room(&self) -> bool {
+    /// Returns when [`Self::take_group`] must be called again for records that it left buffered.
+    /// There is no deadline while the log is busy with [`GROUPS_MAX`] groups, because the next
+    /// completed write wakes the caller anyway.
+    pub fn deadline(&self) -> Option<Time> {
+        self.lingers_until.filter(|_| self.has_room())
+    }
+
+    fn has_room(&self) -> bool {
         self.group - 1 - self.durable < GROUPS_MAX as u64
     }
 
     /// Returns the buffered records even if the log is already writing the maximum number of
     /// groups. This is needed at shutdown.
-    pub(crate) fn take_last(&mut self) -> Option<Group> {
-        if self.gathered.is_empty() {
+    pub fn take_last(&mut self) -> Option<Group> {
+        if self.buffered.is_empty() {
             return None;
         }
         self.is_awaited = false;
+        self.lingers_until = None;
         let number = self.group;
         self.group += 1;
-        let records = std::mem::take(&mut self.gathered);
+        let records = std::mem::take(&mut self.buffered);
         Some(Group { number, records })
     }
 
     /// Records that the log has durably written the group of records with this `number`, at
     /// `positions`. Releases the outputs that were waiting for these records.
-    pub(crate) fn durable(
-        &mut self,
-        number: u64,
-        positions: Vec<Position>,
-        out: &mut Vec<Leaving>,
-    ) {
+    pub fn durable(&mut self, number: u64, positions: Vec<P>, out: &mut Vec<Released<P>>) {
         assert_eq!(
             number,
             self.durable + 1,
@@ -170,16 +189,16 @@ impl SaveBarrier {
         self.positions.extend(positions);
         while let Some(first) = self.held.pop_front() {
             match first {
-                Held::Save(group, _) if group > self.durable => {
+                Waiting::Save(group, _) if group > self.durable => {
                     self.held.push_front(first);
                     return;
                 }
-                Held::Save(_, name) => {
+                Waiting::Save(_, name) => {
                     let position = self.positions.pop_front();
                     let position = position.expect("the log must return one position per record");
-                    out.push(Leaving::Saved(name, position));
+                    out.push(Released::Saved(name, position));
                 }
-                Held::Other(leaving) => out.push(leaving),
+                Waiting::Output(output) => out.push(output),
             }
         }
         assert!(
@@ -188,18 +207,13 @@ impl SaveBarrier {
         );
     }
 
-    /// Returns whether there are buffered records that have not been passed to the log.
-    pub(crate) fn gathers(&self) -> bool {
-        !self.gathered.is_empty()
-    }
-
     /// Returns the number of log records and outputs that are waiting for a sync.
-    pub(crate) fn held(&self) -> usize {
+    pub fn held(&self) -> usize {
         self.held.len()
     }
 
     /// Returns whether the driver should stop accepting external inputs.
-    pub(crate) fn is_full(&self) -> bool {
+    pub fn is_full(&self) -> bool {
         self.held.len() >= HELD_MAX
     }
 }

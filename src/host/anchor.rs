@@ -1,0 +1,59 @@
+//! Checks that a member which has fetched a checkpoint goes on to follow the right chain.
+//!
+//! During state sync, a quorum signs a recent block for the member (the *anchor*). When the
+//! member's own chain reaches that height, it must contain the same block.
+
+use consortium_blocks::Link;
+use consortium_committee::Height;
+use consortium_crypto::Digest;
+
+use crate::snapshots::Retention;
+
+/// Our chain differs from the one that a quorum signed during state sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("our block {height} has digest {got}, but a quorum of its view signed {want}")]
+pub struct WrongChain {
+    height: Height,
+    got: Digest,
+    want: Digest,
+}
+
+/// The anchor, until our chain has reached it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Anchor(Option<Link>);
+
+impl Anchor {
+    /// Starts with the anchor that state sync has stored, if there is one.
+    pub fn new(stored: Option<Link>) -> Self {
+        Self(stored)
+    }
+
+    /// Returns the height that our chain has yet to reach.
+    pub fn height(&self) -> Option<Height> {
+        self.0.map(|anchor| anchor.height)
+    }
+
+    /// Takes note of one of our own blocks. Returns `true` if this block reaches the anchor, in
+    /// which case the caller deletes the stored anchor.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the block differs from the anchor. The member must then stop.
+    pub fn on_block(&mut self, height: Height, digest: Digest) -> Result<bool, WrongChain> {
+        match self.0.take_if(|anchor| anchor.height <= height) {
+            Some(anchor) if anchor.height == height && anchor.digest != digest => Err(WrongChain {
+                height,
+                got: digest,
+                want: anchor.digest,
+            }),
+            reached => Ok(reached.is_some()),
+        }
+    }
+
+    /// Returns whether to follow the peers' advice that a checkpoint is faster to fetch than our
+    /// missing blocks. The advice is ignored if this member retains old blocks, or if it is still
+    /// catching up from the previous checkpoint.
+    pub fn allows_skipping(&self, retention: Retention) -> bool {
+        self.0.is_none() && retention.blocks == Some(0)
+    }
+}

@@ -1,0 +1,71 @@
+//! The decisions that a member's process makes around its replica, without any I/O.
+//!
+//! The replica orders and executes blocks. The process that hosts it decides when an output may
+//! leave, how to recover after a crash, which snapshots to delete, and how to fetch a checkpoint. A
+//! mistake in these decisions loses data as surely as a mistake in consensus, so they are in this
+//! crate, which both `node` and `sim` use. The simulator therefore tests the code that runs in
+//! production.
+//!
+//! This crate uses no clock, file, socket or thread. The time comes in as a value, and stored data
+//! is read through small traits such as [`StoredChain`], which `node` and `sim` each implement. The
+//! crate is internal to the project, and is not part of its public API.
+
+pub mod anchor;
+pub mod caught_up;
+pub mod recovery;
+pub mod save_barrier;
+pub mod snapshots;
+pub mod state_sync;
+
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+use consortium_application::Application;
+use consortium_committee::{Certificate, Height};
+use consortium_crypto::Digest;
+use consortium_replica::{Block, Execute, Execution, Outcome};
+
+/// Read access to the blocks, certificates and batches that a member has stored.
+pub trait StoredChain {
+    /// The reason why a read failed. Data that is absent or has been pruned is not an error.
+    type Error;
+
+    /// Returns the applied block at `height`.
+    fn block_at(&self, height: Height) -> Result<Option<Block>, Self::Error>;
+
+    /// Returns the first certificate at or above `height`.
+    fn certificate_from(&self, height: Height) -> Result<Option<Certificate>, Self::Error>;
+
+    /// Returns the encoded batch with this digest.
+    fn batch_of(&self, digest: &Digest) -> Result<Option<Bytes>, Self::Error>;
+
+    /// Returns the height of the lowest block in the log, or `None` if it has no blocks.
+    fn first_block(&self) -> Result<Option<Height>, Self::Error>;
+}
+
+/// Executes `block` on `application`.
+pub fn execute(application: &mut dyn Application, block: &Execute) -> Execution {
+    let operations: Vec<&[u8]> = block.operations.iter().map(|bytes| &bytes[..]).collect();
+    let asked = consortium_application::Block {
+        height: block.height.0,
+        timestamp_us: block.timestamp_us,
+        operations: &operations,
+        sealed: block.is_sealed,
+    };
+    let executed = application.execute_signed(&asked, &block.signers);
+    assert_eq!(
+        executed.results.len(),
+        operations.len(),
+        "the application must return one result per operation"
+    );
+    let outcomes = executed.results.into_iter().map(|one| Outcome {
+        code: one.code,
+        bytes: one.bytes,
+    });
+    Execution {
+        height: block.height,
+        outcomes: outcomes.collect(),
+        state: executed.state_root,
+    }
+}

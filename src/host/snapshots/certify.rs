@@ -1,0 +1,125 @@
+//! Finds the checkpoint blocks that certify our snapshots, and builds their proofs.
+
+use std::collections::BTreeSet;
+
+use consortium_blocks::body::Checkpoint;
+use consortium_blocks::{Body, Header};
+use consortium_committee::{Height, Taken};
+use consortium_replica::Applied;
+use consortium_replica::ledger::Effect;
+
+use super::{Catalog, Proof};
+use crate::StoredChain;
+
+/// Decides which certificates are a reason to look for new proofs and to prune.
+///
+/// These are the certificates that cover a checkpoint block, which proves a snapshot, or the block
+/// after it, whose header makes that snapshot usable for new members.
+#[derive(Debug)]
+pub struct CheckpointWatch {
+    due: BTreeSet<Height>,
+}
+
+impl CheckpointWatch {
+    /// Starts watching a chain whose last block is at height `tip`. That block may be a checkpoint
+    /// block.
+    pub fn new(tip: Height) -> Self {
+        let due = BTreeSet::from([tip, tip.next()]);
+        Self { due }
+    }
+
+    /// Takes note of an applied block.
+    pub fn on_applied(&mut self, applied: &Applied) {
+        if applied.effect == Some(Effect::Checkpointed) {
+            let height = applied.block.header.height;
+            self.due.extend([height, height.next()]);
+        }
+    }
+
+    /// Takes note of a certificate, and returns whether the caller must look for proofs and prune.
+    pub fn on_certified(&mut self, height: Height) -> bool {
+        let later = self.due.split_off(&height.next());
+        !std::mem::replace(&mut self.due, later).is_empty()
+    }
+
+    /// Makes the next certificate due, because the caller could not act on the one at `height`.
+    pub fn retry(&mut self, height: Height) {
+        self.due.insert(height);
+    }
+}
+
+/// A checkpoint block for the height of one of our snapshots that has no proof yet.
+#[derive(Clone, Copy, Debug)]
+pub struct Unproved {
+    /// The height of the checkpoint block.
+    pub block: Height,
+    /// The snapshot that the block describes.
+    pub theirs: Taken,
+    /// Our own snapshot. If it differs, our state has diverged from the other members.
+    pub ours: Taken,
+}
+
+/// Returns the checkpoint blocks up to `tip` that could certify one of our uncertified snapshots,
+/// newest first.
+///
+/// The newest checkpoint block is not enough: writing a snapshot can be so slow that further
+/// checkpoint blocks are ordered in the meantime.
+pub fn unproved(chain: &impl StoredChain, catalog: &Catalog, tip: &Header) -> Vec<Unproved> {
+    let Some(lowest) = catalog.all().find(|stored| stored.proof.is_none()) else {
+        return Vec::new();
+    };
+    // A header gives the height of the newest checkpoint block, except that the header of a
+    // checkpoint block refers to the previous one.
+    let mut block = checkpoint_at(chain, tip.height).map_or(tip.checkpoint.height, |_| tip.height);
+    let mut found = Vec::new();
+    while block > lowest.taken.height
+        // The block may have been pruned.
+        && let Some((header, body)) = checkpoint_at(chain, block)
+    {
+        let ours = catalog.at(body.height).filter(|ours| ours.proof.is_none());
+        found.extend(ours.map(|ours| Unproved {
+            block,
+            theirs: body.taken(),
+            ours: ours.taken,
+        }));
+        block = header.checkpoint.height;
+    }
+    found
+}
+
+fn checkpoint_at(chain: &impl StoredChain, height: Height) -> Option<(Header, Checkpoint)> {
+    let block = chain.block_at(height).ok()??;
+    let Body::Checkpoint(body) = block.body else {
+        return None;
+    };
+    Some((block.header, body))
+}
+
+/// Builds the proof of the checkpoint block at `height`. Returns `None` if that block, its
+/// certificate or a block between the two is not stored.
+///
+/// # Errors
+///
+/// Returns any error from `chain`.
+pub fn proof_of<C: StoredChain>(chain: &C, height: Height) -> Result<Option<Proof>, C::Error> {
+    let Some(certificate) = chain.certificate_from(height)? else {
+        return Ok(None);
+    };
+    let mut headers = Vec::new();
+    let mut body = None;
+    for at in height.0..=certificate.ballot.height.0 {
+        let Some(block) = chain.block_at(Height(at))? else {
+            return Ok(None);
+        };
+        headers.push(block.header);
+        body = body.or(Some(block.body));
+    }
+    let Some(Body::Checkpoint(body)) = body else {
+        return Ok(None);
+    };
+    Ok(Some(Proof {
+        headers,
+        body,
+        certificate,
+    }))
+}

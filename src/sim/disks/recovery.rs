@@ -1,0 +1,200 @@
+//! Runs the real recovery from `host` on a simulated disk.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use consortium_application::{Application, Registry};
+use consortium_committee::{Certificate, Height, View};
+use consortium_crypto::{Digest, SecretKey};
+use consortium_host::recovery::{self, Database, LogScan, Replay, Storage};
+use consortium_replica::{Applied, Ledger, Record, Restored};
+
+use super::log::Disk;
+use crate::world::Ground;
+
+/// The state that a real member stores in its local database, so that it need not replay the whole
+/// log when it starts. The simulator saves this state each time the member starts.
+pub(super) struct Tables {
+    pub(super) ledger: Ledger,
+    rows: Vec<(Bytes, Bytes)>,
+    /// The number of log records that this state already includes.
+    saved: usize,
+    /// The stored batches that no block has included yet.
+    open: BTreeSet<Digest>,
+}
+
+/// The result of recovering from a disk.
+pub(crate) struct Recovered {
+    pub(crate) restored: Restored,
+    pub(crate) app: Box<dyn Application>,
+    /// The blocks that were replayed from the log.
+    pub(crate) replayed: Vec<Applied>,
+}
+
+/// A disk whose database has been loaded. The position of a record is its index plus one.
+struct Opened<'a> {
+    disk: &'a mut Disk,
+    ground: &'a Ground,
+    database: Database<usize>,
+    ledger: Ledger,
+    app: Box<dyn Application>,
+    open: BTreeSet<Digest>,
+}
+
+impl<'a> Opened<'a> {
+    fn new(disk: &'a mut Disk, ground: &'a Ground) -> Self {
+        let tables = disk.tables.take();
+        let mut opened = Self {
+            disk,
+            ground,
+            database: Database {
+                height: None,
+                saved: 0,
+            },
+            ledger: Ledger::genesis(&ground.genesis).with_verifier(ground.verifier),
+            app: empty_application(ground),
+            open: BTreeSet::new(),
+        };
+        if let Some(tables) = tables {
+            let height = tables.ledger.height();
+            if height > Height(0) {
+                let loaded = opened
+                    .app
+                    .load(&mut tables.rows.into_iter().map(Ok), height.0);
+                loaded.expect("an application must be able to load its own stored entries");
+            }
+            opened.open = tables.open;
+            opened.begin_at(tables.ledger, tables.saved);
+        }
+        opened
+    }
+
+    /// Makes `ledger` the starting state. The application must already be at the same height.
+    fn begin_at(&mut self, ledger: Ledger, saved: usize) {
+        let height = ledger.height();
+        if let Some(root) = ledger.tip().state.filter(|_| height > Height(0)) {
+            assert!(
+                self.app.retain(height.0, &root),
+                "the loaded state must match the state root in its header"
+            );
+        }
+        self.ledger = ledger;
+        self.database = Database {
+            height: Some(height),
+            saved,
+        };
+    }
+}
+
+impl Storage for Opened<'_> {
+    type Position = usize;
+    type Error = String;
+
+    fn database(&self) -> Database<usize> {
+        self.database
+    }
+
+    fn clear_database(&mut self) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn newest_snapshot(&self) -> Option<Height> {
+        self.disk.snapshot_store.newest_certified()
+    }
+
+    fn restore_snapshot(&mut self, _: Height) -> Result<(), String> {
+        // Simulated snapshots are never damaged, so the newest one must be readable.
+        let (store, genesis) = (&self.disk.snapshot_store, &self.ground.genesis);
+        let snapshot = store.catalog().certified().next();
+        let snapshot = snapshot.ok_or("it has no certified snapshot")?;
+        self.app = empty_application(self.ground);
+        let segment = |leaf: &_| store.segment(leaf).ok_or_else(|| "it is missing".into());
+        let content = snapshot.restore(&genesis.chain(), &mut *self.app, segment);
+        let content = content.map_err(|error| error.to_string())?;
+        let ledger = Ledger::restore(
+            genesis,
+            content.parts,
+            Some(content.register),
+            content.memory,
+        );
+        let ledger = ledger.map_err(|error| error.to_string())?;
+        self.disk.skip_to(ledger.height());
+        self.begin_at(ledger.with_verifier(self.ground.verifier), 0);
+        Ok(())
+    }
+
+    fn view_changes(&self, above: Height, upto: Height) -> Result<Vec<Certificate>, String> {
+        let steps = self.disk.snapshot_store.steps();
+        let steps = steps.filter(|step| (above.next()..=upto).contains(&step.header.height));
+        Ok(steps.map(|step| step.certificate.clone()).collect())
+    }
+
+    fn read_log(&mut self, scan: &mut LogScan<usize>) -> Result<bool, String> {
+        for (position, record) in (1..).zip(self.disk.records()) {
+            if scan.needs(
+                position,
+                matches!(record, Record::Batch(_) | Record::Block(_)),
+            ) {
+                scan.take(record, position);
+            }
+        }
+        Ok(self.disk.floor() == Height(0))
+    }
+}
+
+impl Disk {
+    /// Recovers a replica's state and its application. `secret` returns the member's consensus key
+    /// for a view.
+    ///
+    /// # Errors
+    ///
+    /// Fails if something that recovery needs is missing from the disk, which is a bug.
+    pub(crate) fn recover(
+        &mut self,
+        ground: &Ground,
+        secret: &dyn Fn(&View) -> Option<SecretKey>,
+    ) -> Result<Recovered, String> {
+        let keeps_history = self.retention().blocks.is_none();
+        let mut opened = Opened::new(self, ground);
+        let mut scan = recovery::prepare(&mut opened, keeps_history)?;
+        let Opened {
+            database,
+            ledger,
+            mut app,
+            mut open,
+            ..
+        } = opened;
+        if database.saved == 0 {
+            let read = |position: usize| Ok::<_, Infallible>(self.records()[position - 1].clone());
+            let Ok(finished) = scan.discard_up_to(ledger.height(), read);
+            open.retain(|digest| !finished.contains(digest));
+        }
+        let snapshot = self.snapshot_store.newest_certified();
+        let mut replay = Replay::new(&*self, &ground.view, ledger, scan, open, snapshot);
+        let describe = |error| format!("{error:?}");
+        let mut replayed = Vec::new();
+        while let Some(block) = replay.next_block(&mut *app).map_err(describe)? {
+            replayed.push(block.applied);
+        }
+        let restored = replay.finish(secret).map_err(describe)?;
+        self.tables = Some(Tables {
+            ledger: restored.ledger.clone(),
+            rows: app.entries().collect(),
+            saved: self.written(),
+            open: restored.batches.iter().map(|batch| batch.digest).collect(),
+        });
+        Ok(Recovered {
+            restored,
+            app,
+            replayed,
+        })
+    }
+}
+
+fn empty_application(ground: &Ground) -> Box<dyn Application> {
+    let registry = Registry::standard().expect("the applications must have distinct names");
+    let plugin = registry.get(&ground.genesis.parameters.application);
+    let plugin = plugin.expect("the simulated application must be registered");
+    (plugin.make)()
+}
