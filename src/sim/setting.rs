@@ -67,7 +67,7 @@ pub(crate) struct Setting {
     /// How many of a thousand operations carry a large value.
     pub(crate) large: u64,
     /// How members retain blocks below their newest checkpoint, or `None` if they retain none.
-    pub(crate) keeping: Option<checkpoint_hints::Keeping>,
+    pub(crate) history: Option<checkpoint_hints::HistorySettings>,
     parameters: Parameters,
 }
 
@@ -128,7 +128,7 @@ impl Setting {
             }),
             resend_us: (delay_us * 4).max(50_000),
             large: [0, 5, 40, 400][rng.index(4)],
-            keeping: checkpoint_hints::Keeping::draw(options),
+            history: checkpoint_hints::HistorySettings::draw(options),
             parameters: parameters(&mut rng, options),
         }
     }
@@ -282,7 +282,7 @@ impl Setting {
                 } else {
                     Disk::default()
                 };
-                disk.keeping(self.keeping.map(|keeping| keeping.of(n)))
+                disk.with_history(self.history.map(|history| history.of(n)))
             },
             ended: ViewId(0),
             is_wiped: false,

@@ -31,17 +31,17 @@ const FILE_BYTES: [u64; 3] = [1 << 10, 4 << 10, 16 << 10];
 const CHECKPOINTS: [usize; 3] = [2, 4, 8];
 /// The probability, in thousandths, that a Byzantine member sends an unsolicited checkpoint hint
 /// after it applies a block.
-const WHISPERS: u64 = 100;
+const FALSE_HINTS: u64 = 100;
 
 /// The retention settings of a simulation run.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Keeping {
+pub(crate) struct HistorySettings {
     seed: u64,
     file_bytes: u64,
     checkpoints: usize,
 }
 
-impl Keeping {
+impl HistorySettings {
     /// Chooses the retention settings of a simulation run. Returns `None` if members prune all
     /// blocks below the newest checkpoint. They always do if `joiners` is set, so that the new
     /// members are forced to fetch a snapshot.
@@ -110,7 +110,7 @@ impl World {
             all.filter(|answer| matches!(answer, Message::Shorter(_)))
                 .count()
         };
-        if self.ground.setting.keeping.is_some() && self.oracle.is_faulty(index) {
+        if self.ground.setting.history.is_some() && self.oracle.is_faulty(index) {
             self.twist_hints(who, wanted, &mut answers);
         } else if hints(&answers) > 0 {
             self.count("checkpoint hints sent");
@@ -143,9 +143,9 @@ impl World {
 
     /// Occasionally lets a Byzantine member send a false hint to one or all members, even if they
     /// are up to date.
-    pub(crate) fn whisper(&mut self, index: usize) {
-        let is_villain = self.ground.setting.keeping.is_some() && self.oracle.is_faulty(index);
-        if !is_villain || !self.hints.rng.chance(WHISPERS) {
+    pub(crate) fn send_false_hint(&mut self, index: usize) {
+        let is_villain = self.ground.setting.history.is_some() && self.oracle.is_faulty(index);
+        if !is_villain || !self.hints.rng.chance(FALSE_HINTS) {
             return;
         }
         let present = self.newcomer_group.present;

@@ -76,7 +76,7 @@ impl World {
             return;
         }
         self.counts.checkpoint = height;
-        let downloads = self.members.iter().filter_map(Member::gathers);
+        let downloads = self.members.iter().filter_map(Member::download_height);
         let overtaken = downloads.filter(|download| *download < height).count();
         (0..overtaken).for_each(|_| self.count("checkpoints under way overtaken"));
     }

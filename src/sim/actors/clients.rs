@@ -259,7 +259,13 @@ impl Clients {
     }
 
     /// Records whether `member` admitted a group of transactions to its pool.
-    pub(crate) fn told(&mut self, group: &Digest, is_admitted: bool, member: usize, life: u64) {
+    pub(crate) fn on_admission(
+        &mut self,
+        group: &Digest,
+        is_admitted: bool,
+        member: usize,
+        life: u64,
+    ) {
         if !is_admitted {
             self.denied += 1;
         } else if let Some((names, expiry)) = self.sent.get(group) {

@@ -222,7 +222,7 @@ impl World {
             let recalled = running.and_then(|running| running.replica.recall(&submission.1));
             self.oracle.recalled(index, &recalled.unwrap_or_default());
         }
-        self.as_villain(index, |villain, stage| villain.hear(stage, &input));
+        self.as_villain(index, |villain, stage| villain.on_input(stage, &input));
         let now = self.members[index].clock.read(self.now);
         let mut leaving = Vec::new();
         let member = &mut self.members[index];
@@ -374,7 +374,8 @@ impl World {
             Event::Submitted(group, result) => {
                 let life = self.members[index].life;
                 self.note(5, index, [brief(&group)]);
-                self.clients.told(&group, result.is_ok(), index, life);
+                self.clients
+                    .on_admission(&group, result.is_ok(), index, life);
                 if let (Err(_), Some(running)) = (result, &mut self.members[index].running) {
                     running.announcement.on_rejected(&group);
                 }
@@ -437,7 +438,7 @@ impl World {
             .prefetched
             .take_if(|prefetched| prefetched.is_empty());
         self.compare_with_anchor(index, height, applied.digest);
-        self.whisper(index);
+        self.send_false_hint(index);
         self.count_abuse(applied);
         self.record(index, applied);
         if self.has_membership_plan && !self.oracle.is_faulty(index) {

@@ -124,7 +124,7 @@ impl Member {
     }
 
     /// Returns the height of the snapshot that it is downloading.
-    pub(crate) fn gathers(&self) -> Option<Height> {
+    pub(crate) fn download_height(&self) -> Option<Height> {
         let download = self.state_sync.as_ref()?.host.machine().gathering()?;
         Some(download.taken().height)
     }

@@ -79,7 +79,7 @@ impl Disk {
     }
 
     /// Sets what the member retains below its newest checkpoint.
-    pub(crate) fn keeping(self, history: Option<History>) -> Self {
+    pub(crate) fn with_history(self, history: Option<History>) -> Self {
         Self { history, ..self }
     }
 

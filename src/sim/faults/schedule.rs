@@ -281,12 +281,17 @@ impl World {
     fn take_down(&mut self, index: usize) -> bool {
         let member = &mut self.members[index];
         member.paused = None;
-        let was_questing = member.state_sync.take().is_some();
+        let was_syncing = member.state_sync.take().is_some();
         member.prefetched = None;
-        if member.stop().is_none() && !was_questing {
+        if member.stop().is_none() && !was_syncing {
             return false;
         }
-        if !was_questing && self.members.iter().any(|one| one.gathers().is_some()) {
+        if !was_syncing
+            && self
+                .members
+                .iter()
+                .any(|one| one.download_height().is_some())
+        {
             self.count("members stopped while a newcomer was fetching a snapshot");
         }
         for other in (0..self.newcomer_group.present).filter(|other| *other != index) {
@@ -322,12 +327,12 @@ impl World {
                 self.lose_power(index, &mut rng);
             }
         }
-        self.mend(is_cut_off);
+        self.repair_network(is_cut_off);
     }
 
     /// Repairs the network for the final, fault-free phase. If `is_cut_off` is set, one partition
     /// remains: it separates the members that take part in that phase from those that do not.
-    fn mend(&mut self, is_cut_off: bool) {
+    fn repair_network(&mut self, is_cut_off: bool) {
         let count = self.members.len();
         let mut healthy: Vec<bool> = self.members.iter().map(Member::comes_back).collect();
         // Machines that start later join the healthy side.

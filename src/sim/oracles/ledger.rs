@@ -446,9 +446,9 @@ impl Oracle {
             return;
         }
         let known = self.block(height).map(|block| &block.names);
-        let told = known.or_else(|| self.ordered.get(&height));
-        match told {
-            Some(told) if *told == names => {}
+        let reported = known.or_else(|| self.ordered.get(&height));
+        match reported {
+            Some(reported) if *reported == names => {}
             Some(_) => self.breaks(
                 "promise",
                 format!("member {member} reported a different block {height} as ordered"),

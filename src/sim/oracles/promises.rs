@@ -24,13 +24,13 @@ use crate::world::World;
 
 /// Identifies one vote of one member: the view, height, leader term, kind of vote and member's
 /// index. A correct member signs only one digest for each.
-type Place = (ViewId, Height, Regency, Kind, usize);
+type VoteKey = (ViewId, Height, Regency, Kind, usize);
 
 /// The first vote that each correct member sent for each view, height, leader term and kind of
 /// vote.
 #[derive(Default)]
 pub(crate) struct Promises {
-    signed: BTreeMap<Place, Promise>,
+    signed: BTreeMap<VoteKey, Promise>,
 }
 
 struct Promise {
@@ -68,7 +68,7 @@ impl Promise {
     }
 }
 
-fn place(vote: &Vote, member: usize) -> Place {
+fn vote_key(vote: &Vote, member: usize) -> VoteKey {
     let ballot = &vote.ballot;
     (
         ballot.view,
@@ -91,7 +91,7 @@ impl World {
             return; // The member is only forwarding another member's vote.
         }
         let (signer, ballot) = (self.speaker(member), vote.ballot);
-        match self.promises.signed.entry(place(vote, member)) {
+        match self.promises.signed.entry(vote_key(vote, member)) {
             Entry::Vacant(slot) => {
                 slot.insert(Promise {
                     digest: ballot.digest,
@@ -124,7 +124,7 @@ impl World {
         if is_own
             && self.seat_of(to).is_some()
             && !self.oracle.is_faulty(to)
-            && let Some(promise) = self.promises.signed.get_mut(&place(vote, sender))
+            && let Some(promise) = self.promises.signed.get_mut(&vote_key(vote, sender))
             && promise.signer.life == self.members[sender].life
         {
             promise.witnesses |= bit(to);
@@ -137,7 +137,7 @@ impl World {
         let now = self.speaker(member);
         match evidence {
             Evidence::Votes(earlier, _) | Evidence::Amnesia(earlier, _) => {
-                let promise = self.promises.signed.get(&place(earlier, member));
+                let promise = self.promises.signed.get(&vote_key(earlier, member));
                 promise.is_some_and(|promise| promise.may_be_forgotten(&now))
             }
             // Any rollback excuses conflicting leader-change reports (STOP-DATA). A report is sent

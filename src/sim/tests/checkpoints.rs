@@ -95,8 +95,8 @@ fn sixteen_newcomers_at_once_go_on_from_a_snapshot_and_burden_every_server_alike
     };
     for _ in 0..2_000 {
         world.run_for(100_000);
-        let questing = world.members.iter().filter(|one| one.state_sync.is_some());
-        most = most.max(questing.count());
+        let syncing = world.members.iter().filter(|one| one.state_sync.is_some());
+        most = most.max(syncing.count());
         let has_come = world.newcomer_group.present == before + 16;
         if has_come && newcomer_group(&world).all(|index| is_whole(&world, index)) {
             break;
@@ -144,7 +144,7 @@ fn a_newcomer_that_asks_for_what_its_disk_gave_back_is_found() {
     let has_some = |world: &World, index: usize| {
         let member = &world.members[index];
         let held = member.disk.snapshot_store.progress();
-        member.gathers().is_some() && held.segments.len() > 1
+        member.download_height().is_some() && held.segments.len() > 1
     };
     let newcomer = (0..20_000).find_map(|_| {
         world.run_for(10_000);

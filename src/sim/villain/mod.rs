@@ -83,7 +83,7 @@ impl<'a> Stage<'a> {
 /// A Byzantine strategy.
 pub(crate) trait Villain {
     /// Observes an input before the replica receives it, and returns additional outputs.
-    fn hear(&mut self, _: &Stage<'_>, _: &Input<Consortium>) -> Vec<Leaving> {
+    fn on_input(&mut self, _: &Stage<'_>, _: &Input<Consortium>) -> Vec<Leaving> {
         Vec::new()
     }
 
@@ -280,7 +280,7 @@ struct Cloak {
 }
 
 impl Villain for Cloak {
-    fn hear(&mut self, stage: &Stage<'_>, input: &Input<Consortium>) -> Vec<Leaving> {
+    fn on_input(&mut self, stage: &Stage<'_>, input: &Input<Consortium>) -> Vec<Leaving> {
         let Some((view, secret)) = stage.seat() else {
             return Vec::new();
         };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_blocks::Step;
-use consortium_bootstrap::{Anchor, Answer, Message as Word};
+use consortium_bootstrap::{Anchor, Answer, Message as SyncMessage};
 use consortium_checkpoint::Holding;
 use consortium_committee::{Height, MemberId, ViewId, Voter};
 use consortium_crypto::{Digest, SecretKey};
@@ -188,13 +188,18 @@ impl Liars {
 
 impl World {
     /// Replaces a Byzantine member's correct responses to a bootstrapping member with lies.
-    pub(crate) fn lie(&mut self, index: usize, who: MemberId, answers: Vec<Word>) -> Vec<Leaving> {
+    pub(crate) fn lie(
+        &mut self,
+        index: usize,
+        who: MemberId,
+        answers: Vec<SyncMessage>,
+    ) -> Vec<Leaving> {
         let newcomer = self.ground.by_id.get(&who).copied();
         let life = newcomer.map_or(0, |newcomer| self.members[newcomer].life);
         let (habit, name) = self.liars.habit(index, who, life);
         let mut leaving = Vec::new();
-        for word in answers {
-            let Word::Answer(answer) = word else {
+        for message in answers {
+            let SyncMessage::Answer(answer) = message else {
                 continue;
             };
             if let Answer::Anchor(anchor) = &answer {
@@ -210,7 +215,7 @@ impl World {
             if lie.is_some() {
                 self.count(name);
             }
-            let message = Word::Answer(lie.unwrap_or(answer));
+            let message = SyncMessage::Answer(lie.unwrap_or(answer));
             let said = || {
                 let message = Message::Bootstrap(Box::new(message.clone()));
                 Leaving::Send(To::One(who), message)

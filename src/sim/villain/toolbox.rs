@@ -163,7 +163,7 @@ impl<'a> Toolbox<'a> {
     /// Signs `message` again if it carries the Byzantine member's own signature.
     pub(super) fn resigned(&self, message: Message) -> Message {
         let own = self.seat();
-        let anew = |vote: Vote| {
+        let sign_again = |vote: Vote| {
             if vote.seat == own {
                 self.revote(&vote, vote.ballot.digest)
             } else {
@@ -172,12 +172,12 @@ impl<'a> Toolbox<'a> {
         };
         match message {
             Message::Order(fsm::Message::Propose(vote, payload)) => {
-                Message::Order(fsm::Message::Propose(anew(vote), payload))
+                Message::Order(fsm::Message::Propose(sign_again(vote), payload))
             }
             Message::Order(fsm::Message::Vote(vote)) => {
-                Message::Order(fsm::Message::Vote(anew(vote)))
+                Message::Order(fsm::Message::Vote(sign_again(vote)))
             }
-            Message::Persist(vote) => Message::Persist(anew(vote)),
+            Message::Persist(vote) => Message::Persist(sign_again(vote)),
             Message::Order(fsm::Message::StopData(data, proofs)) if data.seat == own => {
                 let base = (data.base, data.base_digest);
                 let claims = data.claims.clone();

@@ -84,7 +84,7 @@ impl Twin {
 }
 
 impl Villain for Twin {
-    fn hear(&mut self, stage: &Stage<'_>, input: &Input<Consortium>) -> Vec<Leaving> {
+    fn on_input(&mut self, stage: &Stage<'_>, input: &Input<Consortium>) -> Vec<Leaving> {
         let is_heard = match input {
             Input::Command(Command::Start) => {
                 self.running = Some(stage.boot(&mut self.disk));
