@@ -4169,6 +4169,7 @@ implements!(c::membership::register::ThresholdKey: clone::Clone, cmp::Eq, cmp::P
     c::mutants::Mutant::AnyAnchor {  } => {  }
     c::mutants::Mutant::LoneHint {  } => {  }
     c::mutants::Mutant::PassedHint {  } => {  }
+    _ => {}
 } } }
 let _: &'static [c::mutants::Mutant] = <c::mutants::Mutant>::ALL;
 { fn f(a0: c::mutants::Mutant) { let _: &'static str = <c::mutants::Mutant>::name(a0); } }

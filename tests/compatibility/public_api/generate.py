@@ -20,6 +20,8 @@ Json = dict[str, Any]
 
 # The types inside these modules may change, so only the existence of their items is checked.
 UNSTABLE = ("consortium::fsm::", "consortium::consortium::", "consortium::sim::")
+# The list of planted bugs belongs to the simulator and may grow, but it keeps its variants.
+GROWING = "::mutants::Mutant"
 # These automatically derived traits are unstable, or follow from others.
 IGNORED_TRAITS = {"Freeze", "RefUnwindSafe", "StructuralPartialEq", "Unpin", "UnsafeUnpin"}
 IGNORED_TRAITS |= {"UnwindSafe", "Drop"}
@@ -116,7 +118,7 @@ class Generator:
         else:
             variants = self.items(inner["variants"])
             arms = [self.arm(f"{path}::{variant['name']}", variant) for variant in variants]
-            arms += ["_ => {}"] * ("non_exhaustive" in item["attrs"])
+            arms += ["_ => {}"] * ("non_exhaustive" in item["attrs"] or path.endswith(GROWING))
         subject = f"{path}<{names}>" if names else path
         yield f"{{ fn f{generics}(x: &{subject}){bounds} {{ match x {{"
         yield from (f"    {arm}" for arm in arms)
