@@ -4,13 +4,14 @@
 pub(super) mod edges;
 mod links;
 mod load;
+mod model;
 mod paces;
 mod views;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use consortium_committee::{Kind, MemberId, SeatKey, ViewId};
+use consortium_committee::{Ballot, Kind, MemberId, SeatKey, ViewId};
 use consortium_crypto::internal::simulated_key;
 use consortium_crypto::internal::simulated_verifier;
 use consortium_crypto::internal::vouch;
@@ -40,6 +41,22 @@ fn secret(i: usize) -> SecretKey {
         [u8::try_from(i).expect("small") + 1; 32],
         Digest::of(Domain::Audit, b"w"),
     )
+}
+
+fn seat(i: usize) -> Seat {
+    Seat(u16::try_from(i).expect("small"))
+}
+
+/// The state of a member that restarts with nothing but the promises of `voter`.
+fn resumed(voter: Option<Voter>) -> Resumed {
+    Resumed {
+        voter,
+        certificate: None,
+        applied: Height(0),
+        payloads: Vec::new(),
+        decisions: Vec::new(),
+        is_fresh: false,
+    }
 }
 
 fn payload(height: Height, content: u64) -> Payload {
@@ -118,12 +135,10 @@ impl World {
             applied = applied.next();
         }
         let resumed = Resumed {
-            voter: Some(voter),
-            certificate: None,
             applied,
             payloads,
             decisions,
-            is_fresh: false,
+            ..resumed(Some(voter))
         };
         Ordering::new(self.view.clone(), self.options, resumed)
     }
@@ -132,21 +147,29 @@ impl World {
         self.timers.retain(|(_, node, _), ()| *node != i);
         self.nodes[i] = self.boot(i);
         self.down.remove(&i);
-        self.input(i, Input::Command(Command::Start));
+        self.command(i, Command::Start);
     }
 
     /// The links between `i` and those that are up stand, or fell.
     fn link(&mut self, i: usize, stands: bool) {
-        let seat = |n: usize| Seat(u16::try_from(n).expect("small"));
         for other in (0..self.nodes.len()).filter(|other| *other != i) {
             if !self.down.contains(&other) {
-                self.input(other, Input::Command(Command::Connected(seat(i), stands)));
+                self.command(other, Command::Connected(seat(i), stands));
             }
             if !self.down.contains(&i) {
                 let stands = !self.down.contains(&other);
-                self.input(i, Input::Command(Command::Connected(seat(other), stands)));
+                self.command(i, Command::Connected(seat(other), stands));
             }
         }
+    }
+
+    fn command(&mut self, i: usize, command: Command) {
+        self.input(i, Input::Command(command));
+    }
+
+    fn receive(&mut self, i: usize, from: Seat, message: Message) {
+        let message = vouch(message);
+        self.input(i, Input::Message { from, message });
     }
 
     fn input(&mut self, i: usize, input: Input<Ordering>) {
@@ -230,23 +253,48 @@ impl World {
             if is_lost || self.down.contains(&from) || self.down.contains(&to) {
                 return;
             }
-            let seat = Seat(u16::try_from(from).expect("small"));
-            let checks = message.checks(&self.view, seat).expect("well-formed");
+            let checks = message.checks(&self.view, seat(from)).expect("well-formed");
             assert!(simulated_verifier(Digest::of(Domain::Audit, b"w")).all_valid(&checks));
-            let message = vouch(message);
-            self.input(
-                to,
-                Input::Message {
-                    from: seat,
-                    message,
-                },
-            );
+            self.receive(to, seat(from), message);
         } else if let Some(((at, node, timer), ())) = self.timers.pop_first() {
             self.now = at;
             if !self.down.contains(&node) {
                 self.input(node, Input::Timer(timer));
             }
         }
+    }
+
+    fn steps(&mut self, count: usize) {
+        (0..count).for_each(|_| self.step());
+    }
+
+    /// Takes `count` steps during which there is always work to order.
+    fn busy_steps(&mut self, count: usize) {
+        for _ in 0..count {
+            self.work();
+            self.step();
+        }
+    }
+
+    fn deliver_all(&mut self) {
+        while !self.wires.is_empty() {
+            self.step();
+        }
+    }
+
+    /// Returns the leader as member 0 sees it.
+    fn leader(&self) -> usize {
+        self.nodes[0].regency().1.index()
+    }
+
+    fn highest_decided(&self) -> Height {
+        let decided = self.nodes.iter().map(Ordering::decided);
+        decided.max().unwrap_or_default()
+    }
+
+    fn regency_states(&self) -> Vec<((Regency, Seat), &'static str)> {
+        let nodes = self.nodes.iter();
+        nodes.map(|n| (n.regency(), n.regency_state())).collect()
     }
 
     fn next_message(&mut self) -> Option<(usize, usize, Message)> {
@@ -260,7 +308,7 @@ impl World {
 
     fn tell_work(&mut self, i: usize, is_due: bool) {
         self.work[i].is_due = is_due;
-        self.input(i, Input::Command(Command::Work(self.work[i])));
+        self.command(i, Command::Work(self.work[i]));
     }
 
     /// Whoever leads proposes; everyone knows that there is work.
@@ -273,7 +321,7 @@ impl World {
             if let Some((height, _)) = self.nodes[i].next_height() {
                 let content = self.rng.random_range(0..1_000_000);
                 let payload = payload(height, content);
-                self.input(i, Input::Command(Command::Propose(height, payload)));
+                self.command(i, Command::Propose(height, payload));
             }
         }
     }
@@ -311,11 +359,7 @@ impl World {
 }
 
 fn assert_no_change_since(world: &World, before: u64) {
-    let states: Vec<_> = world
-        .nodes
-        .iter()
-        .map(|n| (n.regency(), n.regency_state()))
-        .collect();
+    let states = world.regency_states();
     assert_eq!(world.regencies, before, "{states:?} at {:?}", world.now);
 }
 
@@ -333,7 +377,7 @@ fn a_dead_leader_is_replaced_and_nothing_forks() {
     for seed in 0..20 {
         let mut world = World::new(4, seed);
         world.run_until(Height(5));
-        let leader = world.nodes[0].regency().1.index();
+        let leader = world.leader();
         world.down.insert(leader);
         world.run_until(Height(20));
         assert!(world.regencies >= 1);
@@ -379,7 +423,7 @@ fn the_absence_of_a_quorum_is_no_measure_of_a_leader() {
     let mut world = World::new(4, 1);
     (0..4).for_each(|i| world.link(i, true));
     world.run_until(Height(5));
-    let leader = world.nodes[0].regency().1.index();
+    let leader = world.leader();
     let other = (leader + 1) % 4;
     for gone in [other, leader] {
         world.down.insert(gone);
@@ -419,10 +463,7 @@ fn a_log_that_was_rolled_back_signs_nothing_any_more() {
         world.cut.insert(victim);
         world.down.insert(victim);
         world.restart(victim);
-        for _ in 0..2_000 {
-            world.work();
-            world.step();
-        }
+        world.busy_steps(2_000);
         assert_eq!(world.nodes[victim].state(), "wiped", "seed {seed}");
         let signed = &world.logs[victim][kept..];
         assert!(!signed.iter().any(is_vote), "seed {seed}: {signed:?}");
@@ -431,8 +472,7 @@ fn a_log_that_was_rolled_back_signs_nothing_any_more() {
         assert_eq!(world.nodes[victim].state(), "wiped", "seed {seed}");
         // Nobody waits for it. In this world nothing brings it blocks.
         world.down.insert(victim);
-        let top = world.nodes.iter().map(Ordering::decided).max();
-        world.run_until(top.unwrap_or_default().plus(10));
+        world.run_until(world.highest_decided().plus(10));
     }
 }
 
@@ -450,15 +490,11 @@ fn all_members_may_restart_at_any_point() {
     for seed in 0..40 {
         let mut world = World::new(4, seed);
         world.loss_percent = 5;
-        for round in 1..6 {
+        for _ in 1..6 {
             let steps = world.rng.random_range(1..400);
-            for _ in 0..steps {
-                world.work();
-                world.step();
-            }
+            world.busy_steps(steps);
             world.wires.clear();
             (0..4).for_each(|i| world.restart(i));
-            let _ = round;
         }
         world.loss_percent = 0;
         let top = world
@@ -474,14 +510,12 @@ fn all_members_may_restart_at_any_point() {
 #[test]
 fn a_vote_from_far_ahead_neither_hides_a_true_regency_nor_keeps_a_member_awake() {
     let mut world = World::new(4, 1);
-    while !world.wires.is_empty() {
-        world.step();
-    }
-    let mut hears = |from: usize, regency: u64| {
+    world.deliver_all();
+    let mut receives = |from: usize, regency: u64| {
         let voter = Voter::new(&world.view, secret(from));
         let signed = voter.map(|mut v| v.write(Regency(regency), Height(1), Digest::ZERO));
         let (_, vote) = signed.expect("a seat").expect("a fresh voter signs");
-        let from = Seat(u16::try_from(from).expect("small"));
+        let from = seat(from);
         let message = vouch(Message::Vote(vote.into_inner()));
         let mut out = Outbox::new();
         world.nodes[0].handle(world.now, Input::Message { from, message }, &mut out);
@@ -497,19 +531,18 @@ fn a_vote_from_far_ahead_neither_hides_a_true_regency_nor_keeps_a_member_awake()
             world.nodes[0].core.is_unsettled(),
         )
     };
-    assert_eq!(hears(1, u64::MAX), (true, false), "one seat may lie");
-    assert_eq!(hears(2, 1), (true, true), "one of two seats is correct");
-    assert_eq!(hears(2, 1), (false, true), "asked once");
+    assert_eq!(receives(1, u64::MAX), (true, false), "one seat may lie");
+    assert_eq!(receives(2, 1), (true, true), "one of two seats is correct");
+    assert_eq!(receives(2, 1), (false, true), "asked once");
 }
 
 fn votes_of(
     view: &View,
-    kind: consortium_committee::Kind,
+    kind: Kind,
     regency: Regency,
     height: Height,
     digest: Digest,
 ) -> Certificate {
-    use consortium_committee::Ballot;
     let ballot = Ballot {
         kind,
         view: view.id(),
@@ -520,10 +553,9 @@ fn votes_of(
     let signed: Vec<Verified<Vote>> = (0..view.sizes().q)
         .map(|i| {
             let signature = secret(i).sign(&ballot.sign_bytes(view.chain()));
-            let seat = Seat(u16::try_from(i).expect("small"));
             vouch(Vote {
                 ballot,
-                seat,
+                seat: seat(i),
                 signature,
             })
         })
@@ -534,11 +566,8 @@ fn votes_of(
 
 #[test]
 fn a_decision_of_a_later_regency_does_not_stop_a_member_from_joining_it() {
-    use consortium_committee::Kind;
     let mut world = World::new(4, 1);
-    for _ in 0..60 {
-        world.step();
-    }
+    world.steps(60);
     world.wires.clear();
     let (height, lagging) = (Height(1), 3usize);
     let payload = payload(height, 7);
@@ -553,44 +582,26 @@ fn a_decision_of_a_later_regency_does_not_stop_a_member_from_joining_it() {
         world.nodes[lagging].state(),
         "follower" | "leader"
     ));
-    let heard = |message| vouch(message);
-    world.input(
-        lagging,
-        Input::Message {
-            from: Seat(0),
-            message: heard(Message::Decision(proof, payload)),
-        },
-    );
+    world.receive(lagging, Seat(0), Message::Decision(proof, payload));
     for seat in [Seat(1), Seat(2)] {
         let stop = Stop {
             view: world.view.id(),
             regency: Regency(1),
             seat,
         };
-        world.input(
-            lagging,
-            Input::Message {
-                from: seat,
-                message: heard(Message::Stop(stop)),
-            },
-        );
+        world.receive(lagging, seat, Message::Stop(stop));
     }
     assert_eq!(world.nodes[lagging].regency().0, Regency(1));
 }
 
 #[test]
 fn a_vote_of_one_seat_for_a_height_that_nobody_proposed_changes_no_regency() {
-    use consortium_committee::{Ballot, Kind};
     let mut world = World::new(4, 1);
     world.run_until(Height(3));
-    while !world.wires.is_empty() {
-        world.step();
-    }
+    world.deliver_all();
     (0..4).for_each(|i| world.tell_work(i, false));
-    for _ in 0..500 {
-        world.step();
-    }
-    let liar = (world.nodes[0].regency().1.index() + 1) % 4;
+    world.steps(500);
+    let liar = (world.leader() + 1) % 4;
     let ballot = Ballot {
         kind: Kind::Accept,
         view: world.view.id(),
@@ -600,7 +611,7 @@ fn a_vote_of_one_seat_for_a_height_that_nobody_proposed_changes_no_regency() {
     };
     let vote = Vote {
         ballot,
-        seat: Seat(u16::try_from(liar).expect("small")),
+        seat: seat(liar),
         signature: secret(liar).sign(&ballot.sign_bytes(world.view.chain())),
     };
     let before = world.regencies;
@@ -620,28 +631,20 @@ fn a_vote_of_one_seat_for_a_height_that_nobody_proposed_changes_no_regency() {
 fn members_that_come_back_to_an_idle_committee_start_no_regency_change() {
     let mut world = World::new(4, 1);
     world.run_until(Height(3));
-    let dead = world.nodes[0].regency().1.index();
+    let dead = world.leader();
     world.down.insert(dead);
     world.run_until(Height(6));
-    while !world.wires.is_empty() {
-        world.step();
-    }
+    world.deliver_all();
     let live: Vec<usize> = (0..4).filter(|i| *i != dead).collect();
     for i in &live {
         world.tell_work(*i, false);
     }
-    for _ in 0..200 {
-        world.step();
-    }
+    world.steps(200);
     let before = world.regencies;
     world.restart(dead);
-    for _ in 0..200 {
-        world.step();
-    }
+    world.steps(200);
     world.restart(live[0]);
-    for _ in 0..20_000 {
-        world.step();
-    }
+    world.steps(20_000);
     assert_no_change_since(&world, before);
 }
 
@@ -649,16 +652,13 @@ fn members_that_come_back_to_an_idle_committee_start_no_regency_change() {
 fn a_committee_that_restarts_in_a_later_regency_orders_the_work_of_one_member() {
     let mut world = World::new(7, 3);
     world.run_until(Height(2));
-    let dead = world.nodes[0].regency().1.index();
+    let dead = world.leader();
     world.down.insert(dead);
     world.run_until(Height(12));
     assert!(world.regencies >= 1);
-    while !world.wires.is_empty() {
-        world.step();
-    }
+    world.deliver_all();
     (0..7).for_each(|i| world.restart(i));
-    let top = |world: &World| world.nodes.iter().map(|node| node.decided().0).max();
-    let before = top(&world).map(|top| top + 5);
+    let before = world.highest_decided().plus(5);
     let one = (dead + 1) % 7;
     for _ in 0..50_000 {
         for i in 0..7 {
@@ -670,21 +670,15 @@ fn a_committee_that_restarts_in_a_later_regency_orders_the_work_of_one_member() 
             }
             if let Some((height, _)) = world.nodes[i].next_height() {
                 let payload = payload(height, 1);
-                world.input(i, Input::Command(Command::Propose(height, payload)));
+                world.command(i, Command::Propose(height, payload));
             }
         }
         world.step();
     }
-    let states: Vec<_> = world
-        .nodes
-        .iter()
-        .map(|n| (n.regency(), n.regency_state()))
-        .collect();
+    let states = world.regency_states();
     assert!(
-        top(&world) > before,
+        world.highest_decided() > before,
         "{before:?} {states:?} at {:?}",
         world.now
     );
 }
-
-mod model;

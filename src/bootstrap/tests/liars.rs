@@ -81,13 +81,10 @@ fn lie(way: Way, saying: &mut Saying) -> Vec<Message> {
             say(index, vec![0; (1 << 20) + 1].into())
         }),
         Way::OutOfBounds => segments(answers, |index, bytes| say(count + index, bytes)),
-        Way::Repeated => {
-            let mut twice = Vec::new();
-            for answer in answers {
-                twice.extend(vec![answer; 100]);
-            }
-            twice
-        }
+        Way::Repeated => answers
+            .into_iter()
+            .flat_map(|answer| vec![answer; 100])
+            .collect(),
         // Segments of a later snapshot under the name of this one.
         Way::Mixed => segments(answers, |index, bytes| {
             let later = filler(u64::from(index) + 77_777, bytes.len());
@@ -408,16 +405,22 @@ fn the_highest_of_a_quorum_is_the_least_that_is_acceptable() {
     assert!(is_whole(&world.newcomers[new], &newer));
 }
 
-#[test]
-fn one_that_boasts_of_a_snapshot_that_is_gone_holds_nobody_to_it() {
-    let ledger = Ledger::with_snapshot(1, 1024, 4 << 10);
-    let (mut world, new) = World::half_way(&ledger);
+/// Makes every server take a new snapshot and delete the old one. Returns their new ledger.
+fn replace_snapshot(world: &mut World, ledger: &Ledger) -> Ledger {
     let mut newer = ledger.clone();
     newer.snapshot(ledger.snapshots[0].segments.clone());
     newer.snapshots.remove(0);
     for server in &mut world.servers {
         server.ledger = newer.clone();
     }
+    newer
+}
+
+#[test]
+fn one_that_boasts_of_a_snapshot_that_is_gone_holds_nobody_to_it() {
+    let ledger = Ledger::with_snapshot(1, 1024, 4 << 10);
+    let (mut world, new) = World::half_way(&ledger);
+    let newer = replace_snapshot(&mut world, &ledger);
     let old = ledger.snapshots[0].manifest.root();
     world.twist(0, move |saying| match saying.ask {
         Ask::Holding(manifest) if *manifest == old => {
@@ -439,12 +442,7 @@ fn one_that_boasts_of_a_snapshot_that_is_gone_holds_nobody_to_it() {
 fn one_that_drips_a_snapshot_that_is_gone_holds_nobody_to_it() {
     let ledger = Ledger::with_snapshot(1, 1024, 4 << 10);
     let (mut world, new) = World::half_way(&ledger);
-    let mut newer = ledger.clone();
-    newer.snapshot(ledger.snapshots[0].segments.clone());
-    newer.snapshots.remove(0);
-    for server in &mut world.servers {
-        server.ledger = newer.clone();
-    }
+    let newer = replace_snapshot(&mut world, &ledger);
     // Four seconds a segment: all of them would take an hour.
     world.servers[0].pace = 1_000;
     let (old, kept) = (ledger.snapshots[0].manifest.root(), ledger);

@@ -1,7 +1,7 @@
 //! A world with a virtual clock: servers with a bounded pace, links that delay and lose, newcomers
 //! whose disks survive them.
 //!
-//! Holds: equal seeds give equal worlds.
+//! Equal seeds give equal worlds.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -34,6 +34,7 @@ use consortium_membership::OverlayInput;
 use consortium_membership::register::{Register, Stage};
 
 use crate::message::BeaconPart;
+use crate::serve::Archive as _;
 use crate::*;
 
 const WORLD: Digest = Digest([7; 32]);
@@ -58,23 +59,18 @@ fn members() -> usize {
     MEMBERS.get()
 }
 
+fn founder(n: usize) -> Founder {
+    let (identity, consensus, zero) = (secret(1, n), secret(2, n), Digest::ZERO);
+    let proof = KeyProof::make(&zero, ViewId(0), &zero, &identity, &consensus);
+    Founder {
+        name: format!("member-{n}"),
+        identity: identity.public(),
+        consensus: Some(proof),
+        address: String::new(),
+    }
+}
+
 fn genesis() -> Genesis {
-    let founders = (0..members()).map(|n| {
-        let (identity, consensus) = (secret(1, n), secret(2, n));
-        let zero = Digest::ZERO;
-        Founder {
-            name: format!("member-{n}"),
-            identity: identity.public(),
-            consensus: Some(KeyProof::make(
-                &zero,
-                ViewId(0),
-                &zero,
-                &identity,
-                &consensus,
-            )),
-            address: String::new(),
-        }
-    });
     Genesis {
         version: FORMAT_VERSION,
         name: "bench".into(),
@@ -85,7 +81,7 @@ fn genesis() -> Genesis {
             checkpoints: CHECKPOINTS.get(),
             ..Parameters::default()
         },
-        founders: founders.collect(),
+        founders: (0..members()).map(founder).collect(),
         successor_of: None,
     }
 }
@@ -134,6 +130,58 @@ fn fresh(n: usize) -> Restored {
     }
 }
 
+/// The state of member `n` after it lost the key of its seat.
+fn keyless(n: usize) -> Restored {
+    Restored {
+        voter: None,
+        ..fresh(n)
+    }
+}
+
+fn replica_of(n: usize, restored: Restored) -> Consortium {
+    Consortium::new(options(n), restored, Time(0)).expect("a view")
+}
+
+fn rotate_every(rotation_blocks: u32) {
+    RULES.set(ViewRules {
+        rotation_blocks,
+        assemble_blocks: 6,
+        ..ViewRules::default()
+    });
+}
+
+/// Returns what `replica` outputs in response to `input`.
+fn step(replica: &mut Consortium, now: Time, input: Input<Consortium>) -> Vec<Output<Consortium>> {
+    let mut out = Outbox::new();
+    replica.handle(now, input, &mut out);
+    out.drain().collect()
+}
+
+/// Returns the execution of a block by an application that echoes each operation.
+fn echo(height: Height, operations: impl IntoIterator<Item = Bytes>) -> Execution {
+    let outcome = |bytes| Outcome { code: 0, bytes };
+    Execution {
+        height,
+        outcomes: operations.into_iter().map(outcome).collect(),
+        state: None,
+    }
+}
+
+/// Applies `body`, which has no operations, as the next block.
+fn apply(ledger: &mut Ledger, body: Body, proposed_us: u64, is_sealed: bool) -> Applied {
+    let height = ledger.height().next();
+    ledger.begin(Decided {
+        height,
+        view: ledger.views().present,
+        proposed_us,
+        is_sealed,
+        body,
+        groups: Vec::new(),
+    });
+    let applied = ledger.finish(echo(height, []));
+    applied.expect("no results are awaited")
+}
+
 fn submission(sequence: u64) -> Verified<(SignedGroup, Group)> {
     submission_of(sequence, Bytes::from_static(b"echo"))
 }
@@ -167,7 +215,10 @@ fn submission_signed(
 
 /// The batch of one group.
 fn checked(group: SignedGroup) -> Verified<CheckedBatch> {
-    let groups = vec![group];
+    batch_of(vec![group])
+}
+
+fn batch_of(groups: Vec<SignedGroup>) -> Verified<CheckedBatch> {
     let bytes = consortium_blocks::codec::encode(&consortium_blocks::Batch { groups });
     let (bounds, verifier) = (genesis().parameters.bounds(), simulated_verifier(WORLD));
     let batch = CheckedBatch::verify(bytes.into(), &genesis().chain(), &bounds, &verifier);
@@ -175,9 +226,35 @@ fn checked(group: SignedGroup) -> Verified<CheckedBatch> {
 }
 
 /// What a replica saved, to serve from.
-struct Kept<'a>(&'a [Record]);
+struct Saved<'a>(&'a [Record]);
 
-impl serve::Archive for Kept<'_> {
+impl Saved<'_> {
+    fn batches(&self) -> impl Iterator<Item = Bytes> {
+        self.0.iter().filter_map(|record| {
+            let Record::Batch(bytes) = record else {
+                return None;
+            };
+            Some(bytes.clone())
+        })
+    }
+
+    fn certificates(&self) -> impl Iterator<Item = Certificate> {
+        self.0.iter().filter_map(|record| {
+            let Record::Certificate(certificate) = record else {
+                return None;
+            };
+            Some(certificate.clone())
+        })
+    }
+}
+
+fn decoded(bytes: Bytes) -> CheckedBatch {
+    let (chain, bounds) = (genesis().chain(), genesis().parameters.bounds());
+    let (batch, _) = CheckedBatch::decode(bytes, &chain, &bounds).expect("a batch");
+    batch
+}
+
+impl serve::Archive for Saved<'_> {
     fn block(&self, height: Height) -> Option<Block> {
         self.0.iter().find_map(|record| {
             let Record::Block(block) = record else {
@@ -188,22 +265,13 @@ impl serve::Archive for Kept<'_> {
     }
 
     fn certificate_at_or_after(&self, height: Height) -> Option<Certificate> {
-        self.0.iter().find_map(|record| {
-            let Record::Certificate(certificate) = record else {
-                return None;
-            };
-            (certificate.ballot.height >= height).then(|| certificate.clone())
-        })
+        self.certificates().find(|one| one.ballot.height >= height)
     }
 
     fn batch(&self, digest: &Digest) -> Option<Bytes> {
-        self.0.iter().find_map(|record| {
-            let Record::Batch(bytes) = record else {
-                return None;
-            };
-            let named = Digest::of(consortium_crypto::Domain::Batch, bytes);
-            (named == *digest).then(|| bytes.clone())
-        })
+        let domain = consortium_crypto::Domain::Batch;
+        self.batches()
+            .find(|bytes| Digest::of(domain, bytes) == *digest)
     }
 }
 
@@ -247,7 +315,7 @@ struct Bench {
 
 impl Bench {
     fn new(restored: impl Fn(usize) -> Restored) -> Self {
-        let replica = |n| Consortium::new(options(n), restored(n), Time(0)).expect("a view");
+        let replica = |n| replica_of(n, restored(n));
         let mut bench = Self {
             now: Time(0),
             replicas: (0..members()).map(replica).collect(),
@@ -272,16 +340,22 @@ impl Bench {
             changes: Vec::new(),
         };
         for n in 0..members() {
-            bench.input(n, Input::Command(Command::Start));
+            bench.command(n, Command::Start);
         }
         bench.deliver();
         bench
     }
 
+    fn command(&mut self, n: usize, command: Command) {
+        self.input(n, Input::Command(command));
+    }
+
+    fn receive(&mut self, n: usize, from: MemberId, message: Heard) {
+        self.input(n, Input::Message { from, message });
+    }
+
     fn input(&mut self, n: usize, input: Input<Consortium>) {
-        let mut out = Outbox::new();
-        self.replicas[n].handle(self.now, input, &mut out);
-        for output in out.drain() {
+        for output in step(&mut self.replicas[n], self.now, input) {
             match output {
                 Output::Save(record) => self.records[n].push(record),
                 Output::Send { to, message } => {
@@ -314,7 +388,7 @@ impl Bench {
                 (Wanted::Blocks(_), Some((first, liar))) if liar != Some(n) => {
                     vec![Message::Pruned(first)]
                 }
-                _ => serve::answer(&Kept(&self.records[n]), wanted),
+                _ => serve::answer(&Saved(&self.records[n]), wanted),
             };
             let to = (0..members())
                 .find(|to| id(*to) == *member)
@@ -338,17 +412,9 @@ impl Bench {
             }
             Event::Anchored(..) | Event::Shorter => return,
         };
-        let outcomes = block
-            .operations
-            .into_iter()
-            .map(|bytes| Outcome { code: 0, bytes });
-        let execution = Execution {
-            height: block.height,
-            outcomes: outcomes.collect(),
-            state: None,
-        };
+        let execution = echo(block.height, block.operations);
         if self.executes {
-            self.input(n, Input::Command(Command::Executed(execution)));
+            self.command(n, Command::Executed(execution));
         }
     }
 
@@ -391,15 +457,14 @@ impl Bench {
             .frame_checker()
             .hear(&id(from), &message.to_bytes());
         if let Err(HearError::OtherView { got }) = heard {
-            self.input(to, Input::Command(Command::Elsewhere(id(from), got)));
+            self.command(to, Command::Elsewhere(id(from), got));
             return true;
         }
         if heard.as_ref().is_err_and(HearError::is_innocent) {
             return true; // Around a hand-over.
         }
         let message = heard.expect("correct members say nothing wrong");
-        let from = id(from);
-        self.input(to, Input::Message { from, message });
+        self.receive(to, id(from), message);
         true
     }
 
@@ -438,22 +503,33 @@ impl Bench {
     }
 
     fn submit(&mut self, n: usize, sequence: u64) {
-        self.input(n, Input::Command(Command::Submit(submission(sequence))));
+        self.command(n, Command::Submit(submission(sequence)));
+    }
+
+    /// Submits each of `sequences` to member `n`, and lets `pause_ms` pass after each one.
+    fn submit_each(&mut self, n: usize, sequences: impl Iterator<Item = u64>, pause_ms: u64) {
+        for sequence in sequences {
+            self.submit(n, sequence);
+            self.pass(pause_ms);
+        }
     }
 
     /// The links of `n` to everybody but those who are cut stand again.
     fn connect(&mut self, n: usize) {
         let live = (0..members()).filter(|other| *other != n && !self.cut.contains(other));
         for other in live.collect::<Vec<_>>() {
-            self.input(n, Input::Command(Command::Connected(id(other))));
-            self.input(other, Input::Command(Command::Connected(id(n))));
+            self.command(n, Command::Connected(id(other)));
+            self.command(other, Command::Connected(id(n)));
         }
     }
 
+    fn leader(&self) -> usize {
+        let leads = |replica: &Consortium| replica.overview().role == "leader";
+        self.replicas.iter().position(leads).expect("one leads")
+    }
+
     fn follower(&self) -> usize {
-        let leads = |n: &usize| self.replicas[*n].overview().role == "leader";
-        let leader = (0..members()).find(leads).expect("somebody leads");
-        (leader + 1) % 4
+        (self.leader() + 1) % 4
     }
 
     fn assert_certified(&self, height: u64) {
@@ -480,11 +556,7 @@ fn a_member_without_a_seat_asks_no_seat() {
         me: id(9),
         ..options(0)
     };
-    let restored = Restored {
-        voter: None,
-        ..fresh(0)
-    };
-    let mut replica = Consortium::new(observer, restored, Time(0)).expect("a view");
+    let mut replica = Consortium::new(observer, keyless(0), Time(0)).expect("a view");
     let mut out = Outbox::new();
     replica.handle(Time(0), Input::Command(Command::Start), &mut out);
     let says_order = |output: &Output<Consortium>| {
@@ -587,24 +659,8 @@ fn two_members_do_not_ask_each_other_without_end() {
 fn an_unsealed_tip_is_sealed_by_an_empty_block() {
     let restored = |n| {
         let mut restored = fresh(n);
-        let decided = Decided {
-            height: Height(1),
-            view: ViewId(0),
-            proposed_us: 5,
-            is_sealed: false,
-            body: Body::Transactions(Vec::new()),
-            groups: Vec::new(),
-        };
-        restored.ledger.begin(decided);
-        let execution = Execution {
-            height: Height(1),
-            outcomes: Vec::new(),
-            state: None,
-        };
-        restored
-            .ledger
-            .finish(execution)
-            .expect("no operation, no outcome");
+        let empty = Body::Transactions(Vec::new());
+        apply(&mut restored.ledger, empty, 5, false);
         restored.recent = vec![(Height(1), restored.ledger.tip_digest(), false)];
         restored
     };
@@ -615,17 +671,10 @@ fn an_unsealed_tip_is_sealed_by_an_empty_block() {
 
 #[test]
 fn a_member_that_was_connected_before_it_was_listed_is_gossiped_with() {
-    let mut replica = Consortium::new(options(0), fresh(0), Time(0)).expect("a view");
+    let mut replica = replica_of(0, fresh(0));
     let mut out = Outbox::new();
     let mut listed = genesis();
-    let (identity, consensus, zero) = (secret(1, 9), secret(2, 9), Digest::ZERO);
-    let proof = KeyProof::make(&zero, ViewId(0), &zero, &identity, &consensus);
-    listed.founders.push(Founder {
-        name: "newcomer".into(),
-        identity: identity.public(),
-        consensus: Some(proof),
-        address: String::new(),
-    });
+    listed.founders.push(founder(9));
     for command in [Command::Start, Command::Connected(id(9))] {
         replica.handle(Time(0), Input::Command(command), &mut out);
     }
@@ -657,7 +706,7 @@ fn the_decided_prefix_grows_over_decisions_of_the_log() {
         }
     }
     assert_eq!(restored.decisions.len(), 1, "it is decided and not applied");
-    let replica = Consortium::new(options(0), restored, Time(0)).expect("a view");
+    let replica = replica_of(0, restored);
     assert_eq!(replica.ordering.decided(), Height(1));
 }
 
@@ -684,7 +733,7 @@ fn is_kept_for(height: Height) -> bool {
     let payload = fsm::Payload { digest, bytes };
     restored.payloads.push((height, payload));
     restored.batches.push(vouch(over));
-    let replica = Consortium::new(options(0), restored, Time(0)).expect("a view");
+    let replica = replica_of(0, restored);
     replica.pool.get(&named).is_some()
 }
 
@@ -720,15 +769,9 @@ fn every_certificate_above_what_is_applied_is_kept_until_it_is_reached() {
     bench.pass(100);
     bench.submit(0, 2);
     bench.pass(100);
-    let held = bench.records[0].iter().filter_map(|record| {
-        let Record::Certificate(certificate) = record else {
-            return None;
-        };
-        Some(vouch(certificate.clone()))
-    });
-    let held: Vec<Verified<Certificate>> = held.collect();
+    let held: Vec<_> = Saved(&bench.records[0]).certificates().map(vouch).collect();
     assert_eq!(held.len(), 2);
-    let mut behind = Consortium::new(options(1), fresh(1), Time(0)).expect("a view");
+    let mut behind = replica_of(1, fresh(1));
     let mut out = Outbox::new();
     for certificate in held.into_iter().rev() {
         let from = id(0);
@@ -742,7 +785,7 @@ fn every_certificate_above_what_is_applied_is_kept_until_it_is_reached() {
 #[test]
 fn a_member_that_hears_votes_of_a_later_regency_asks_for_its_start() {
     let mut bench = Bench::new(fresh);
-    let leader = (bench.follower() + 3) % 4;
+    let leader = bench.leader();
     // The leader falls silent, the others go on without it, then it returns.
     bench.cut = vec![leader];
     bench.submit((leader + 1) % 4, 1);
@@ -781,7 +824,7 @@ fn a_member_that_returns_is_given_the_batches_that_lack_its_acknowledgement() {
     let (leader, absent) = ((origin + 3) % 4, (origin + 1) % 4);
     // Two of four are away: the batch lacks a quorum, and is spread less and less often.
     bench.cut = vec![leader, absent];
-    bench.input(origin, Input::Command(Command::Submit(large(1))));
+    bench.command(origin, Command::Submit(large(1)));
     bench.pass(20_000);
     bench.cut = vec![leader];
     bench.connect(absent);
@@ -795,7 +838,7 @@ fn after_a_stall_batches_are_spread_again_as_often_as_before_it() {
     let mut bench = Bench::new(fresh);
     let follower = bench.follower();
     bench.cut = vec![(follower + 1) % 4, (follower + 2) % 4, (follower + 3) % 4];
-    bench.input(follower, Input::Command(Command::Submit(large(1))));
+    bench.command(follower, Command::Submit(large(1)));
     bench.pass(20_000);
     // Alone again with a second batch, right after the first was committed.
     bench.cut.clear();
@@ -803,7 +846,7 @@ fn after_a_stall_batches_are_spread_again_as_often_as_before_it() {
     bench.pass(20_000);
     assert_eq!(bench.replicas[follower].overview().height, Height(1));
     bench.cut = vec![follower];
-    bench.input(follower, Input::Command(Command::Submit(large(2))));
+    bench.command(follower, Command::Submit(large(2)));
     bench.pass(50);
     bench.cut.clear();
     bench.pass(1_500);
@@ -812,7 +855,7 @@ fn after_a_stall_batches_are_spread_again_as_often_as_before_it() {
 
 #[test]
 fn a_batch_that_a_proposal_waits_for_is_taken_after_the_leader_changed() {
-    let mut replica = Consortium::new(options(1), fresh(1), Time(0)).expect("a view");
+    let mut replica = replica_of(1, fresh(1));
     let batch = checked(submission(1).into_inner().0);
     let digest = batch.digest;
     // It was committed here, and a proposal above names it once more.
@@ -840,13 +883,10 @@ fn who_has_no_link_to_the_leader_complains_of_nothing_that_it_passes_over() {
         bench.pass(200);
         if is_lost {
             for n in (0..members()).filter(|n| *n != leader) {
-                bench.input(n, Input::Command(Command::Disconnected(id(leader))));
+                bench.command(n, Command::Disconnected(id(leader)));
             }
         }
-        for sequence in 2..90 {
-            bench.submit(other, sequence);
-            bench.pass(15);
-        }
+        bench.submit_each(other, 2..90, 15);
         bench.pass(100);
         let is_replaced = bench.replicas[follower].overview().regency.0 > 0;
         assert_eq!(is_replaced, !is_lost);
@@ -899,15 +939,8 @@ fn a_logged_batch_that_executed_is_not_taken_up_again() {
     bench.submit(0, 1);
     bench.pass(100);
     bench.assert_certified(1);
-    let logged = bench.records[0].iter().find_map(|record| {
-        let Record::Batch(bytes) = record else {
-            return None;
-        };
-        Some(bytes.clone())
-    });
-    let (chain, bounds) = (genesis().chain(), genesis().parameters.bounds());
-    let logged = logged.expect("its own batch");
-    let (batch, _) = CheckedBatch::decode(logged, &chain, &bounds).expect("a batch");
+    let logged = Saved(&bench.records[0]).batches().next();
+    let batch = decoded(logged.expect("its own batch"));
     for (ledger, is_open) in [
         (bench.replicas[0].ledger().clone(), false),
         (Ledger::genesis(&genesis()), true),
@@ -917,7 +950,7 @@ fn a_logged_batch_that_executed_is_not_taken_up_again() {
             batches: vec![vouch(batch.clone())],
             ..fresh(0)
         };
-        let replica = Consortium::new(options(0), restored, Time(0)).expect("a view");
+        let replica = replica_of(0, restored);
         assert_eq!(replica.overview().pool.has_work, is_open);
     }
 }
@@ -948,22 +981,9 @@ fn own_batches_are_spread_again_in_turn_and_the_oldest_keep_nobody_waiting() {
 /// A crash between a sealed block and its PERSIST.
 fn unsealed(n: usize) -> Restored {
     let mut restored = fresh(n);
-    let height = Height(1);
-    restored.ledger.begin(Decided {
-        height,
-        view: ViewId(0),
-        proposed_us: 1,
-        is_sealed: true,
-        body: Body::Transactions(Vec::new()),
-        groups: Vec::new(),
-    });
-    let applied = restored.ledger.finish(Execution {
-        height,
-        outcomes: Vec::new(),
-        state: None,
-    });
-    let digest = applied.expect("no results are awaited").digest;
-    restored.recent.push((height, digest, true));
+    let empty = Body::Transactions(Vec::new());
+    let digest = apply(&mut restored.ledger, empty, 1, true).digest;
+    restored.recent.push((Height(1), digest, true));
     restored
 }
 

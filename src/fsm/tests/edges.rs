@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 
 use consortium_committee::{Lapse, Promised, StopData};
-use consortium_crypto::internal::vouch;
 
 use super::*;
 use crate::message::Held;
@@ -169,13 +168,9 @@ impl Alone {
 /// A committee whose members have told each other what they hold.
 fn cleared(n: usize) -> World {
     let mut world = World::new(n, 1);
-    (0..n * n * 8).for_each(|_| world.step());
+    world.steps(n * n * 8);
     assert!(world.nodes.iter().all(|node| node.core.is_cleared()));
     world
-}
-
-pub(super) fn seat(i: usize) -> Seat {
-    Seat(u16::try_from(i).expect("small"))
 }
 
 fn claims_of(view: &View, i: usize, regency: u64) -> StopData {
@@ -361,15 +356,7 @@ fn restarts(leads: bool) {
     let (_, data) = voter
         .stop(Regency(1), base, 7, vec![], vec![])
         .expect("claims");
-    let resumed = Resumed {
-        voter: Some(voter),
-        certificate: None,
-        applied: Height(0),
-        payloads: vec![],
-        decisions: vec![],
-        is_fresh: false,
-    };
-    alone.world.nodes[alone.own] = Ordering::new(view.clone(), options(), resumed);
+    alone.world.nodes[alone.own] = Ordering::new(view.clone(), options(), resumed(Some(voter)));
     let mut out = Outbox::new();
     let node = &mut alone.world.nodes[alone.own];
     node.handle(Time(0), Input::Command(Command::Start), &mut out);

@@ -1,14 +1,13 @@
 //! Links that fall and come back, and seats that are linked and cannot vote.
 
 use super::super::presence::Presence;
-use super::edges::{Alone, REGENCY_STATES, seat};
+use super::edges::{Alone, REGENCY_STATES};
 use super::*;
 
 const LEADS: [bool; 2] = [true, false];
 
 fn link(world: &mut World, i: usize, other: usize, stands: bool) {
-    let command = Command::Connected(seat(other), stands);
-    world.input(i, Input::Command(command));
+    world.command(i, Command::Connected(seat(other), stands));
 }
 
 fn due(world: &World, i: usize) -> Option<Time> {
@@ -54,7 +53,7 @@ fn a_seat_that_starts_repeats_its_questions_on_the_new_link_alone() {
 fn links_to_others_than_the_leader_change_no_timer() {
     let mut world = World::new(4, 3);
     world.run_until(Height(5));
-    let leader = world.nodes[0].regency().1.index();
+    let leader = world.leader();
     let (own, other) = ((leader + 1) % 4, (leader + 2) % 4);
     world.tell_work(own, true);
     let before = due(&world, own);
@@ -67,7 +66,7 @@ fn links_to_others_than_the_leader_change_no_timer() {
 fn who_signs_nothing_any_more_arms_no_timer_when_links_fall() {
     let mut world = World::new(4, 3);
     world.run_until(Height(20));
-    let leader = world.nodes[0].regency().1.index();
+    let leader = world.leader();
     let own = (leader + 1) % 4;
     wipe(&mut world, own);
     link(&mut world, own, leader, false);
@@ -102,8 +101,7 @@ fn leaders_that_were_lost_before_their_turn_are_given_half_the_time() {
         gone.iter()
             .filter(|_| is_lost)
             .for_each(|i| world.link(*i, false));
-        let top = world.nodes.iter().map(Ordering::decided).max();
-        world.run_until(top.unwrap_or_default().plus(3));
+        world.run_until(world.highest_decided().plus(3));
         assert!(world.regencies >= first.0 + 2);
         world.now - start
     };
@@ -152,7 +150,7 @@ fn the_wait_beside_a_wiped_seat_for_a_third_that_can_vote_is_no_pace_of_the_lead
     for seed in 0..5 {
         let mut world = World::new(4, seed);
         world.run_until(Height(60));
-        let leader = world.nodes[0].regency().1.index();
+        let leader = world.leader();
         let (wiped, absent) = ((leader + 1) % 4, (leader + 2) % 4);
         wipe(&mut world, wiped);
         // In its second life it knows at once, and asks nobody.
@@ -176,10 +174,7 @@ fn the_wait_beside_a_wiped_seat_for_a_third_that_can_vote_is_no_pace_of_the_lead
         }
         world.restart(absent);
         world.link(absent, true);
-        for _ in 0..400 {
-            world.work();
-            world.step();
-        }
+        world.busy_steps(400);
         for i in [leader, (leader + 3) % 4] {
             let timeout = world.nodes[i].timeout();
             let most = Span(options().pace.first.0 * 4);
@@ -208,12 +203,8 @@ fn a_restart_keeps_the_bytes_of_its_lock_among_those_of_many_regencies() {
     let others = (2..20).map(|content| payload(height, content));
     let payloads = [locked.clone()].into_iter().chain(others);
     let resumed = Resumed {
-        voter: Some(voter),
-        certificate: None,
-        applied: Height(0),
         payloads: payloads.map(|payload| (height, payload)).collect(),
-        decisions: Vec::new(),
-        is_fresh: false,
+        ..resumed(Some(voter))
     };
     let node = Ordering::new(view.clone(), options(), resumed);
     assert!(node.has_payload(height, &locked.digest));
@@ -223,7 +214,7 @@ fn a_restart_keeps_the_bytes_of_its_lock_among_those_of_many_regencies() {
 fn a_progress_timer_that_is_short_puts_no_question_off() {
     let mut world = World::new(4, 3);
     world.run_until(Height(5));
-    let own = world.nodes[0].regency().1.index();
+    let own = world.leader();
     world.down.insert(own);
     world.run_until(Height(10));
     // Its halves end ten times before the questions are due again.
@@ -256,10 +247,8 @@ fn a_proposal_that_nobody_heard_of_is_given_to_those_who_answer_where_they_stand
     for i in 0..4 {
         world.tell_work(i, false);
     }
-    for _ in 0..5_000 {
-        world.step();
-    }
-    let leader = world.nodes[0].regency().1.index();
+    world.steps(5_000);
+    let leader = world.leader();
     let (height, _) = world.nodes[leader].next_height().expect("it leads");
     // Whoever lacks a block certificate asks for it; here nobody has anything to ask for.
     for node in &mut world.nodes {
@@ -270,17 +259,13 @@ fn a_proposal_that_nobody_heard_of_is_given_to_those_who_answer_where_they_stand
         node.core.base = Some(base);
         node.core.instances.clear();
     }
-    for _ in 0..5_000 {
-        world.step();
-    }
+    world.steps(5_000);
     let lost = payload(height, 1);
     world.tell_work(leader, true);
-    world.input(leader, Input::Command(Command::Propose(height, lost)));
+    world.command(leader, Command::Propose(height, lost));
     // All that the leader says of it is lost, and the others have nothing to wait for.
     world.wires.clear();
-    for _ in 0..20_000 {
-        world.step();
-    }
+    world.steps(20_000);
     let least = world.nodes.iter().map(Ordering::decided).min();
     assert!(least >= Some(height), "{least:?} is below {height}");
 }

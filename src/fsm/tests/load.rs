@@ -1,12 +1,9 @@
 //! Committees under load in virtual time: links, disks and executors with a capacity. What the
 //! timers promise is measured here.
 
-use std::cmp::Reverse;
-use std::collections::BinaryHeap;
 use std::rc::Rc;
 
 use consortium_committee::Kind;
-use consortium_crypto::internal::vouch;
 
 use super::*;
 
@@ -47,9 +44,7 @@ impl Setting {
             },
         }
     }
-}
 
-impl Setting {
     /// One and a half times what can be executed.
     fn overloaded() -> Self {
         Self {
@@ -64,25 +59,6 @@ enum What {
     Timer(usize, Timer, u64),
     Executed(usize, Height),
     Look(usize),
-}
-
-struct Entry(u64, u64, What);
-
-impl PartialEq for Entry {
-    fn eq(&self, other: &Self) -> bool {
-        (self.0, self.1) == (other.0, other.1)
-    }
-}
-impl Eq for Entry {}
-impl PartialOrd for Entry {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl Ord for Entry {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.0, self.1).cmp(&(other.0, other.1))
-    }
 }
 
 struct Member {
@@ -108,7 +84,8 @@ struct Load {
     view: View,
     now: u64,
     number: u64,
-    queue: BinaryHeap<Reverse<Entry>>,
+    /// Pending events by time, and then in the order in which they were scheduled.
+    queue: BTreeMap<(u64, u64), What>,
     members: Vec<Member>,
     /// Transactions of each decided height, and all up to it.
     chain: BTreeMap<Height, u64>,
@@ -122,24 +99,18 @@ struct Load {
 impl Load {
     fn new(setting: Setting) -> Self {
         let world = World::new(N, 1);
+        let options = Options {
+            window: 4,
+            ahead_max: 8,
+            resend: Span((setting.delay_us * 4).max(50_000)),
+            pace: setting.pace,
+        };
         let members = (0..N).map(|i| Member {
-            ordering: {
-                let resumed = Resumed {
-                    voter: Voter::new(&world.view, secret(i)),
-                    certificate: None,
-                    applied: Height(0),
-                    payloads: vec![],
-                    decisions: vec![],
-                    is_fresh: false,
-                };
-                let options = Options {
-                    window: 4,
-                    ahead_max: 8,
-                    resend: Span((setting.delay_us * 4).max(50_000)),
-                    pace: setting.pace,
-                };
-                Ordering::new(world.view.clone(), options, resumed)
-            },
+            ordering: Ordering::new(
+                world.view.clone(),
+                options,
+                resumed(Voter::new(&world.view, secret(i))),
+            ),
             timers: BTreeMap::new(),
             durable_at: 0,
             decided: BTreeMap::new(),
@@ -158,7 +129,7 @@ impl Load {
             view: world.view,
             now: 0,
             number: 0,
-            queue: BinaryHeap::new(),
+            queue: BTreeMap::new(),
             chain: BTreeMap::new(),
             certificates: BTreeMap::new(),
             regencies: BTreeMap::new(),
@@ -174,16 +145,15 @@ impl Load {
 
     fn later(&mut self, after: u64, what: What) {
         self.number += 1;
-        let entry = Entry(self.now + after, self.number, what);
-        self.queue.push(Reverse(entry));
+        self.queue.insert((self.now + after, self.number), what);
     }
 
     fn run_for(&mut self, us: u64) {
         let until = self.now + us;
-        while let Some(Reverse(Entry(at, ..))) = self.queue.peek()
-            && *at <= until
+        while let Some(first) = self.queue.first_entry()
+            && first.key().0 <= until
         {
-            let Reverse(Entry(at, _, what)) = self.queue.pop().expect("it was looked at");
+            let ((at, _), what) = first.remove_entry();
             self.now = at;
             self.happen(what);
         }
@@ -194,7 +164,7 @@ impl Load {
         match what {
             What::Heard(to, from, message) => {
                 let message = vouch((*message).clone());
-                let from = Seat(u16::try_from(from).expect("small"));
+                let from = seat(from);
                 self.input(to, Input::Message { from, message });
             }
             What::Timer(i, timer, number) => {
@@ -355,13 +325,7 @@ impl Load {
                         is_saved = true;
                         let (member, now) = (&mut self.members[i], self.now);
                         // A sync takes in what came while the last one ran.
-                        let begins = member.durable_at.max(now);
-                        let is_running = begins > now;
-                        member.durable_at = if is_running {
-                            begins.max(now + self.setting.sync_us)
-                        } else {
-                            now + self.setting.sync_us
-                        };
+                        member.durable_at = member.durable_at.max(now + self.setting.sync_us);
                     }
                     Output::Send { to, message } => self.send(i, to, message),
                     Output::Arm { timer, after } => {

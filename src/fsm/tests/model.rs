@@ -1,14 +1,13 @@
 //! A model checker over the machines themselves: every state that a committee of four can reach.
 //!
-//! Source: Mod-SMaRt (Sousa and Bessani, 2012); `docs/internals/decisions.md`.
-//! In: a [`Scope`]: heights, digests, regencies, the regency that the Byzantine seat leads.
-//! Out: how many states there are, or the shortest run that breaks a rule.
-//! Holds, in every state: a seat casts one vote at one place and signs one STOP-DATA for a regency;
+//! It checks Mod-SMaRt (Sousa and Bessani, 2012; see `docs/internals/decisions.md`) within a
+//! [`Scope`], and returns the number of states or the shortest run that breaks one of these rules:
+//! a seat casts one vote at one place and signs one STOP-DATA for a regency;
 //! one WRITE certificate exists for a height and a regency and one decision for a height; every
 //! set of n − f STOP-DATA whose claims are proved settles to one outcome, which contradicts no
 //! decision below its regency, and some correct seat has the bytes that it binds; a WRITE leaves
 //! only after its bytes are held; no correct seat is accused.
-//! Elsewhere: liveness, timers, block certificates, gathering of claims by a correct leader: `sim`.
+//! `sim` covers liveness, timers, block certificates and how a correct leader gathers claims.
 //!
 //! **What runs is the code.** A step of a member ([`member`]) boots the real [`Ordering`] from its
 //! log, lets it hear the SYNC of its regency again, and hands it one stimulus by `handle`; what it

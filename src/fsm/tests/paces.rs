@@ -199,19 +199,15 @@ fn outage(links: impl Fn(&mut World, usize)) -> Span {
     world.run_until(Height(60));
     let least = options().pace.least;
     assert!(world.nodes.iter().all(|node| node.timeout() == least));
-    let leader = world.nodes[0].regency().1.index();
-    while !world.wires.is_empty() {
-        world.step(); // Everybody stands at the same height.
-    }
+    let leader = world.leader();
+    world.deliver_all(); // Everybody stands at the same height.
     world.down.insert(leader);
     let start = world.now;
     let alive: Vec<usize> = (0..4).filter(|i| *i != leader).collect();
     loop {
         links(&mut world, leader);
         alive.iter().for_each(|i| world.tell_work(*i, true));
-        while !world.wires.is_empty() {
-            world.step();
-        }
+        world.deliver_all();
         let regencies = alive.iter().map(|i| world.nodes[*i].regency().0);
         if regencies.min() > Some(Regency(0)) {
             break;

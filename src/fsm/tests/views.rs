@@ -2,7 +2,6 @@
 
 use consortium_blocks::Call;
 use consortium_committee::KeyProof;
-use consortium_crypto::internal::simulated_key;
 
 use super::edges::{assert_drawn, watch};
 use super::*;
@@ -61,7 +60,7 @@ fn node_in(state: &str) -> Ordering {
         return node;
     }
     for i in 1..4 {
-        node.generate(&view::Event::Connected(edges::seat(i)));
+        node.generate(&view::Event::Connected(seat(i)));
     }
     if state == "serving" {
         return node;
@@ -87,8 +86,8 @@ fn node_in(state: &str) -> Ordering {
 fn every_pair_of_the_view_machine_has_an_outcome_and_its_picture_is_true() {
     watch();
     let events = [
-        view::Event::Connected(edges::seat(1)),
-        view::Event::Disconnected(edges::seat(1)),
+        view::Event::Connected(seat(1)),
+        view::Event::Disconnected(seat(1)),
         view::Event::Assembled(assembly(2)),
         view::Event::Key(key(0, call(1), 9)),
         view::Event::Applied(Height(9)),

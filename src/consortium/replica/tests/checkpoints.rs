@@ -12,7 +12,7 @@ fn a_leader_that_executes_what_it_fetched_orders_a_checkpoint_behind_all_of_it()
         ..CheckpointRules::default()
     });
     let mut bench = Bench::new(fresh);
-    let leader = (bench.follower() + 3) % 4;
+    let leader = bench.leader();
     let other = (leader + 1) % 4;
     bench.cut = vec![leader];
     for sequence in 1..=10 {
@@ -22,14 +22,14 @@ fn a_leader_that_executes_what_it_fetched_orders_a_checkpoint_behind_all_of_it()
     let top = bench.replicas[other].overview().certified;
     assert!(top > Height(8), "{top}");
 
-    let kept = Kept(&bench.records[other]);
-    let blocks = (1..=top.0).map(|height| serve::Archive::block(&kept, Height(height)));
+    let saved = Saved(&bench.records[other]);
+    let blocks = (1..=top.0).map(|height| saved.block(Height(height)));
     let blocks: Vec<Block> = blocks.map(|block| block.expect("it was applied")).collect();
-    let certificate = serve::Archive::certificate_at_or_after(&kept, top);
+    let certificate = saved.certificate_at_or_after(top);
     let certificate = certificate.expect("its top is certified");
     let batches = blocks.iter().flat_map(|block| block.body.batches());
     let batches = batches.filter_map(|batch| match batch {
-        BatchRef::Named(digest) => serve::Archive::batch(&kept, digest),
+        BatchRef::Named(digest) => saved.batch(digest),
         BatchRef::Inline(_) => None,
     });
     let batches: Vec<Bytes> = batches.collect();

@@ -44,7 +44,7 @@ impl Bench {
             let digest = Digest::of(consortium_crypto::Domain::Operation, &bytes).0;
             let sequence = u64::from_le_bytes(digest[..8].try_into().expect("eight bytes"));
             let group = submission_signed(&super::secret(1, n), sequence, bytes);
-            self.input(n, Input::Command(Command::Submit(group)));
+            self.command(n, Command::Submit(group));
         }
     }
 
@@ -169,21 +169,7 @@ fn waiting() -> (Ledger, Bytes) {
 /// What `body` effects as the next block, and the ledger behind it.
 fn decide(ledger: &Ledger, body: Body) -> (Option<ledger::Effect>, Ledger) {
     let mut ledger = ledger.clone();
-    let (height, view) = (ledger.height().next(), ledger.views().present);
-    ledger.begin(Decided {
-        height,
-        view,
-        proposed_us: 1,
-        is_sealed: false,
-        body,
-        groups: Vec::new(),
-    });
-    let applied = ledger.finish(Execution {
-        height,
-        outcomes: Vec::new(),
-        state: None,
-    });
-    (applied.expect("no results are awaited").effect, ledger)
+    (apply(&mut ledger, body, 1, false).effect, ledger)
 }
 
 #[test]

@@ -39,15 +39,15 @@ fn certified_in_secret(engine: &'static str, sequence: u64) -> (Extent, Vec<Mess
     bench.cut = CORRECT.collect();
     bench.submit(0, sequence);
     bench.pass(50);
-    let kept = Kept(&bench.records[0]);
-    let block = serve::Archive::block(&kept, Height(1)).expect("it executed");
+    let saved = Saved(&bench.records[0]);
+    let block = saved.block(Height(1)).expect("it executed");
     let named = Wanted::Batches(blocks::chain::named(&block.body));
     let certificate = bench.replicas[0].witnessed.above(Height(0)).next().cloned();
     let extent = Extent {
         blocks: vec![block],
         certificate: certificate.expect("both signed"),
     };
-    (extent, serve::answer(&kept, &named))
+    (extent, serve::answer(&saved, &named))
 }
 
 fn offer(extent: &Extent) -> Message {
@@ -112,7 +112,7 @@ impl Bench {
         self.replicas[n] = Consortium::new(options(n), disk, self.now).expect("it resumes");
         self.timers[n].clear();
         self.changes.retain(|(who, _)| *who != n);
-        self.input(n, Input::Command(Command::Start));
+        self.command(n, Command::Start);
     }
 }
 
@@ -204,10 +204,7 @@ fn a_seat_that_executed_the_loser_halts_and_calls_nothing_final() {
 fn a_committee_that_waits_for_the_gate_keeps_its_leader_and_goes_on_when_the_others_return() {
     let mut bench = sampled(BROADCAST);
     bench.cut = CORRECT.collect();
-    for sequence in 1..40 {
-        bench.submit(0, sequence);
-        bench.pass(150);
-    }
+    bench.submit_each(0, 1..40, 150);
     bench.pass(20_000);
     let at = bench.replicas[0].overview();
     assert_eq!((at.height.0, at.certified.0, at.regency.0), (32, 0, 0));
@@ -249,19 +246,12 @@ fn a_power_cut_of_all_at_any_moment_of_an_agreement_loses_nothing() {
 
 #[test]
 fn a_member_that_missed_many_views_catches_up_and_takes_part_again() {
-    RULES.set(ViewRules {
-        rotation_blocks: 8,
-        assemble_blocks: 6,
-        ..ViewRules::default()
-    });
+    rotate_every(8);
     for engine in agreeing() {
         GROUP_ENGINE.set(engine);
         let mut bench = Bench::new(fresh);
         bench.cut = vec![3];
-        for sequence in 1..=30 {
-            bench.submit(0, sequence);
-            bench.pass(1_000);
-        }
+        bench.submit_each(0, 1..=30, 1_000);
         assert!(bench.replicas[0].overview().view >= 3, "{engine}");
         bench.cut.clear();
         bench.connect(3);

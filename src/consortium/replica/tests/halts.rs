@@ -22,7 +22,7 @@ impl Bench {
     /// The snapshot of `height`, as everybody but who failed takes it.
     fn taken(&self, height: u64) -> Taken {
         let height = Height(height);
-        let block = serve::Archive::block(&Kept(&self.records[0]), height);
+        let block = Saved(&self.records[0]).block(height);
         Taken {
             height,
             header: block.expect("it was applied").header.digest(),
@@ -46,7 +46,7 @@ impl Bench {
 
     /// Its snapshot is durable; gives whether it vouches for it.
     fn take(&mut self, n: usize, taken: Taken) -> bool {
-        self.input(n, Input::Command(Command::Taken(taken)));
+        self.command(n, Command::Taken(taken));
         let is_vote = |(from, _, message): &(usize, usize, Message)| {
             *from == n && matches!(message, Message::Snapshot(_))
         };

@@ -21,7 +21,7 @@ fn lagging_by(blocks: u64, count: u64, bytes: usize) -> (Bench, usize, Height) {
     bench.cut = vec![away];
     for sequence in 1..=blocks * count {
         let submission = submission_of(sequence, Bytes::from(vec![7; bytes]));
-        bench.input(follower, Input::Command(Command::Submit(submission)));
+        bench.command(follower, Command::Submit(submission));
         bench.pass(if sequence % count == 0 { 10 } else { 0 });
     }
     let height = bench.replicas[follower].overview().height;
@@ -97,7 +97,7 @@ fn strands(liar: Option<usize>, gone: Option<usize>) -> bool {
     bench.pruned = Some((height, liar.map(other)));
     if let Some(gone) = gone.map(other) {
         bench.cut = vec![gone];
-        bench.input(away, Input::Command(Command::Disconnected(id(gone))));
+        bench.command(away, Command::Disconnected(id(gone)));
     }
     bench.pass(10_000);
     assert_eq!(bench.replicas[away].overview().height, Height(0));

@@ -4,17 +4,14 @@ use super::*;
 
 /// Replicas of which `lost` have no key for their seats.
 fn without(lost: &'static [usize]) -> Bench {
-    let mut bench = Bench::new(|n| {
-        let whole = fresh(n);
+    let restored = |n| {
         if lost.contains(&n) {
-            Restored {
-                voter: None,
-                ..whole
-            }
+            keyless(n)
         } else {
-            whole
+            fresh(n)
         }
-    });
+    };
+    let mut bench = Bench::new(restored);
     for n in 0..4 {
         bench.connect(n);
     }
@@ -50,8 +47,8 @@ fn one_lost_seat_of_four_is_known_and_the_view_lives() {
     bench.pass(200);
     assert_eq!(bench.replicas[3].overview().height, Height(1));
     // Its links fall, and nothing else is known of it.
-    bench.input(0, Input::Command(Command::Disconnected(id(3))));
-    bench.input(0, Input::Command(Command::Disconnected(id(2))));
+    bench.command(0, Command::Disconnected(id(3)));
+    bench.command(0, Command::Disconnected(id(2)));
     let at = losses(&bench, 0);
     assert_eq!((at.lost.len(), at.reachable), (1, 2));
     assert!(!at.is_dead(&sizes), "who is away may come back");
@@ -60,14 +57,11 @@ fn one_lost_seat_of_four_is_known_and_the_view_lives() {
 #[test]
 fn a_vote_takes_back_what_was_said_of_a_seat() {
     let mut bench = without(&[]);
-    let vacant = || Heard::Vacant(ViewId(0));
     for from in [id(1), id(2)] {
-        let message = vacant();
-        bench.input(0, Input::Message { from, message });
+        bench.receive(0, from, Heard::Vacant(ViewId(0)));
     }
     assert_eq!(losses(&bench, 0).lost.len(), 2);
-    let (from, message) = (id(1), Heard::Vacant(ViewId(1)));
-    bench.input(0, Input::Message { from, message });
+    bench.receive(0, id(1), Heard::Vacant(ViewId(1)));
     assert_eq!(losses(&bench, 0).lost.len(), 2, "it speaks of one view");
     bench.submit(0, 1);
     bench.pass(200);
@@ -77,17 +71,15 @@ fn a_vote_takes_back_what_was_said_of_a_seat() {
 #[test]
 fn who_comes_back_is_not_lost_until_it_says_so_again() {
     let mut bench = without(&[]);
-    let (from, message) = (id(1), Heard::Vacant(ViewId(0)));
-    bench.input(0, Input::Message { from, message });
+    bench.receive(0, id(1), Heard::Vacant(ViewId(0)));
     assert_eq!(losses(&bench, 0).lost, [id(1)]);
-    bench.input(0, Input::Command(Command::Disconnected(id(1))));
-    bench.input(0, Input::Command(Command::Connected(id(1))));
+    bench.command(0, Command::Disconnected(id(1)));
+    bench.command(0, Command::Connected(id(1)));
     assert!(losses(&bench, 0).lost.is_empty());
     // Its word may come before the news of the link.
-    bench.input(0, Input::Command(Command::Disconnected(id(1))));
-    let (from, message) = (id(1), Heard::Vacant(ViewId(0)));
-    bench.input(0, Input::Message { from, message });
-    bench.input(0, Input::Command(Command::Connected(id(1))));
+    bench.command(0, Command::Disconnected(id(1)));
+    bench.receive(0, id(1), Heard::Vacant(ViewId(0)));
+    bench.command(0, Command::Connected(id(1)));
     assert_eq!(losses(&bench, 0).lost, [id(1)]);
 }
 
@@ -108,16 +100,9 @@ fn a_word_that_was_lost_is_said_to_whoever_asks() {
 
 #[test]
 fn a_new_view_starts_with_nothing_lost() {
-    RULES.set(ViewRules {
-        rotation_blocks: 8,
-        assemble_blocks: 6,
-        ..ViewRules::default()
-    });
+    rotate_every(8);
     let mut bench = without(&[3]);
-    for sequence in 1..=20 {
-        bench.submit(0, sequence);
-        bench.pass(40);
-    }
+    bench.submit_each(0, 1..=20, 40);
     bench.pass(2_000);
     for n in 0..4 {
         assert!(bench.replicas[n].overview().view >= 1);

@@ -2,8 +2,6 @@
 
 use consortium_bootstrap::{self as bootstrap, Ask};
 use consortium_committee::Nonce;
-use consortium_crypto::internal::simulated_verifier;
-use consortium_crypto::internal::vouch;
 
 use super::*;
 
@@ -13,10 +11,13 @@ fn deliver(
     from: usize,
     message: Heard,
 ) -> Vec<Output<Consortium>> {
-    let mut out = Outbox::new();
     let from = id(from);
-    replica.handle(now, Input::Message { from, message }, &mut out);
-    out.drain().collect()
+    step(replica, now, Input::Message { from, message })
+}
+
+/// Delivers `message` at time zero, and returns how many notices for the driver it causes.
+fn notices(replica: &mut Consortium, from: usize, message: Heard) -> usize {
+    anchored(&deliver(replica, Time(0), from, message)).len()
 }
 
 fn anchored(outputs: &[Output<Consortium>]) -> Vec<Event> {
@@ -70,7 +71,7 @@ fn an_idle_chain_offers_an_anchor_and_one_with_blocks_its_newest() {
 fn what_the_disk_has_is_served_and_what_nobody_signs_is_not() {
     let mut bench = Bench::new(fresh);
     let replica = &mut bench.replicas[0];
-    assert!(anchored(&deliver(replica, Time(0), 1, ask(1))).is_empty());
+    assert_eq!(notices(replica, 1, ask(1)), 0);
     let steps = Ask::Steps(ViewId(0), Digest::ZERO);
     let message = Heard::Bootstrap(Box::new(bootstrap::Message::Ask(steps.clone())));
     let outputs = deliver(replica, Time(0), 1, message);
@@ -79,12 +80,8 @@ fn what_the_disk_has_is_served_and_what_nobody_signs_is_not() {
         |output: &Output<Consortium>| matches!(output, Output::Emit(event) if *event == serve);
     assert!(outputs.iter().any(is_it));
     // Who has no seat has no word either.
-    let restored = Restored {
-        voter: None,
-        ..fresh(3)
-    };
-    let mut observer = Consortium::new(options(3), restored, Time(0)).expect("a view");
-    assert!(anchored(&deliver(&mut observer, Time(0), 1, ask(0))).is_empty());
+    let mut observer = replica_of(3, keyless(3));
+    assert_eq!(notices(&mut observer, 1, ask(0)), 0);
 }
 
 #[test]
@@ -97,10 +94,8 @@ fn newcomers_are_remembered_so_many_and_so_long() {
             consortium_crypto::Domain::Member,
             &n.to_le_bytes(),
         ));
-        let mut out = Outbox::new();
         let message = ask(0);
-        replica.handle(Time(7), Input::Message { from, message }, &mut out);
-        let outputs: Vec<_> = out.drain().collect();
+        let outputs = step(replica, Time(7), Input::Message { from, message });
         words += anchored(&outputs).len();
         assert_eq!(
             replica
@@ -119,13 +114,8 @@ fn lagging() -> (Bench, Consortium) {
     let mut bench = Bench::new(fresh);
     bench.submit(0, 1);
     bench.pass(100);
-    let newest = bench.records[0].iter().find_map(|record| {
-        let Record::Certificate(held) = record else {
-            return None;
-        };
-        Some(held.clone())
-    });
-    let mut behind = Consortium::new(options(1), fresh(1), Time(0)).expect("a view");
+    let newest = Saved(&bench.records[0]).certificates().next();
+    let mut behind = replica_of(1, fresh(1));
     let mut out = Outbox::new();
     behind.handle(Time(0), Input::Command(Command::Start), &mut out);
     for other in [0, 2, 3] {
@@ -137,21 +127,26 @@ fn lagging() -> (Bench, Consortium) {
     (bench, behind)
 }
 
+/// Returns the answer of member 0 to a request for the blocks from height 1.
+fn first_extent(bench: &Bench) -> Heard {
+    let answers = serve::answer(&Saved(&bench.records[0]), &Wanted::Blocks(Height(1)));
+    let [Message::Extent(extent)] = &answers[..] else {
+        panic!("{answers:?}");
+    };
+    Heard::Extent(vouch(extent.clone()))
+}
+
 #[test]
 fn who_lags_behind_what_all_have_pruned_is_told_once() {
     let (bench, mut behind) = lagging();
     let mut told = Vec::new();
     for from in [0, 2, 3, 0, 2, 3] {
         let pruned = Heard::Pruned(Height(40));
-        told.push(anchored(&deliver(&mut behind, Time(0), from, pruned)).len());
+        told.push(notices(&mut behind, from, pruned));
     }
     assert_eq!(told, [0, 0, 1, 0, 0, 0]);
     // Somebody has it all the same; then all of it begins anew.
-    let answers = serve::answer(&Kept(&bench.records[0]), &Wanted::Blocks(Height(1)));
-    let [Message::Extent(extent)] = &answers[..] else {
-        panic!("{answers:?}");
-    };
-    let extent = Heard::Extent(vouch(extent.clone()));
+    let extent = first_extent(&bench);
     deliver(&mut behind, Time(0), 2, extent);
     let late = deliver(&mut behind, Time(0), 3, Heard::Pruned(Height(1)));
     assert!(anchored(&late).is_empty(), "it is not what we lack");
@@ -161,22 +156,17 @@ fn who_lags_behind_what_all_have_pruned_is_told_once() {
 fn one_that_lies_about_pruning_strands_nobody_and_silent_ones_hold_nobody() {
     let (_, mut behind) = lagging();
     let pruned = || Heard::Pruned(Height(40));
-    assert!(anchored(&deliver(&mut behind, Time(0), 2, pruned())).is_empty());
+    assert_eq!(notices(&mut behind, 2, pruned()), 0);
     for _ in 0..50 {
         let again = deliver(&mut behind, Time(0), 2, pruned());
         assert!(anchored(&again).is_empty(), "one may be faulty");
     }
     for turn in 0..50 {
-        let mut out = Outbox::new();
         let now = Time(0) + Span::from_ms(200 * turn);
-        behind.handle(now, Input::Timer(Timer::Fetch), &mut out);
-        let outputs: Vec<_> = out.drain().collect();
+        let outputs = step(&mut behind, now, Input::Timer(Timer::Fetch));
         assert!(anchored(&outputs).is_empty(), "one may be faulty");
     }
-    assert_eq!(
-        anchored(&deliver(&mut behind, Time(0), 3, pruned())).len(),
-        1
-    );
+    assert_eq!(notices(&mut behind, 3, pruned()), 1);
 }
 
 #[test]
@@ -184,15 +174,7 @@ fn a_shorter_way_that_more_than_the_faulty_know_is_told_once() {
     let (_, mut behind) = lagging();
     let mut told = Vec::new();
     for from in [2, 2, 2, 0, 3, 0] {
-        told.push(
-            anchored(&deliver(
-                &mut behind,
-                Time(0),
-                from,
-                Heard::Shorter(Height(40)),
-            ))
-            .len(),
-        );
+        told.push(notices(&mut behind, from, Heard::Shorter(Height(40))));
     }
     assert_eq!(told, [0, 0, 0, 1, 0, 0]);
     let late = deliver(&mut behind, Time(0), 3, Heard::Shorter(Height(0)));
@@ -201,11 +183,7 @@ fn a_shorter_way_that_more_than_the_faulty_know_is_told_once() {
 
 /// The first block that is lacking comes, and executes.
 fn pass_the_first(bench: &Bench, behind: &mut Consortium) {
-    let answers = serve::answer(&Kept(&bench.records[0]), &Wanted::Blocks(Height(1)));
-    let [Message::Extent(extent)] = &answers[..] else {
-        panic!("{answers:?}");
-    };
-    let extent = Heard::Extent(vouch(extent.clone()));
+    let extent = first_extent(bench);
     let outputs = deliver(behind, Time(0), 2, extent);
     let execute = outputs.into_iter().find_map(|output| {
         let Output::Emit(Event::Execute(block)) = output else {
@@ -214,13 +192,7 @@ fn pass_the_first(bench: &Bench, behind: &mut Consortium) {
         Some(block)
     });
     let block = execute.expect("the block that was lacking executes");
-    let execution = Execution {
-        height: block.height,
-        outcomes: { block.operations.into_iter() }
-            .map(|bytes| Outcome { code: 0, bytes })
-            .collect(),
-        state: None,
-    };
+    let execution = echo(block.height, block.operations);
     let mut out = Outbox::new();
     let command = Command::Executed(execution);
     behind.handle(Time(0), Input::Command(command), &mut out);
@@ -231,31 +203,22 @@ fn pass_the_first(bench: &Bench, behind: &mut Consortium) {
 fn the_next_shorter_way_is_told_though_the_driver_left_the_last_one() {
     let (bench, mut behind) = lagging();
     let hint = |height| Heard::Shorter(Height(height));
-    assert!(anchored(&deliver(&mut behind, Time(0), 2, hint(1))).is_empty());
-    assert_eq!(
-        anchored(&deliver(&mut behind, Time(0), 3, hint(1))).len(),
-        1
-    );
+    assert_eq!(notices(&mut behind, 2, hint(1)), 0);
+    assert_eq!(notices(&mut behind, 3, hint(1)), 1);
     pass_the_first(&bench, &mut behind);
-    assert!(anchored(&deliver(&mut behind, Time(0), 2, hint(40))).is_empty());
-    assert_eq!(
-        anchored(&deliver(&mut behind, Time(0), 3, hint(40))).len(),
-        1
-    );
+    assert_eq!(notices(&mut behind, 2, hint(40)), 0);
+    assert_eq!(notices(&mut behind, 3, hint(40)), 1);
 }
 
 #[test]
 fn a_shorter_way_that_a_member_has_passed_does_not_stand_for_what_others_say() {
     let (bench, mut behind) = lagging();
     let hint = |height| Heard::Shorter(Height(height));
-    assert!(anchored(&deliver(&mut behind, Time(0), 2, hint(1))).is_empty());
+    assert_eq!(notices(&mut behind, 2, hint(1)), 0);
     pass_the_first(&bench, &mut behind);
     let outputs = deliver(&mut behind, Time(0), 3, hint(u64::MAX));
     assert!(anchored(&outputs).is_empty(), "one may be faulty");
-    assert_eq!(
-        anchored(&deliver(&mut behind, Time(0), 0, hint(40))).len(),
-        1
-    );
+    assert_eq!(notices(&mut behind, 0, hint(40)), 1);
 }
 
 #[test]
@@ -275,8 +238,8 @@ fn who_has_no_seat_shows_nobody_a_shorter_way() {
     behind.handle(Time(0), Input::Message { from, message }, &mut out);
     let outputs: Vec<_> = out.drain().collect();
     assert!(anchored(&outputs).is_empty());
-    assert!(anchored(&deliver(&mut behind, Time(0), 2, hint())).is_empty());
-    assert_eq!(anchored(&deliver(&mut behind, Time(0), 3, hint())).len(), 1);
+    assert_eq!(notices(&mut behind, 2, hint()), 0);
+    assert_eq!(notices(&mut behind, 3, hint()), 1);
 }
 
 #[test]

@@ -3,7 +3,6 @@
 
 use consortium_blocks::ViewChain;
 use consortium_bootstrap::Ask;
-use consortium_crypto::internal::simulated_verifier;
 
 use super::*;
 
@@ -22,7 +21,7 @@ impl Chain {
         for sequence in 1..=BLOCKS {
             let long = Bytes::from(vec![7; pool::INLINE_BYTES_MAX + 1]);
             let submission = submission_of(sequence, long);
-            bench.input(follower, Input::Command(Command::Submit(submission)));
+            bench.command(follower, Command::Submit(submission));
             bench.pass(200);
         }
         bench.assert_certified(BLOCKS);
@@ -32,11 +31,11 @@ impl Chain {
 
     /// The blocks of these heights, as a member gives them.
     fn extent(&self, heights: std::ops::RangeInclusive<u64>) -> Message {
-        let kept = Kept(&self.records);
-        let certificate = serve::Archive::certificate_at_or_after(&kept, Height(*heights.end()));
+        let saved = Saved(&self.records);
+        let certificate = saved.certificate_at_or_after(Height(*heights.end()));
         let certificate = certificate.expect("each is certified");
         assert_eq!(certificate.ballot.height, Height(*heights.end()));
-        let blocks = heights.map(|height| serve::Archive::block(&kept, Height(height)));
+        let blocks = heights.map(|height| saved.block(Height(height)));
         Message::Extent(message::Extent {
             blocks: blocks.map(|block| block.expect("it is there")).collect(),
             certificate,
@@ -45,13 +44,13 @@ impl Chain {
 
     /// The batch of a block, and its name.
     fn batch(&self, height: u64) -> (Digest, Message) {
-        let kept = Kept(&self.records);
-        let block = serve::Archive::block(&kept, Height(height)).expect("it is there");
+        let saved = Saved(&self.records);
+        let block = saved.block(Height(height)).expect("it is there");
         let names: Vec<Digest> = block.body.batches().map(BatchRef::digest).collect();
         let [name] = names[..] else {
             panic!("{names:?}");
         };
-        let batch = serve::Archive::batch(&kept, &name).expect("it is there");
+        let batch = saved.batch(&name).expect("it is there");
         (name, Message::Batch(batch))
     }
 }

@@ -1,17 +1,12 @@
 //! Asking again: one block is enough, whichever member is asked, and no origin can hold a
 //! transaction back.
 
-use consortium_blocks::{Batch, codec};
-use consortium_crypto::internal::simulated_verifier;
-
 use super::*;
 
 /// Everybody but `origin` hears this batch from it.
 fn spread(bench: &mut Bench, origin: usize, batch: &Verified<CheckedBatch>) {
     for n in (0..members()).filter(|n| *n != origin) {
-        let message = Heard::Batch(batch.clone());
-        let from = id(origin);
-        bench.input(n, Input::Message { from, message });
+        bench.receive(n, id(origin), Heard::Batch(batch.clone()));
     }
 }
 
@@ -34,8 +29,8 @@ fn a_batch_that_a_faulty_origin_gave_to_one_member_alone_commits_once_that_membe
     let mut bench = Bench::new(fresh);
     let follower = bench.follower();
     let from = id((follower + 1) % 4);
-    let message = Heard::Batch(checked(submission(1).into_inner().0));
-    bench.input(follower, Input::Message { from, message });
+    let batch = checked(submission(1).into_inner().0);
+    bench.receive(follower, from, Heard::Batch(batch));
     bench.pass(2_000);
     bench.assert_certified(0);
     bench.submit(follower, 1);
@@ -51,11 +46,7 @@ fn a_copy_that_a_member_of_an_earlier_release_insists_on_stands_in_one_block() {
     bench.pass(100);
     // As that release makes it, whose pool waits until a block names it.
     let signed = submission(1).into_inner().0;
-    let groups = vec![signed.clone(), signed];
-    let bytes = codec::encode(&Batch { groups });
-    let (bounds, verifier) = (genesis().parameters.bounds(), simulated_verifier(WORLD));
-    let copy = CheckedBatch::verify(bytes.into(), &genesis().chain(), &bounds, &verifier);
-    let copy = copy.expect("a good batch");
+    let copy = batch_of(vec![signed.clone(), signed]);
     spread(&mut bench, origin, &copy);
     bench.pass(150);
     bench.assert_certified(1);
@@ -74,8 +65,7 @@ fn what_a_faulty_origin_gave_to_one_member_alone_commits_soon_though_it_came_jus
     let follower = bench.follower();
     let from = id((follower + 1) % 4);
     let batch = checked(submission(1).into_inner().0);
-    let message = Heard::Batch(batch.clone());
-    bench.input(follower, Input::Message { from, message });
+    bench.receive(follower, from, Heard::Batch(batch.clone()));
     bench.submit(follower, 1);
     assert!(!bench.spread[follower].contains(&batch.digest), "not yet");
     bench.pass(500);

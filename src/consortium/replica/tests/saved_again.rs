@@ -1,7 +1,6 @@
 //! What is saved again so that a start need not read the whole log.
 
 use consortium_committee::{Regency, View};
-use consortium_crypto::internal::vouch;
 
 use super::*;
 use crate::log_replay::{self, Beside, LogReplay};
@@ -44,7 +43,7 @@ pub(super) fn restored(bench: &Bench, n: usize, all: &[Record], records: &[Recor
 /// Where a replica that resumes with `restored` stands, and what it would save again.
 fn held(restored: Restored) -> (ViewId, bool, Vec<Record>) {
     let (view, is_over) = (restored.view.id(), restored.ending.is_some());
-    let replica = Consortium::new(options(0), restored, Time(0)).expect("a view");
+    let replica = replica_of(0, restored);
     let mut out = Outbox::new();
     replica.save_again(&mut out);
     let saved = out.drain().filter_map(|output| match output {
@@ -56,11 +55,7 @@ fn held(restored: Restored) -> (ViewId, bool, Vec<Record>) {
 
 #[test]
 fn a_start_from_what_was_saved_again_is_a_start_from_the_whole_log() {
-    RULES.set(ViewRules {
-        rotation_blocks: 12,
-        assemble_blocks: 6,
-        ..ViewRules::default()
-    });
+    rotate_every(12);
     let mut bench = Bench::new(fresh);
     let mut settled = 0;
     let mut views = BTreeSet::new();
@@ -80,7 +75,7 @@ fn a_start_from_what_was_saved_again_is_a_start_from_the_whole_log() {
         });
         if sequence % 10 == 3 {
             settled = bench.records[0].len();
-            bench.input(0, Input::Command(Command::Settle(sequence)));
+            bench.command(0, Command::Settle(sequence));
         }
         let all = bench.records[0].clone();
         let whole = held(restored(&bench, 0, &all, &all));
@@ -103,18 +98,11 @@ fn a_batch_that_a_block_of_the_log_names_is_not_taken_in_after_a_restart() {
     bench.pass(100);
     bench.assert_certified(1);
     let records = bench.records[0].clone();
-    let batches = records.iter().filter_map(|record| {
-        let Record::Batch(bytes) = record else {
-            return None;
-        };
-        Some(bytes.clone())
-    });
-    let (chain, bounds) = (genesis().chain(), genesis().parameters.bounds());
-    let logged = batches.last().expect("its own batch");
-    let (batch, _) = CheckedBatch::decode(logged, &chain, &bounds).expect("a batch");
+    let logged = Saved(&records).batches().last();
+    let batch = decoded(logged.expect("its own batch"));
     let digest = batch.digest;
     let restored = restored(&bench, 0, &records, &records);
-    let mut replica = Consortium::new(options(0), restored, Time(0)).expect("a view");
+    let mut replica = replica_of(0, restored);
     for seconds in 0..4 {
         let (now, batch) = (Time(seconds * 1_000_000), vouch(batch.clone()));
         replica.on_batch(now, id(1), batch, &mut Outbox::new());
@@ -126,25 +114,18 @@ fn a_batch_that_a_block_of_the_log_names_is_not_taken_in_after_a_restart() {
 #[test]
 fn a_leader_that_starts_again_proposes_nothing_twice() {
     let mut bench = Bench::new(fresh);
-    let leader = (bench.follower() + 3) % 4;
+    let leader = bench.leader();
     bench.cut = (0..4).filter(|n| *n != leader).collect();
     bench.submit(leader, 1);
     bench.pass(20);
     let records = bench.records[leader].clone();
-    let (chain, bounds) = (genesis().chain(), genesis().parameters.bounds());
-    let batch = records.iter().find_map(|record| {
-        let Record::Batch(bytes) = record else {
-            return None;
-        };
-        let (batch, _) = CheckedBatch::decode(bytes.clone(), &chain, &bounds).ok()?;
-        Some(vouch(batch))
-    });
+    let batch = Saved(&records).batches().next().map(decoded).map(vouch);
     let restored = Restored {
         batches: batch.into_iter().collect(),
         ..restored(&bench, leader, &records, &records)
     };
     assert_eq!((restored.batches.len(), restored.payloads.len()), (1, 1));
-    let mut replica = Consortium::new(options(leader), restored, Time(0)).expect("a view");
+    let mut replica = replica_of(leader, restored);
     let installed = fsm::Event::Regency(Regency(0), true);
     replica.on_event(Time(0), installed, &mut Outbox::new());
     assert_eq!(replica.pool.pick(usize::MAX, usize::MAX), []);

@@ -1,9 +1,7 @@
 //! Views that change: committees are called, keys come, the next view takes over.
 
-use consortium_blocks::{Call, NextKey, Step, ViewChain, ViewRules};
+use consortium_blocks::{Call, NextKey, Step, ViewChain};
 use consortium_committee::{Regency, View};
-use consortium_crypto::internal::simulated_key;
-use consortium_crypto::internal::simulated_verifier;
 
 use super::*;
 
@@ -29,7 +27,7 @@ impl Bench {
             identity,
             proof,
         };
-        self.input(n, Input::Command(Command::Key(Box::new(key))));
+        self.command(n, Command::Key(Box::new(key)));
     }
 
     /// The driver's part of a hand-over: all keys but that of the seat are forgotten.
@@ -38,10 +36,10 @@ impl Bench {
         self.keys[n].retain(|key| Some(key.public()) == seat);
         let key = self.keys[n].first().cloned();
         if let Some((_, taken)) = self.late.take_if(|(who, _)| *who == n) {
-            self.input(n, Input::Command(Command::Taken(taken)));
+            self.command(n, Command::Taken(taken));
         }
         let enter = Command::Enter(view.id(), key.map(Box::new), true);
-        self.input(n, Input::Command(enter));
+        self.command(n, enter);
     }
 
     fn views(&self) -> Vec<u64> {
@@ -52,11 +50,7 @@ impl Bench {
 
 /// Replicas whose views last eight blocks.
 fn rotating() -> Bench {
-    RULES.set(ViewRules {
-        rotation_blocks: 8,
-        assemble_blocks: 6,
-        ..ViewRules::default()
-    });
+    rotate_every(8);
     Bench::new(fresh)
 }
 
@@ -85,10 +79,7 @@ fn views_rotate_under_load_and_nothing_is_lost() {
 fn a_view_rotates_though_one_of_the_next_committee_never_answers() {
     let mut bench = rotating();
     bench.keyless.insert(2);
-    for sequence in 1..=12 {
-        bench.submit(0, sequence);
-        bench.pass(40);
-    }
+    bench.submit_each(0, 1..=12, 40);
     bench.pass(4_000);
     let views = bench.views();
     assert!(views.iter().all(|view| *view >= 1), "{views:?}");
@@ -101,15 +92,11 @@ fn a_leader_that_orders_everything_but_the_next_committee_is_replaced() {
     let mut bench = rotating();
     bench.submit(0, 1);
     bench.pass(200);
-    let leads = |replica: &Consortium| replica.overview().role == "leader";
-    let leader = bench.replicas.iter().position(leads).expect("one leads");
+    let leader = bench.leader();
     // It knows of no control body that would be due.
     bench.replicas[leader].options.makes_keys = false;
     let other = (leader + 1) % 4;
-    for sequence in 2..=120 {
-        bench.submit(other, sequence);
-        bench.pass(40);
-    }
+    bench.submit_each(other, 2..=120, 40);
     let views = bench.views();
     assert!(views[other] >= 1, "{views:?}");
     let regency = bench.replicas[other].overview().regency;
@@ -129,10 +116,7 @@ fn a_key_that_two_members_give_counts_once_and_one_in_use_never() {
             bench.shared.clear();
             bench.stale.insert(2);
         }
-        for sequence in 1..=12 {
-            bench.submit(0, sequence);
-            bench.pass(40);
-        }
+        bench.submit_each(0, 1..=12, 40);
         bench.pass(4_000);
         let views = bench.views();
         assert!(views.iter().all(|view| *view >= 1), "{views:?}");
@@ -146,16 +130,12 @@ fn a_key_that_two_members_give_counts_once_and_one_in_use_never() {
 fn a_countdown_goes_on_though_the_leader_is_gone_and_nothing_else_is_to_be_ordered() {
     let mut bench = rotating();
     bench.keyless.extend(0..4);
-    for sequence in 1..=8 {
-        bench.submit(0, sequence);
-        bench.pass(40);
-    }
+    bench.submit_each(0, 1..=8, 40);
     let is_called = |bench: &Bench| bench.replicas[0].ledger().views().announced.is_some();
     while !is_called(&bench) {
         bench.pass(10);
     }
-    let leads = |replica: &Consortium| replica.overview().role == "leader";
-    let leader = bench.replicas.iter().position(leads).expect("one leads");
+    let leader = bench.leader();
     bench.cut = vec![leader];
     bench.keyless.clear();
     let call = bench.replicas[0].ordering.assembly().expect("called").call;
@@ -171,19 +151,13 @@ fn a_countdown_goes_on_though_the_leader_is_gone_and_nothing_else_is_to_be_order
 fn without_enough_keys_the_present_view_goes_on_and_calls_anew() {
     let mut bench = rotating();
     bench.keyless.extend([1, 2]);
-    for sequence in 1..=40 {
-        bench.submit(0, sequence);
-        bench.pass(40);
-    }
+    bench.submit_each(0, 1..=40, 40);
     bench.pass(2_000);
     assert_eq!(bench.views(), [0; 4]);
     let first = bench.replicas[0].ledger().views().announced.clone();
     let first = first.expect("a committee is called");
     bench.keyless.clear();
-    for sequence in 41..=60 {
-        bench.submit(3, sequence);
-        bench.pass(40);
-    }
+    bench.submit_each(3, 41..=60, 40);
     bench.pass(4_000);
     let views = bench.views();
     assert!(views.iter().all(|view| *view >= 1), "{views:?} {first:?}");
@@ -195,10 +169,7 @@ fn without_enough_keys_the_present_view_goes_on_and_calls_anew() {
 fn a_member_that_missed_a_hand_over_walks_the_views_behind_the_others() {
     let mut bench = rotating();
     bench.cut = vec![3];
-    for sequence in 1..=60 {
-        bench.submit(0, sequence);
-        bench.pass(60);
-    }
+    bench.submit_each(0, 1..=60, 60);
     bench.pass(2_000);
     assert!(bench.views()[0] >= 2, "{:?}", bench.views());
     assert_eq!(bench.views()[3], 0);
@@ -215,11 +186,7 @@ fn a_member_that_missed_a_hand_over_walks_the_views_behind_the_others() {
 
 #[test]
 fn who_lags_in_a_view_of_which_nobody_is_left_asks_those_of_later_views() {
-    let restored = Restored {
-        voter: None,
-        ..fresh(0)
-    };
-    let mut replica = Consortium::new(options(9), restored, Time(0)).expect("a view");
+    let mut replica = replica_of(9, keyless(0));
     let mut out = Outbox::new();
     for command in [
         Command::Start,
@@ -242,18 +209,12 @@ fn who_lags_in_a_view_of_which_nobody_is_left_asks_those_of_later_views() {
 #[test]
 fn what_any_replica_kept_leads_from_genesis_to_its_view() {
     let mut bench = rotating();
-    for sequence in 1..=60 {
-        bench.submit(0, sequence);
-        bench.pass(40);
-    }
+    bench.submit_each(0, 1..=60, 40);
     bench.pass(2_000);
     for (replica, records) in bench.replicas.iter().zip(&bench.records) {
-        let mut certificates = BTreeMap::new();
-        for record in records {
-            if let Record::Certificate(held) = record {
-                certificates.insert(held.ballot.height, held.clone());
-            }
-        }
+        let saved = Saved(records);
+        let by_height = saved.certificates().map(|one| (one.ballot.height, one));
+        let mut certificates: BTreeMap<_, _> = by_height.collect();
         let mut steps = Vec::new();
         for record in records {
             if let Record::Block(block) = record
@@ -278,10 +239,7 @@ fn what_any_replica_kept_leads_from_genesis_to_its_view() {
 #[test]
 fn what_opened_a_view_gets_no_answer_from_a_member_in_that_view() {
     let mut bench = rotating();
-    for sequence in 1..=60 {
-        bench.submit(0, sequence);
-        bench.pass(40);
-    }
+    bench.submit_each(0, 1..=60, 40);
     bench.pass(2_000);
     assert!(bench.views()[1] >= 2, "{:?}", bench.views());
     let opened = bench.replicas[0].handover.opened().cloned();
@@ -295,23 +253,16 @@ fn what_opened_a_view_gets_no_answer_from_a_member_in_that_view() {
 fn a_member_without_the_keys_of_its_seats_replays_views_without_waiting_for_the_others() {
     let mut bench = rotating();
     bench.cut = vec![3];
-    for sequence in 1..=30 {
-        bench.submit(0, sequence);
-        bench.pass(400);
-    }
+    bench.submit_each(0, 1..=30, 400);
     bench.pass(10_000);
     assert!(bench.views()[0] >= 2, "{:?}", bench.views());
 
     // It returns as after `rejoin`, and no timer fires anywhere.
-    let wiped = Restored {
-        voter: None,
-        ..fresh(3)
-    };
-    bench.replicas[3] = Consortium::new(options(3), wiped, bench.now).expect("a view");
+    bench.replicas[3] = Consortium::new(options(3), keyless(3), bench.now).expect("a view");
     bench.keys[3].clear();
     bench.keyless.insert(3);
     bench.cut.clear();
-    bench.input(3, Input::Command(Command::Start));
+    bench.command(3, Command::Start);
     bench.connect(3);
     bench.deliver();
     let height = |n: usize| bench.replicas[n].ledger().height();

@@ -1,9 +1,7 @@
 //! One correct member: the real [`Ordering`] machine, brought back from its log for every step.
 //!
-//! Source: `docs/internals/decisions.md`. In: what a member has on its disk and what it is told.
-//! Out: what it may have on its disk and what it has said afterwards, for every moment at which its
-//! power may fail. Holds: the law of `machine`: nothing after a save leaves before it is durable.
-//! Elsewhere: when it may be told what (`search`).
+//! A step returns what the member may have stored and sent, for every moment at which its power may
+//! fail. As `machine` requires, no output that follows a save leaves before the save is durable.
 
 use std::collections::VecDeque;
 

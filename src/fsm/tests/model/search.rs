@@ -1,10 +1,7 @@
 //! Every state that the committee can reach, breadth first, and what must hold in each.
 //!
-//! Source: `docs/internals/decisions.md`. In: a [`Scope`].
-//! Out: a [`Report`], or the shortest [`Broken`] run.
-//! Holds: a step of a member is a pure function of the member and what it is told, so it is taken
-//! once by the real machine and looked up from then on.
-//! Elsewhere: that step (`member`).
+//! The search returns a [`Report`] or the shortest [`Broken`] run. A step is a pure function of the
+//! member and its input, so the real machine takes it once and the result is cached.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::rc::Rc;

@@ -1,10 +1,8 @@
 //! The finite world of the model: the committee, every ballot that can be cast, every lie that the
 //! Byzantine seat can tell about itself.
 //!
-//! Source: `docs/internals/decisions.md`. In: a [`Scope`].
-//! Out: signed votes, certificates, STOP-DATA. Holds: n = 4, f = 1; ballots and payloads
-//! are numbered, so that a set of them is a bit mask.
-//! Elsewhere: what correct members do with them (`member`), in which orders (`search`).
+//! The committee has n = 4 and f = 1. Ballots and payloads are numbered, so that a set of them is a
+//! bit mask.
 
 use bytes::Bytes;
 use consortium_committee::{
