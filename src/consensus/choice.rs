@@ -68,19 +68,7 @@ impl<'a> EngineChoice<'a> {
         });
         let mut participants: Vec<_> = participants.collect();
         participants.sort_by_key(|participant| participant.id);
-        self.make(EngineSetup {
-            chain: Digest::ZERO,
-            participants,
-            me: None,
-            secret: None,
-            verifier: Verifier::ed25519(),
-            seed: [0; 32],
-            emitted: Mark {
-                place: 0,
-                digest: Digest::ZERO,
-            },
-            journal: Vec::new(),
-        })
+        self.make(watcher_setup(participants))
     }
 
     /// Returns the engine's finality for a ledger with `members` members. If the engine cannot be
@@ -140,4 +128,21 @@ pub enum ChoiceError {
     /// The engine rejected its setup.
     #[error(transparent)]
     Make(#[from] MakeError),
+}
+
+/// Returns the setup of a new engine that has no identity or key, and so only watches.
+pub(crate) fn watcher_setup(participants: Vec<Participant>) -> EngineSetup {
+    EngineSetup {
+        chain: Digest::ZERO,
+        participants,
+        me: None,
+        secret: None,
+        verifier: Verifier::ed25519(),
+        seed: [0; 32],
+        emitted: Mark {
+            place: 0,
+            digest: Digest::ZERO,
+        },
+        journal: Vec::new(),
+    }
 }

@@ -19,16 +19,12 @@ fn item(place: u64, content: &str) -> Item {
 fn setup(place: u64, journal: Vec<Bytes>) -> EngineSetup {
     EngineSetup {
         chain: Digest::of(Domain::Chain, b"test"),
-        participants: Vec::new(),
-        me: None,
-        secret: None,
-        verifier: Verifier::ed25519(),
-        seed: [0; 32],
         emitted: Mark {
             place,
             digest: digest("start"),
         },
         journal,
+        ..choice::watcher_setup(Vec::new())
     }
 }
 
@@ -40,10 +36,7 @@ fn plugin(name: &str) -> &'static EnginePlugin {
 }
 
 fn certified(setup: EngineSetup) -> Box<dyn Engine> {
-    match (plugin("certified").make)(setup) {
-        Ok(engine) => engine,
-        Err(error) => panic!("it is made: {error}"),
-    }
+    (plugin("certified").make)(setup).expect("it is made")
 }
 
 fn tell(engine: &mut dyn Engine, input: EngineInput) -> Vec<EngineOutput> {

@@ -83,7 +83,7 @@ impl Run {
             payloads: 0,
             offers: 0,
         });
-        let entry = |i| (group.id(i), group.setup(i, 0).identity.public());
+        let entry = |i| group.entry(i);
         for i in 0..n {
             world.input(i, OverlayInput::Members((0..n).map(entry).collect()));
         }

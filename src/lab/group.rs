@@ -5,9 +5,8 @@
 use std::sync::Arc;
 
 use consortium_committee::MemberId;
-use consortium_crypto::internal::simulated_key;
-use consortium_crypto::internal::simulated_verifier;
-use consortium_crypto::{Digest, Domain, SecretKey, Verifier};
+use consortium_crypto::internal::{simulated_key, simulated_verifier};
+use consortium_crypto::{Digest, Domain, PublicKey, SecretKey, Verifier};
 use consortium_membership::OverlaySetup;
 use consortium_membership::directory::{Directory, Place};
 
@@ -63,6 +62,17 @@ impl Group {
     /// Returns the id of member `i`.
     pub(crate) fn id(&self, i: usize) -> MemberId {
         self.directory.id(i as Place)
+    }
+
+    /// Returns the entry of member `i` in a member list.
+    pub(crate) fn entry(&self, i: usize) -> (MemberId, PublicKey) {
+        (self.id(i), *self.directory.key(i as Place))
+    }
+
+    /// Returns the index of the member with this id.
+    pub(crate) fn index(&self, id: &MemberId) -> usize {
+        let place = self.directory.place(id);
+        place.expect("the member must be in the member list") as usize
     }
 
     /// Returns the overlay setup for member `i`. A higher `life` models a restart, with a new

@@ -17,6 +17,9 @@ pub mod plumtree;
 pub mod swim;
 mod world;
 
+use consortium_machine::Span;
+use consortium_membership::Overlay;
+
 pub use self::chart::Chart;
 pub use self::figure::{Figure, Target};
 pub(crate) use self::group::{Group, Scheme};
@@ -122,6 +125,11 @@ impl Bench<'_> {
         self.findings.figures.push(figure);
     }
 
+    /// Records a measurement that has neither a published value nor a target.
+    pub(crate) fn report(&mut self, what: impl Into<String>, ours: f64) {
+        self.figure(what, ours, "", Target::None);
+    }
+
     /// Records a chart.
     pub(crate) fn chart(&mut self, chart: Chart) {
         self.findings.charts.push(chart);
@@ -132,6 +140,18 @@ impl Bench<'_> {
         let steps = done.min(total) * STEPS / total.max(1);
         (self.progress)(self.steps_before + steps);
     }
+}
+
+pub(crate) const fn seconds(count: u64) -> Span {
+    Span::from_ms(1_000 * count)
+}
+
+/// Returns the value of an overlay's named counter or gauge.
+pub(crate) fn metric(overlay: &impl Overlay, name: &str) -> u64 {
+    let report = overlay.report();
+    let mut all = report.counters.iter().chain(&report.gauges);
+    let found = all.find_map(|(other, value)| (*other == name).then_some(*value));
+    found.expect("the overlay must report a counter or gauge with this name")
 }
 
 /// Returns the mean of `values`, or NaN if there are none.

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use consortium_machine::simulation::{Due, Timeline};
 use consortium_machine::{Span, Time};
 use consortium_membership::directory::{Directory, Place};
-use consortium_membership::{DATAGRAM_BYTES_MAX, Overlay, OverlayInput, OverlayOutput};
+use consortium_membership::{DATAGRAM_BYTES_MAX, Notice, Overlay, OverlayInput, OverlayOutput};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
@@ -144,6 +144,11 @@ impl<O: Overlay> World<O> {
     /// Passes an input to a member, performs the resulting actions and returns them.
     pub(crate) fn input(&mut self, member: usize, input: OverlayInput) -> &[OverlayOutput] {
         self.act(member, |machine, now, out| machine.handle(now, input, out))
+    }
+
+    /// Passes a notice to a member and performs the resulting actions.
+    pub(crate) fn notice(&mut self, member: usize, notice: Notice) {
+        self.act(member, |machine, now, out| machine.notice(now, notice, out));
     }
 
     /// Crashes a member. Its timers stop, and messages to it are lost.

@@ -12,8 +12,7 @@ use std::collections::BTreeSet;
 use consortium_blocks::{Founder, Genesis, Parameters, codec};
 use consortium_committee::Height;
 use consortium_crypto::Domain;
-use consortium_crypto::internal::simulated_key;
-use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::internal::{simulated_key, simulated_verifier};
 use proptest::prelude::*;
 
 use super::envelope::{Envelope, Kind, Seal};
@@ -45,11 +44,6 @@ fn setup(i: usize) -> OverlaySetup {
     }
 }
 
-fn make(i: usize) -> Box<dyn Overlay> {
-    let registry = overlays().expect("names differ");
-    (registry.get("full-gossip").expect("it is ours").make)(setup(i))
-}
-
 /// What a broadcast of member `i` looks like on a link.
 fn pushed(i: usize, counter: u64, content: &[u8]) -> Bytes {
     let seal = Seal::new("full-gossip", &setup(i));
@@ -57,7 +51,18 @@ fn pushed(i: usize, counter: u64, content: &[u8]) -> Bytes {
     seal.close(Kind::Payload, counter, content).to_bytes()
 }
 
-pub(crate) fn tell(
+/// Returns the message in which member `i` offers the broadcasts with these origins and counters.
+fn offer(i: usize, names: Vec<(MemberId, u64)>) -> Bytes {
+    let seal = Seal::new("full-gossip", &setup(i));
+    seal.close(Kind::Have, 0, codec::encode(&names).into())
+        .to_bytes()
+}
+
+pub(crate) fn tell(overlay: &mut dyn Overlay, input: OverlayInput) -> Vec<OverlayOutput> {
+    tell_at(overlay, Time(0), input)
+}
+
+pub(crate) fn tell_at(
     overlay: &mut dyn Overlay,
     now: Time,
     input: OverlayInput,
@@ -67,9 +72,9 @@ pub(crate) fn tell(
     out
 }
 
-fn hear(overlay: &mut dyn Overlay, from: usize, bytes: Bytes) -> Vec<OverlayOutput> {
+fn receive(overlay: &mut dyn Overlay, from: usize, bytes: Bytes) -> Vec<OverlayOutput> {
     let from = member(from);
-    tell(overlay, Time(0), OverlayInput::Message { from, bytes })
+    tell(overlay, OverlayInput::Message { from, bytes })
 }
 
 fn delivered(out: &[OverlayOutput]) -> Vec<(MemberId, Bytes)> {
@@ -78,6 +83,14 @@ fn delivered(out: &[OverlayOutput]) -> Vec<(MemberId, Bytes)> {
         _ => None,
     };
     out.iter().filter_map(deliver).collect()
+}
+
+fn recipients(out: &[OverlayOutput]) -> Vec<MemberId> {
+    let to = |output: &OverlayOutput| match output {
+        OverlayOutput::Send { to, .. } => Some(*to),
+        _ => None,
+    };
+    out.iter().filter_map(to).collect()
 }
 
 fn faults(out: &[OverlayOutput]) -> Vec<(MemberId, OverlayFaultKind)> {
@@ -90,11 +103,12 @@ fn faults(out: &[OverlayOutput]) -> Vec<(MemberId, OverlayFaultKind)> {
 
 /// Member `i` that was told of `n` members, all of them reached.
 fn listening(i: usize, n: usize) -> Box<dyn Overlay> {
-    let mut overlay = make(i);
-    tell(&mut *overlay, Time(0), OverlayInput::Members(members(n)));
+    let registry = overlays().expect("names differ");
+    let mut overlay = (registry.get("full-gossip").expect("it is ours").make)(setup(i));
+    tell(&mut *overlay, OverlayInput::Members(members(n)));
     for other in (0..n).filter(|other| *other != i) {
         let up = OverlayInput::Reachable(member(other), true);
-        tell(&mut *overlay, Time(0), up);
+        tell(&mut *overlay, up);
     }
     overlay
 }
@@ -103,17 +117,17 @@ fn listening(i: usize, n: usize) -> Box<dyn Overlay> {
 fn a_message_is_delivered_once_and_only_for_its_signer() {
     let mut overlay = listening(0, 4);
     let bytes = pushed(1, 5, b"hello");
-    let out = hear(&mut *overlay, 2, bytes.clone());
+    let out = receive(&mut *overlay, 2, bytes.clone());
     assert_eq!(delivered(&out), [(member(1), Bytes::from_static(b"hello"))]);
-    assert_eq!(delivered(&hear(&mut *overlay, 1, bytes.clone())), []);
+    assert_eq!(delivered(&receive(&mut *overlay, 1, bytes.clone())), []);
     assert_eq!(overlay.stats().repeated, 1);
 
     let mut forged = Envelope::from_bytes(&bytes).expect("it reads back");
     forged.counter = 6;
-    let out = hear(&mut *overlay, 2, forged.to_bytes());
+    let out = receive(&mut *overlay, 2, forged.to_bytes());
     assert_eq!(faults(&out), [(member(2), OverlayFaultKind::BadSignature)]);
     forged.kind = Kind::Have;
-    let out = hear(&mut *overlay, 3, forged.to_bytes());
+    let out = receive(&mut *overlay, 3, forged.to_bytes());
     assert_eq!(faults(&out), [(member(3), OverlayFaultKind::BadMessage)]);
     assert_eq!(delivered(&out), []);
 }
@@ -129,7 +143,7 @@ fn nothing_of_another_chain_or_overlay_is_heard() {
         let bytes = seal
             .close(Kind::Payload, 1, Bytes::from_static(b"x"))
             .to_bytes();
-        let out = hear(&mut *overlay, from, bytes);
+        let out = receive(&mut *overlay, from, bytes);
         assert_eq!(delivered(&out), []);
         assert_eq!(
             faults(&out),
@@ -141,44 +155,29 @@ fn nothing_of_another_chain_or_overlay_is_heard() {
 #[test]
 fn who_is_not_listed_is_neither_heard_nor_suspected_nor_sent_to() {
     let mut overlay = listening(0, 3);
-    let out = hear(&mut *overlay, 1, pushed(3, 1, b"x"));
+    let out = receive(&mut *overlay, 1, pushed(3, 1, b"x"));
     assert_eq!(out, [], "a relayed message of a stranger is dropped");
-    assert_eq!(hear(&mut *overlay, 3, pushed(3, 1, b"x")), []);
-    assert_eq!(hear(&mut *overlay, 3, pushed(1, 1, b"x")), []);
+    assert_eq!(receive(&mut *overlay, 3, pushed(3, 1, b"x")), []);
+    assert_eq!(receive(&mut *overlay, 3, pushed(1, 1, b"x")), []);
     assert_eq!(overlay.stats().refused, 3);
     for is_up in [true, false] {
         let input = OverlayInput::Reachable(member(3), is_up);
-        assert_eq!(tell(&mut *overlay, Time(0), input), []);
+        assert_eq!(tell(&mut *overlay, input), []);
     }
-    tell(&mut *overlay, Time(0), OverlayInput::Members(members(2)));
-    let out = tell(
-        &mut *overlay,
-        Time(0),
-        OverlayInput::Broadcast(Bytes::new()),
-    );
-    let to: Vec<_> = out
-        .iter()
-        .filter_map(|output| match output {
-            OverlayOutput::Send { to, .. } => Some(*to),
-            _ => None,
-        })
-        .collect();
-    assert_eq!(to, [member(1)]);
+    tell(&mut *overlay, OverlayInput::Members(members(2)));
+    let out = tell(&mut *overlay, OverlayInput::Broadcast(Bytes::new()));
+    assert_eq!(recipients(&out), [member(1)]);
 }
 
 #[test]
 fn what_a_member_said_before_it_left_the_list_and_came_back_is_not_heard_twice() {
     let mut overlay = listening(0, 3);
     let said = pushed(1, 7, b"x");
-    assert_eq!(delivered(&hear(&mut *overlay, 1, said.clone())).len(), 1);
+    assert_eq!(delivered(&receive(&mut *overlay, 1, said.clone())).len(), 1);
     let stays = members(3).into_iter().filter(|(id, _)| *id != member(1));
-    tell(
-        &mut *overlay,
-        Time(0),
-        OverlayInput::Members(stays.collect()),
-    );
-    tell(&mut *overlay, Time(0), OverlayInput::Members(members(3)));
-    assert_eq!(delivered(&hear(&mut *overlay, 1, said)), []);
+    tell(&mut *overlay, OverlayInput::Members(stays.collect()));
+    tell(&mut *overlay, OverlayInput::Members(members(3)));
+    assert_eq!(delivered(&receive(&mut *overlay, 1, said)), []);
     assert_eq!(overlay.stats().repeated, 1);
 }
 
@@ -187,7 +186,7 @@ fn a_member_is_suspected_when_its_link_falls_and_trusted_when_it_stands() {
     let mut overlay = listening(0, 3);
     let mut say = |is_up| {
         let input = OverlayInput::Reachable(member(1), is_up);
-        tell(&mut *overlay, Time(0), input)
+        tell(&mut *overlay, input)
     };
     assert_eq!(say(false), [OverlayOutput::Suspect(member(1))]);
     assert_eq!(say(false), []);
@@ -201,7 +200,7 @@ fn a_flood_of_one_origin_is_cut_and_the_others_are_heard() {
     let mut heard = 0;
     let mut told = Vec::new();
     for counter in 1..=4_000 {
-        let out = hear(
+        let out = receive(
             &mut *overlay,
             1 + usize::from(counter % 2 == 0),
             pushed(1, counter, b"x"),
@@ -211,7 +210,7 @@ fn a_flood_of_one_origin_is_cut_and_the_others_are_heard() {
     }
     assert_eq!(heard, 2_048, "four seconds of its share at once");
     assert_eq!(told, [(member(1), OverlayFaultKind::Flood)], "said once");
-    let out = hear(&mut *overlay, 2, pushed(2, 1, b"y"));
+    let out = receive(&mut *overlay, 2, pushed(2, 1, b"y"));
     assert_eq!(delivered(&out).len(), 1);
 }
 
@@ -219,26 +218,19 @@ fn a_flood_of_one_origin_is_cut_and_the_others_are_heard() {
 fn a_broadcast_beyond_our_own_bounds_is_dropped_and_counted() {
     let mut overlay = listening(0, 2);
     let long = Bytes::from(vec![0; CONTENT_BYTES_MAX + 1]);
-    assert_eq!(
-        tell(&mut *overlay, Time(0), OverlayInput::Broadcast(long)),
-        []
-    );
+    assert_eq!(tell(&mut *overlay, OverlayInput::Broadcast(long)), []);
     let longest = Bytes::from(vec![0; CONTENT_BYTES_MAX]);
-    let out = tell(&mut *overlay, Time(0), OverlayInput::Broadcast(longest));
+    let out = tell(&mut *overlay, OverlayInput::Broadcast(longest));
     let OverlayOutput::Send { bytes, .. } = &out[0] else {
         panic!("it is sent: {out:?}");
     };
     assert!(bytes.len() <= ENVELOPE_BYTES_MAX);
     assert_eq!(
-        delivered(&hear(&mut *listening(1, 2), 0, bytes.clone())).len(),
+        delivered(&receive(&mut *listening(1, 2), 0, bytes.clone())).len(),
         1
     );
     for _ in 0..2_000 {
-        tell(
-            &mut *overlay,
-            Time(0),
-            OverlayInput::Broadcast(Bytes::new()),
-        );
+        tell(&mut *overlay, OverlayInput::Broadcast(Bytes::new()));
     }
     let stats = overlay.stats();
     assert!(stats.dropped > 900 && stats.sent < 1_100, "{stats:?}");
@@ -247,54 +239,30 @@ fn a_broadcast_beyond_our_own_bounds_is_dropped_and_counted() {
 #[test]
 fn offers_of_what_does_not_exist_cost_a_bounded_number_of_requests() {
     let mut overlay = listening(0, 4);
-    let seal = Seal::new("full-gossip", &setup(1));
     let mut requests = 0;
     for k in 0..100_u64 {
         let names: Vec<_> = (0..64).map(|i| (member(2), 1 + k * 64 + i)).collect();
-        let content = Bytes::from(codec::encode(&names));
-        let out = hear(
-            &mut *overlay,
-            1,
-            seal.close(Kind::Have, 0, content).to_bytes(),
-        );
-        let is_send = |output: &&OverlayOutput| matches!(output, OverlayOutput::Send { .. });
-        requests += out.iter().filter(is_send).count();
+        requests += recipients(&receive(&mut *overlay, 1, offer(1, names))).len();
     }
     assert_eq!(requests, 1, "64 names are asked for at a time");
     assert_eq!(overlay.stats().dropped, 99 * 64);
     let too_many: Vec<_> = (0..65_u64).map(|i| (member(2), i)).collect();
-    let content = Bytes::from(codec::encode(&too_many));
-    let out = hear(
-        &mut *overlay,
-        1,
-        seal.close(Kind::Have, 0, content).to_bytes(),
-    );
+    let out = receive(&mut *overlay, 1, offer(1, too_many));
     assert_eq!(faults(&out), [(member(1), OverlayFaultKind::BadMessage)]);
 }
 
 #[test]
 fn a_holder_that_does_not_answer_is_passed_over() {
     let mut overlay = listening(0, 4);
-    let names = Bytes::from(codec::encode(&vec![(member(3), 9_u64)]));
-    let offer = |i| {
-        let seal = Seal::new("full-gossip", &setup(i));
-        seal.close(Kind::Have, 0, names.clone()).to_bytes()
-    };
-    let asked = |out: &[OverlayOutput]| {
-        let to = |output: &OverlayOutput| match output {
-            OverlayOutput::Send { to, .. } => Some(*to),
-            _ => None,
-        };
-        out.iter().filter_map(to).collect::<Vec<_>>()
-    };
-    assert_eq!(asked(&hear(&mut *overlay, 1, offer(1))), [member(1)]);
-    assert_eq!(asked(&hear(&mut *overlay, 2, offer(2))), []);
+    let mut offered_by = |i| receive(&mut *overlay, i, offer(i, vec![(member(3), 9)]));
+    assert_eq!(recipients(&offered_by(1)), [member(1)]);
+    assert_eq!(recipients(&offered_by(2)), []);
     let late = Time(0) + Span::from_ms(301);
-    let out = tell(&mut *overlay, late, OverlayInput::Timer(0));
-    assert_eq!(asked(&out), [member(2)]);
+    let out = tell_at(&mut *overlay, late, OverlayInput::Timer(0));
+    assert_eq!(recipients(&out), [member(2)]);
     let later = late + Span::from_ms(301);
     assert_eq!(
-        tell(&mut *overlay, later, OverlayInput::Timer(0)),
+        tell_at(&mut *overlay, later, OverlayInput::Timer(0)),
         [],
         "given up, quiet"
     );
@@ -304,7 +272,7 @@ proptest! {
     #[test]
     fn no_bytes_panic_or_deliver(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         let mut overlay = listening(0, 4);
-        prop_assert_eq!(delivered(&hear(&mut *overlay, 1, bytes.into())), []);
+        prop_assert_eq!(delivered(&receive(&mut *overlay, 1, bytes.into())), []);
     }
 
     #[test]
@@ -313,7 +281,7 @@ proptest! {
         let at = at % bytes.len();
         bytes[at] ^= 1 << bit;
         let mut overlay = listening(0, 4);
-        prop_assert_eq!(delivered(&hear(&mut *overlay, 2, bytes.into())), []);
+        prop_assert_eq!(delivered(&receive(&mut *overlay, 2, bytes.into())), []);
     }
 
     #[test]
@@ -326,7 +294,7 @@ proptest! {
         let mut overlay = listening(0, 2);
         let mut heard = BTreeSet::new();
         for counter in counters {
-            let out = hear(&mut *overlay, 1, pushed(1, counter, b"x"));
+            let out = receive(&mut *overlay, 1, pushed(1, counter, b"x"));
             let is_heard = !delivered(&out).is_empty();
             let highest = heard.last().copied().unwrap_or(0);
             let is_new = !heard.contains(&counter);

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use consortium_crypto::{Domain, SecretKey, Verifier};
+use consortium_crypto::{Domain, SecretKey};
 use consortium_machine::Time;
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::*;
-use crate::{Engine, EngineChoice, Mark};
+use crate::choice::watcher_setup;
+use crate::{Engine, EngineChoice};
 
 const ENGINES: [&str; 3] = ["quorum-broadcast", "snowball", "snowball:k=2"];
 
@@ -33,16 +34,9 @@ impl Bench {
         };
         let setup = EngineSetup {
             chain: Digest::of(Domain::Chain, b"test"),
-            participants: secrets.iter().map(participant).collect(),
             me: secrets.first().map(member),
             secret: secrets.first().cloned(),
-            verifier: Verifier::ed25519(),
-            seed: [0; 32],
-            emitted: Mark {
-                place: 0,
-                digest: Digest::ZERO,
-            },
-            journal: Vec::new(),
+            ..watcher_setup(secrets.iter().map(participant).collect())
         };
         let choice = EngineChoice::parse(text).unwrap();
         let engine = choice.make(setup.clone()).unwrap();
@@ -69,18 +63,18 @@ impl Bench {
     }
 
     pub(crate) fn vote(&mut self, voter: usize, vote: impl Serialize) -> Out {
-        self.hear(voter, codec::encode(&Message::Vote(vote)))
+        self.receive(voter, codec::encode(&Message::Vote(vote)))
     }
 
     pub(crate) fn show(&mut self, id: ItemId) -> Out {
-        self.hear(1, codec::encode(&Message::<()>::Show(id, payload(id))))
+        self.receive(1, codec::encode(&Message::<()>::Show(id, payload(id))))
     }
 
     pub(crate) fn time_out(&mut self) -> Out {
         self.input(EngineInput::Timer(TIMER))
     }
 
-    fn hear(&mut self, voter: usize, bytes: Vec<u8>) -> Out {
+    fn receive(&mut self, voter: usize, bytes: Vec<u8>) -> Out {
         let (from, bytes) = (self.setup.participants[voter].id, bytes.into());
         self.input(EngineInput::Message { from, bytes })
     }
@@ -144,7 +138,7 @@ fn a_second_item_at_a_place_is_evidence_once_judged_and_for_good() {
         let mut bench = Bench::new(text, 4);
         bench.submit(id(5, 1));
         let forged = Message::<()>::Show(id(5, 2), Bytes::from_static(b"forged"));
-        assert_eq!(bench.hear(1, codec::encode(&forged)), []);
+        assert_eq!(bench.receive(1, codec::encode(&forged)), []);
         assert!(words(&bench.show(id(5, 2))).starts_with("save DeadView send"));
         let conflict = Conflict::from_bytes(&bench.setup.journal[0]).unwrap();
         assert_eq!(conflict.emitted_payload, payload(id(5, 1)));
@@ -196,7 +190,7 @@ fn a_flood_of_altered_messages_from_one_member_moves_nothing_and_is_not_kept() {
                 bytes[at] ^= rng.random_range(1..=255);
             }
             bytes.truncate(rng.random_range(0..8 * bytes.len()));
-            let out = [bench.hear(1, bytes), bench.show(id(10 + place, 1))].concat();
+            let out = [bench.receive(1, bytes), bench.show(id(10 + place, 1))].concat();
             assert!(!words(&out).contains("emit"), "{text}");
         }
         assert!(bench.engine.ignored() > 0);

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 
 use consortium_committee::MemberId;
-use consortium_machine::Span;
 use consortium_membership::brahms::limit::{Work, ticket};
 use consortium_membership::brahms::pushes_for;
 use consortium_membership::plumtree::{Mesh, Plumtree, Post};
@@ -18,8 +17,8 @@ use consortium_membership::{
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{SeedableRng as _, rngs::Xoshiro256PlusPlus};
 
-use crate::plumtree::{Network, WIDE};
-use crate::{Group, Scheme};
+use crate::plumtree::{Make, Network, WIDE};
+use crate::{Group, Scheme, seconds};
 
 /// What each faulty member pushes in a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +37,7 @@ pub(crate) enum Pushes {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Attack<'a> {
     /// Creates the overlay of a correct member.
-    pub(crate) make: fn(&OverlaySetup) -> Plumtree,
+    pub(crate) make: Make,
     /// The overlay's parameters other than `view`.
     pub(crate) parameters: &'a [(&'a str, u64)],
     /// The view size.
@@ -132,7 +131,7 @@ impl Attack<'_> {
 impl RunningAttack {
     /// Runs the given number of rounds.
     pub(crate) fn run(&mut self, rounds: u64) {
-        self.network.run(Span::from_ms(1_000 * rounds));
+        self.network.run(seconds(rounds));
     }
 
     /// Starts the victims and makes them reachable by everyone.

@@ -95,9 +95,10 @@ fn balanced(bench: &mut Bench<'_>) {
     bench.chart(chart);
 }
 
-/// The number of rounds before the victims join, and the number of rounds for which they are then
-/// attacked.
-const TARGETED_ROUNDS: (u64, u64) = (2, 20);
+/// The number of rounds before the victims join.
+const WARM_UP_ROUNDS: u64 = 2;
+/// The number of rounds for which the victims are attacked.
+const ATTACK_ROUNDS: u64 = 20;
 
 /// Runs one targeted attack and returns how many members are isolated at its end. If `has_history`
 /// is false, members do not refill their views from their samples. A member then counts as isolated
@@ -114,9 +115,9 @@ fn isolated(members: usize, has_history: bool, seed: u64) -> usize {
         ..base
     };
     let mut running = attack.begin(seed);
-    running.run(TARGETED_ROUNDS.0);
+    running.run(WARM_UP_ROUNDS);
     running.admit_victims();
-    running.run(TARGETED_ROUNDS.1);
+    running.run(ATTACK_ROUNDS);
     let census = running.census();
     if has_history {
         census.isolated
@@ -151,10 +152,8 @@ fn targeted(bench: &mut Bench<'_>) {
 }
 
 fn estimate(bench: &mut Bench<'_>) {
-    let (sizes, trials) = (
-        bench.sizes(&[100, 1_000, 10_000, 100_000, 1_000_000]),
-        bench.trials(200),
-    );
+    let sizes = bench.sizes(&[100, 1_000, 10_000, 100_000, 1_000_000]);
+    let trials = bench.trials(200);
     let mut rng = Xoshiro256PlusPlus::seed_from_u64(bench.seed(0));
     let mut squares = vec![Vec::new(); sizes.len()];
     for trial in 0..trials {

@@ -1,29 +1,12 @@
 //! Worlds of samplers: attacks, probing, sizes, and what is kept on disk.
 
-use consortium_machine::Span;
-use consortium_membership::plumtree::Plumtree;
-use consortium_membership::{Notice, Overlay as _, OverlaySetup, basalt};
+use consortium_membership::{Notice, Overlay as _, basalt};
 
 use super::*;
-use crate::plumtree::{Network, WIDE};
-use crate::{Group, Scheme};
-
-type Make = fn(&OverlaySetup) -> Plumtree;
+use crate::plumtree::{Make, Network, WIDE};
+use crate::seconds;
 
 const SAMPLERS: [Make; 2] = [make, basalt::make];
-
-fn seconds(count: u64) -> Span {
-    Span::from_ms(1_000 * count)
-}
-
-/// `n` members after so many rounds.
-fn running(make: Make, n: usize, rounds: u64) -> Network {
-    let group = Group::new(n, Scheme::Simulated, 1);
-    let mut network = Network::new(group.clone(), WIDE, |i| make(&group.setup(i, 0)));
-    (0..n).for_each(|i| network.start(i));
-    network.run(seconds(rounds));
-    network
-}
 
 fn sorted_sample(network: &mut Network, member: usize) -> Vec<usize> {
     let mut sample = network.sample(member);
@@ -57,7 +40,7 @@ fn only_history_saves_a_newcomer_that_is_attacked() {
 #[test]
 fn the_dead_leave_every_sample_though_no_link_tells() {
     for make in SAMPLERS {
-        let mut network = running(make, 20, 10);
+        let mut network = Network::running(make, 20, WIDE, 1, 10);
         assert!((0..15).any(|i| network.sample(i).contains(&19)));
         (15..20).for_each(|i| network.world.crash(i));
         network.run(seconds(70));
@@ -75,7 +58,7 @@ fn the_dead_leave_every_sample_though_no_link_tells() {
 #[test]
 fn a_peer_that_only_others_reach_stays_in_the_sample() {
     for make in SAMPLERS {
-        let mut network = running(make, 6, 20);
+        let mut network = Network::running(make, 6, WIDE, 1, 20);
         network.world.links.is_cut = |from, to| to == 0 && from < 3;
         network.run(seconds(8));
         assert!(network.number(0, "indirect_probes") > 0);
@@ -86,7 +69,7 @@ fn a_peer_that_only_others_reach_stays_in_the_sample() {
 
 #[test]
 fn the_view_follows_the_estimate_and_not_the_list() {
-    let mut network = running(make, 100, 5);
+    let mut network = Network::running(make, 100, WIDE, 1, 5);
     assert_eq!(network.number(0, "view_size"), 10);
     (20..100).for_each(|i| network.world.crash(i));
     network.run(seconds(300));
@@ -97,14 +80,12 @@ fn the_view_follows_the_estimate_and_not_the_list() {
 #[test]
 fn a_sample_outlives_a_restart_and_damaged_bytes_do_no_harm() {
     for (make, other) in [(SAMPLERS[0], SAMPLERS[1]), (SAMPLERS[1], SAMPLERS[0])] {
-        let mut network = running(make, 60, 10);
+        let mut network = Network::running(make, 60, WIDE, 1, 10);
         let mut kept = None;
         network.act(0, |machine, _, _| kept = machine.take_kept());
         network.act(0, |machine, _, _| assert_eq!(machine.take_kept(), None));
-        let (kept, before) = (
-            kept.expect("it has a sample"),
-            sorted_sample(&mut network, 0),
-        );
+        let kept = kept.expect("it has a sample");
+        let before = sorted_sample(&mut network, 0);
         let mut restart = |make: Make, kept| {
             network.world.restart(0, make(&network.group.setup(0, 1)));
             network.act(0, |machine, now, out| {

@@ -77,12 +77,7 @@ fn crashes(bench: &mut Bench<'_>) {
             to,
         );
         let took = network.traffic.spreads[0].took.0 as f64 / 1e6;
-        bench.figure(
-            format!("seconds for the first broadcast, {size}"),
-            took,
-            "",
-            Target::None,
-        );
+        bench.report(format!("seconds for the first broadcast, {size}"), took);
         bench.progress(i + 1, 5);
     }
     bench.chart(chart);

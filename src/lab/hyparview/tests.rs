@@ -3,10 +3,7 @@
 use consortium_membership::{Notice, Overlay as _};
 
 use super::*;
-
-fn seconds(count: u64) -> Span {
-    Span::from_ms(1_000 * count)
-}
+use crate::seconds;
 
 fn total(network: &Network, counter: &str) -> u64 {
     let living = network.living().into_iter();

@@ -10,7 +10,7 @@ mod network;
 
 use consortium_machine::Span;
 
-pub(crate) use self::network::{Network, Spread, WIDE};
+pub(crate) use self::network::{Make, Network, Spread, WIDE};
 use super::{Bench, Chart, Experiment, Target, mean};
 
 /// The experiments of `lab plumtree`, in order.
@@ -38,17 +38,22 @@ pub(crate) const FORMING: u64 = 5;
 pub(crate) const BYTES: usize = 8;
 const SECOND: Span = Span::from_ms(1_000);
 
+/// Sends one broadcast, from member 0 or from a random member.
+fn broadcast(network: &mut Network, is_one_sender: bool) {
+    let sender = if is_one_sender {
+        0
+    } else {
+        network.any_member()
+    };
+    network.broadcast(sender, BYTES);
+}
+
 /// Sends `count` broadcasts at intervals of `apart`, from member 0 or from random members. Returns
 /// the mean number of control messages per broadcast.
 fn series(network: &mut Network, count: u64, apart: Span, is_one_sender: bool) -> f64 {
     let before = network.traffic.control;
     for _ in 0..count {
-        let sender = if is_one_sender {
-            0
-        } else {
-            network.any_member()
-        };
-        network.broadcast(sender, BYTES);
+        broadcast(network, is_one_sender);
         network.run(apart);
     }
     network.run(SECOND);
@@ -118,12 +123,7 @@ fn churn(bench: &mut Bench<'_>) {
         let mut network = Network::formed(n, WIDE, bench.seed(0), FORMING);
         for cycle in 0..cycles {
             network.crash_some(n / 200);
-            let sender = if is_one_sender {
-                0
-            } else {
-                network.any_member()
-            };
-            network.broadcast(sender, BYTES);
+            broadcast(&mut network, is_one_sender);
             network.run(Span::from_ms(200));
             bench.progress(means.len() as u64 * cycles + cycle, 2 * cycles);
         }
@@ -138,12 +138,7 @@ fn churn(bench: &mut Bench<'_>) {
         let redundancy = mean_of(spreads, Spread::redundancy);
         bench.figure(format!("RMR, {size}"), redundancy, "above 0", Target::None);
         means.push(mean_of(spreads, hops));
-        bench.figure(
-            format!("LDH, {size}"),
-            mean_of(spreads, hops),
-            "",
-            Target::None,
-        );
+        bench.report(format!("LDH, {size}"), mean_of(spreads, hops));
     }
     let what = format!("hops to the last delivery: ratio of changing senders to one sender, n={n}");
     bench.figure(what, means[1] / means[0], "about 2", Target::AtMost(1.2));
@@ -205,10 +200,8 @@ fn senders(bench: &mut Bench<'_>) {
                 mean_of(spreads, hops),
                 took,
             ];
-            for (i, (what, most)) in [("RMR", 0.1), ("LDH", 13.0), ("ms", 380.0)]
-                .iter()
-                .enumerate()
-            {
+            let limits = [("RMR", 0.1), ("LDH", 13.0), ("ms", 380.0)];
+            for (i, (what, most)) in limits.iter().enumerate() {
                 let is_judged = (senders, *full) == (Senders::New, 1_000);
                 let to = if is_judged {
                     Target::AtMost(*most)

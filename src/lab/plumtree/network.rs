@@ -8,10 +8,13 @@ use bytes::Bytes;
 use consortium_committee::MemberId;
 use consortium_machine::{Span, Time};
 use consortium_membership::plumtree::{Part, Plumtree};
-use consortium_membership::{Overlay as _, OverlayInput, OverlayOutput, hyparview};
+use consortium_membership::{Overlay as _, OverlayInput, OverlayOutput, OverlaySetup, hyparview};
 use rand::seq::IndexedRandom as _;
 
-use crate::{Group, Links, Scheme, World};
+use crate::{Group, Links, Scheme, World, seconds};
+
+/// Creates the overlay of one member.
+pub(crate) type Make = fn(&OverlaySetup) -> Plumtree;
 
 /// The link delays of iroh-gossip's simulations.
 pub(crate) const WIDE: Links = Links {
@@ -101,12 +104,21 @@ impl Network {
     /// Creates a `hyparview` network in which all members join at once, and runs it for `cycles`
     /// seconds.
     pub(crate) fn formed(members: usize, links: Links, seed: u64, cycles: u64) -> Self {
+        Self::running(hyparview::make, members, links, seed, cycles)
+    }
+
+    /// Does the same as [`Network::formed`] for the overlay that `make` creates.
+    pub(crate) fn running(
+        make: Make,
+        members: usize,
+        links: Links,
+        seed: u64,
+        cycles: u64,
+    ) -> Self {
         let group = Group::new(members, Scheme::Simulated, seed);
-        let mut network = Self::new(group.clone(), links, |i| {
-            hyparview::make(&group.setup(i, 0))
-        });
+        let mut network = Self::new(group.clone(), links, |i| make(&group.setup(i, 0)));
         (0..members).for_each(|i| network.start(i));
-        network.run(Span::from_ms(cycles * 1_000));
+        network.run(seconds(cycles));
         network
     }
 
@@ -200,13 +212,9 @@ impl Network {
     /// once for every live member that did not receive it.
     pub(crate) fn missed(&self, first: usize) -> usize {
         let living = self.living();
-        let missed = |spread: &Spread| {
-            living
-                .iter()
-                .filter(|i| !spread.members[**i].is_delivered)
-                .count()
-        };
-        self.traffic.spreads[first..].iter().map(missed).sum()
+        let spreads = self.traffic.spreads[first..].iter();
+        let arrivals = spreads.flat_map(|spread| living.iter().map(|i| spread.members[*i]));
+        arrivals.filter(|arrival| !arrival.is_delivered).count()
     }
 
     /// Returns the mean percentage of live members reached by the broadcasts from index `first`
@@ -227,25 +235,20 @@ impl Network {
     /// Returns the peers that the overlay of `member` reports as its neighbours.
     pub(crate) fn neighbours(&self, member: usize) -> Vec<usize> {
         let ids = self.world.machine(member).report().neighbours;
-        ids.iter().map(|id| place(&self.group, id)).collect()
+        ids.iter().map(|id| self.group.index(id)).collect()
     }
 
     /// Returns all peers in the random sample that the overlay of `member` maintains.
     pub(crate) fn sample(&mut self, member: usize) -> Vec<usize> {
         let mut ids = Vec::new();
         self.act(member, |machine, _, _| ids = machine.sample(usize::MAX));
-        ids.iter().map(|id| place(&self.group, id)).collect()
+        ids.iter().map(|id| self.group.index(id)).collect()
     }
 
     /// Returns the value of a member's named counter or gauge.
     #[cfg(test)]
     pub(crate) fn number(&self, member: usize, name: &str) -> u64 {
-        let report = self.world.machine(member).report();
-        let mut numbers = report.counters.iter().chain(&report.gauges);
-        let found = numbers.find(|(other, _)| *other == name);
-        found
-            .expect("the overlay must report a counter or gauge with this name")
-            .1
+        crate::metric(self.world.machine(member), name)
     }
 }
 
@@ -274,7 +277,7 @@ impl Traffic {
             self.mesh += 1;
             return;
         }
-        let to = place(group, id);
+        let to = group.index(id);
         match part {
             _ if self.has_crashed[to] => self.broken.push((from, *id)),
             Part::Scout | Part::Tree => self.control += 1,
@@ -291,17 +294,7 @@ impl Traffic {
     }
 }
 
-fn place(group: &Group, id: &MemberId) -> usize {
-    group
-        .directory()
-        .place(id)
-        .expect("the member must be in the member list") as usize
-}
-
 fn number(content: &[u8]) -> usize {
-    u64::from_le_bytes(
-        *content
-            .last_chunk()
-            .expect("a payload must end with its index"),
-    ) as usize
+    let index = content.last_chunk();
+    u64::from_le_bytes(*index.expect("a payload must end with its index")) as usize
 }

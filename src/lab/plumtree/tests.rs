@@ -1,26 +1,18 @@
 //! Broadcasts over each of the three tree overlays, with links told as a node tells them.
 
-use consortium_membership::plumtree::Plumtree;
 use consortium_membership::{
-    CONTENT_BYTES_MAX, Notice, Overlay as _, OverlayInput, OverlaySetup, basalt, brahms, hyparview,
+    CONTENT_BYTES_MAX, Notice, Overlay as _, OverlayInput, basalt, brahms, hyparview,
 };
 
 use super::*;
-use crate::{Group, Links, Options, Scheme};
-
-type Make = fn(&OverlaySetup) -> Plumtree;
+use crate::{Group, Links, Options, Scheme, seconds};
 
 const OVERLAYS: [Make; 3] = [hyparview::make, brahms::make, basalt::make];
 
-fn seconds(count: u64) -> Span {
-    Span::from_ms(1_000 * count)
-}
-
 /// Tells member `i` that the first `listed` are members and all others observers.
 fn list(network: &mut Network, i: usize, listed: usize) {
-    let all = network.group.directory();
-    let entry = |place| (all.id(place), *all.key(place));
-    let mut members: Vec<_> = (0..all.len() as u32).map(entry).collect();
+    let all = 0..network.group.directory().len();
+    let mut members: Vec<_> = all.map(|i| network.group.entry(i)).collect();
     let observers = Notice::Observers(members.split_off(listed));
     network.act(i, |machine, now, out| machine.notice(now, observers, out));
     network.input(i, OverlayInput::Members(members));
@@ -106,12 +98,8 @@ fn after_a_third_crashed_all_are_reached_by_pulling_and_nothing_comes_twice() {
             (0, 0),
             "seed {seed}"
         );
-        assert!(
-            network
-                .living()
-                .iter()
-                .any(|i| network.number(*i, "pulled") > 0)
-        );
+        let living = network.living();
+        assert!(living.iter().any(|i| network.number(*i, "pulled") > 0));
     }
 }
 

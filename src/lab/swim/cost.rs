@@ -54,16 +54,9 @@ pub(super) fn forming(bench: &mut Bench<'_>) {
         bench.progress(world.now().0, after(80).0);
     }
     let what = format!("periods until all {n} members declare {crashed} crashed members dead");
-    bench.figure(
-        what,
-        super::periods(world.now() - Time(0)),
-        "",
-        Target::None,
-    );
-    let (what, paper) = (
-        "peak memory of this process so far, in MiB",
-        "backbone81: 396 at 1,024",
-    );
+    bench.report(what, super::periods(world.now() - Time(0)));
+    let what = "peak memory of this process so far, in MiB";
+    let paper = "backbone81: 396 at 1,024";
     bench.figure(what, peak_mib(), paper, Target::AtMost(4_096.0));
 }
 
@@ -139,10 +132,8 @@ impl Stopwatch {
         let tell = |i: usize| {
             self.machines[i].notice(self.now, tag("north"), &mut self.out);
             let (_, ping) = self.step(i, OverlayInput::Timer(self.timer));
-            let (from, (_, bytes)) = (
-                self.group.id(i),
-                ping.expect("a period must begin with a probe"),
-            );
+            let (_, bytes) = ping.expect("a period must begin with a probe");
+            let from = self.group.id(i);
             self.step(0, OverlayInput::Message { from, bytes }).0
         };
         (1..n).map(tell).collect()
@@ -191,12 +182,7 @@ pub(super) fn steps(bench: &mut Bench<'_>) {
     bench.chart(chart);
     let mut real = Stopwatch::new(bench.members(1_024), Scheme::Ed25519, bench.seed(0));
     let what = "ns to apply an update and send an ack, with a real signature";
-    bench.figure(
-        what,
-        quantile(&mut real.fill_queue(), 0.5),
-        "",
-        Target::None,
-    );
+    bench.report(what, quantile(&mut real.fill_queue(), 0.5));
 }
 
 /// Experiment 10: the speed of the simulation.
@@ -213,13 +199,13 @@ pub(super) fn speed(bench: &mut Bench<'_>) {
         Target::AtLeast(1e6),
     );
     let what = "periods per second, real signatures, no updates to sign";
-    bench.figure(what, rate(Scheme::Ed25519, false), "", Target::None);
+    bench.report(what, rate(Scheme::Ed25519, false));
     bench.progress(1, 8);
     let what = "periods per second, simulated signatures, an update every fourth period";
     let least = Target::AtLeast(200_000.0);
     bench.figure(what, rate(Scheme::Simulated, true), "", least);
     let what = "periods per second, real signatures, an update every fourth period";
-    bench.figure(what, rate(Scheme::Ed25519, true), "", Target::None);
+    bench.report(what, rate(Scheme::Ed25519, true));
     bench.progress(2, 8);
     let n = bench.members(100_000);
     let seconds = seconds(n, 100, Scheme::Simulated, false, seed);
@@ -234,7 +220,7 @@ fn seconds(n: usize, periods: u64, scheme: Scheme, has_news: bool, seed: u64) ->
     for period in 0..periods {
         if has_news && period % 4 == 0 {
             let member = period as usize % n;
-            world.act(member, |swim, now, out| swim.notice(now, tag("north"), out));
+            world.notice(member, tag("north"));
         }
         world.run_until(after(period + 1), |_| {});
     }

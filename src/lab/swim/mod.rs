@@ -110,15 +110,5 @@ fn verdicts<'a>(group: &'a Group, outputs: &'a [OverlayOutput]) -> impl Iterator
     })
 }
 
-/// Returns the value of a member's named counter or gauge.
-fn number(swim: &Swim, name: &str) -> u64 {
-    let report = swim.report();
-    let mut all = report.counters.iter().chain(&report.gauges);
-    let found = all.find(|(other, _)| *other == name);
-    found
-        .expect("swim must report a counter or gauge with this name")
-        .1
-}
-
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::f64::consts::E;
 
 use consortium_machine::Time;
-use consortium_membership::directory::Place;
 use consortium_membership::{Overlay, OverlayInput, OverlayOutput};
 use rand::seq::SliceRandom as _;
 
@@ -52,15 +51,11 @@ fn sent_in_periods(n: usize, seed: u64, parameters: Parameters<'_>) -> Vec<f64> 
 
 /// Experiment 2: the time until a crash is first detected.
 pub(super) fn detection(bench: &mut Bench<'_>) {
-    let (title, limit) = (
-        "The period in which a crash is first detected",
-        E / (E - 1.0),
-    );
+    let title = "The period in which a crash is first detected";
+    let limit = E / (E - 1.0);
     let mut chart = Chart::new("swim-detection", title, "members", "period").logarithmic();
-    let (sizes, trials) = (
-        bench.sizes(&[8, 16, 40, 1_024, 16_384]),
-        bench.trials(10_000),
-    );
+    let sizes = bench.sizes(&[8, 16, 40, 1_024, 16_384]);
+    let trials = bench.trials(10_000);
     for (done, n) in (0..).zip(sizes.iter().copied()) {
         let group = Group::new(n, Scheme::Simulated, bench.seed(0));
         let mut times = Vec::new();
@@ -91,7 +86,7 @@ pub(super) fn detection(bench: &mut Bench<'_>) {
         bench.figure("slowest detection", worst, "2n - 1", Target::AtMost(bound));
         if done + 1 == sizes.len() as u64 {
             let what = "mean periods from a crash until it is suspected";
-            bench.figure(what, mean(&times), "", Target::None);
+            bench.report(what, mean(&times));
         }
     }
     bench.chart(chart);
@@ -165,7 +160,7 @@ pub(super) fn infection(bench: &mut Bench<'_>) {
 pub(super) fn receipts(group: &Group, seed: u64, parameters: Parameters<'_>) -> Vec<f64> {
     let (n, source) = (group.directory().len(), group.id(0));
     let mut world = world(group, Links::LOCAL, seed, parameters);
-    world.act(0, |swim, now, out| swim.notice(now, tag("north"), out));
+    world.notice(0, tag("north"));
     let mut times = vec![f64::INFINITY; n];
     for period in 1..=60 {
         world.run_until(after(period), |step| {
@@ -288,8 +283,7 @@ pub(super) fn joins(n: usize, seed: u64, parameters: Parameters<'_>, loss: f64) 
         if present != listed {
             listed.difference(&present).for_each(|i| world.crash(*i));
             listed.clone_from(&present);
-            let entry = |i: &usize| (group.id(*i), *group.directory().key(*i as Place));
-            let list: Vec<_> = listed.iter().map(entry).collect();
+            let list: Vec<_> = listed.iter().map(|i| group.entry(*i)).collect();
             for member in &listed {
                 world.input(*member, OverlayInput::Members(list.clone()));
             }

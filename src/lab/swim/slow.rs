@@ -3,8 +3,8 @@
 
 use consortium_machine::{Span, Time};
 
-use super::{PLAIN, Parameters, after, number, periods, sends, verdicts, world};
-use crate::{Bench, Chart, Group, Links, Scheme, Target, quantile};
+use super::{PLAIN, Parameters, after, periods, sends, verdicts, world};
+use crate::{Bench, Chart, Group, Links, Scheme, Target, metric, quantile};
 
 /// The configurations that are compared. They are plain SWIM, SWIM with one Lifeguard extension at
 /// a time, and SWIM with all three extensions. The last configuration also adds our own final ping
@@ -51,9 +51,9 @@ pub(super) fn members(bench: &mut Bench<'_>) {
             chart.point(name, slow as f64, (tally.wrong - before) as f64);
         }
         let what = format!("{name}: healthy members declared dead, {n} members");
-        bench.figure(what, tally.wrong as f64, "", Target::None);
+        bench.report(what, tally.wrong as f64);
         let what = "  of which declared dead by a healthy member";
-        bench.figure(what, tally.wrong_of_healthy as f64, "", Target::None);
+        bench.report(what, tally.wrong_of_healthy as f64);
         found.push(tally);
         bench.progress(done, VARIANTS.len() as u64 + 1);
     }
@@ -76,7 +76,7 @@ pub(super) fn members(bench: &mut Bench<'_>) {
     };
     let (plain, all) = (median(PLAIN), median(&[]));
     let what = "SWIM: median periods from a crash until first declared dead";
-    bench.figure(what, plain, "", Target::None);
+    bench.report(what, plain);
     let most = Target::AtMost(plain * 1.05);
     bench.figure("our defaults: the same", all, "unchanged", most);
 }
@@ -141,7 +141,7 @@ pub(super) fn network(bench: &mut Bench<'_>) {
         };
         world.links.delay_us = trip_us / 2..=trip_us / 2;
         world.run_until(after(period + 1), |_| {});
-        timeouts.push(number(world.machine(0), "probe_timeout_us") as f64 / 1e3);
+        timeouts.push(metric(world.machine(0), "probe_timeout_us") as f64 / 1e3);
         if period >= 20 && period % 4 == 0 {
             chart.point("timeout", period as f64, timeouts[period as usize]);
             chart.point("round trip", period as f64, trip_us as f64 / 1e3);
@@ -152,7 +152,7 @@ pub(super) fn network(bench: &mut Bench<'_>) {
         let target = Target::near(trip * 1.1, 0.1);
         bench.figure(what, timeouts[period], "99th percentile + 10 %", target);
     }
-    let suspicions = (0..n).map(|i| number(world.machine(i), "suspicions"));
+    let suspicions = (0..n).map(|i| metric(world.machine(i), "suspicions"));
     let what = format!("suspicions among {n} members when round trips rise from 1 to 50 ms");
     bench.figure(
         what,

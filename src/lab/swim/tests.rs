@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_membership::directory::Place;
 use consortium_membership::{Liveness, OverlayInput};
 
 use super::*;
-use crate::{self as lab, Options, Scheme, mean};
+use crate::{self as lab, Options, Scheme, mean, metric};
 
 /// A world, and what its members told their hosts.
 struct Run {
@@ -61,11 +60,6 @@ impl Run {
         self.sent - before
     }
 
-    fn notice(&mut self, member: usize, notice: Notice) {
-        self.world
-            .act(member, |swim, now, out| swim.notice(now, notice, out));
-    }
-
     /// The member starts again and remembers nothing.
     fn restart(&mut self, member: usize, life: u64) {
         let list = Arc::clone(self.group.directory());
@@ -92,7 +86,7 @@ impl Run {
     }
 
     fn total(&self, name: &str) -> u64 {
-        let numbers = (0..self.gone.len()).map(|i| number(self.world.machine(i), name));
+        let numbers = (0..self.gone.len()).map(|i| metric(self.world.machine(i), name));
         numbers.sum()
     }
 
@@ -105,7 +99,7 @@ impl Run {
 #[test]
 fn memberlist_345_a_member_that_restarts_is_told_its_incarnation_and_lives() {
     let mut run = Run::new(12, 1, &[]);
-    (1..=5).for_each(|zone| run.notice(0, tag(&zone.to_string())));
+    (1..=5).for_each(|zone| run.world.notice(0, tag(&zone.to_string())));
     run.run(10);
     run.world.crash(0);
     run.run(60);
@@ -121,7 +115,7 @@ fn serf_662_nobody_stays_left_after_all_have_left_and_restarted() {
     let mut run = Run::new(24, 2, &[]);
     for (half, others) in [(0..12, 12..24), (12..24, 0..12)] {
         for member in half.clone() {
-            run.notice(member, Notice::Leave);
+            run.world.notice(member, Notice::Leave);
             run.world.crash(member);
         }
         run.run(10);
@@ -139,10 +133,10 @@ fn serf_662_nobody_stays_left_after_all_have_left_and_restarted() {
 fn tags_reach_everybody_and_those_of_a_new_life_replace_the_old() {
     for seed in 0..8 {
         let mut run = Run::new(6, seed, &[]);
-        run.notice(0, tag("north"));
+        run.world.notice(0, tag("north"));
         run.run(15);
         run.restart(0, 9);
-        run.notice(0, tag("south"));
+        run.world.notice(0, tag("south"));
         run.run(30);
         for member in 0..6 {
             let peer = run.world.machine(member).peer(&run.group.id(0));
@@ -212,7 +206,7 @@ fn foca_25_two_that_called_each_other_dead_refute_it_once_and_fall_quiet() {
 #[test]
 fn foca_34_nobody_probes_itself_and_no_broadcast_is_glued_to_a_probe() {
     let mut run = Run::new(3, 6, &[]);
-    run.notice(0, tag("north"));
+    run.world.notice(0, tag("north"));
     run.run(5);
     run.restart(0, 7);
     run.broadcast(1, "a word of the user");
@@ -255,7 +249,7 @@ fn backbone81_jitter_probes_over_links_and_gossip_apart_from_suspicion() {
     assert!(run.total("probes_late") > 300);
     assert_eq!(run.total("suspicions"), 0);
     let swim = run.world.machine(0);
-    let numbers = ["transmissions", "suspicion_min_ms"].map(|name| number(swim, name));
+    let numbers = ["transmissions", "suspicion_min_ms"].map(|name| metric(swim, name));
     assert_eq!(numbers, [11, 4_394], "5 ln 9 = 10.99, 2 ln 9 = 4.394");
 }
 
@@ -318,13 +312,12 @@ fn probes_repair_the_broadcasts_that_crashes_and_losses_cut_off() {
 #[test]
 fn observers_get_one_copy_each_pass_it_on_and_outlive_whom_they_follow() {
     let group = Group::new(12, Scheme::Simulated, 13);
-    let entry = |i: usize| (group.id(i), *group.directory().key(i as Place));
+    let entry = |i| group.entry(i);
     let mut world = World::new(&group, Links::LOCAL, 13, |i| machine(&group, i, 0, &[]));
     // Four members; the last observer is linked to one observer only.
     let is_linked = |a: usize, b: usize| a.max(b) < 11 || a.min(b) == 10;
     for i in 0..12 {
-        let observers = Notice::Observers((4..12).map(entry).collect());
-        world.act(i, |swim, now, out| swim.notice(now, observers, out));
+        world.notice(i, Notice::Observers((4..12).map(entry).collect()));
         world.input(i, OverlayInput::Members((0..4).map(entry).collect()));
         for other in (0..12).filter(|other| is_linked(i, *other)) {
             world.input(i, OverlayInput::Reachable(group.id(other), true));

@@ -50,9 +50,10 @@ const WALK: u8 = 6;
 /// has reached adds the joining member to its passive view (the paper's PRWL).
 const RESERVE_AT: u8 = 3;
 /// The numbers of active and passive peers in a shuffle (the paper's ka and kp).
-const SHUFFLED: (usize, usize) = (3, 4);
+const SHUFFLED_ACTIVE: usize = 3;
+const SHUFFLED_PASSIVE: usize = 4;
 /// The size of the largest message, which is a shuffle.
-const MESSAGE_BYTES_MAX: usize = 13 + 32 * (1 + SHUFFLED.0 + SHUFFLED.1);
+const MESSAGE_BYTES_MAX: usize = 13 + 32 * (1 + SHUFFLED_ACTIVE + SHUFFLED_PASSIVE);
 /// How many peers we ask to become our neighbour after we have lost one. If none of them accepts,
 /// we wait for the next round.
 const TRIES_MAX: usize = 32;
@@ -301,8 +302,8 @@ impl HyParView {
         let Some(first) = post.one(active.clone()) else {
             return;
         };
-        let active = post.pick(active, SHUFFLED.0);
-        self.shuffled = post.pick(self.passive.clone(), SHUFFLED.1);
+        let active = post.pick(active, SHUFFLED_ACTIVE);
+        self.shuffled = post.pick(self.passive.clone(), SHUFFLED_PASSIVE);
         let ids = [&[post.me], &active[..], &self.shuffled].concat();
         post.send(first, Part::Mesh, &Message::Shuffle(WALK - 1, ids));
     }

@@ -1,8 +1,7 @@
 //! One member of each tree overlay against bytes that no correct member sends.
 
 use consortium_blocks::codec;
-use consortium_crypto::internal::simulated_key;
-use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::internal::{simulated_key, simulated_verifier};
 use consortium_crypto::{Digest, PublicKey, SecretKey};
 use rand::rngs::ChaCha12Rng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -11,7 +10,7 @@ use super::forest::{Message, NAMES_MAX};
 use super::*;
 use crate::envelope::{BroadcastId, Kind};
 use crate::sampling::Gossip;
-use crate::tests::tell;
+use crate::tests::{tell, tell_at};
 use crate::{OverlayChoice, OverlayFault, brahms, hyparview};
 
 fn secret(i: usize) -> SecretKey {
@@ -56,17 +55,17 @@ pub(crate) fn post(members: usize) -> Post {
     post
 }
 
-fn hear(overlay: &mut dyn Overlay, from: usize, bytes: Bytes) -> Vec<OverlayOutput> {
+fn receive(overlay: &mut dyn Overlay, from: usize, bytes: Bytes) -> Vec<OverlayOutput> {
     let from = id(from);
-    tell(overlay, Time(0), OverlayInput::Message { from, bytes })
+    tell(overlay, OverlayInput::Message { from, bytes })
 }
 
 /// Tells member 0 of members 0 to 3 and of observer 4, and that it reaches them.
 fn begin(overlay: &mut dyn Overlay) {
     overlay.notice(Time(0), Notice::Observers(list(4..5)), &mut Vec::new());
-    tell(overlay, Time(0), OverlayInput::Members(list(0..4)));
+    tell(overlay, OverlayInput::Members(list(0..4)));
     for i in 1..5 {
-        tell(overlay, Time(0), OverlayInput::Reachable(id(i), true));
+        tell(overlay, OverlayInput::Reachable(id(i), true));
     }
 }
 
@@ -90,7 +89,7 @@ fn only_what_a_listed_member_signed_is_delivered_and_only_once() {
     let mut forged = payload("hyparview", 1, 7).to_vec();
     let last_of_content = forged.len() - 65;
     forged[last_of_content] ^= 1;
-    let out = hear(&mut overlay, 2, forged.into());
+    let out = receive(&mut overlay, 2, forged.into());
     assert_eq!(out, [fault(2, OverlayFaultKind::BadSignature)]);
     // Of an observer, of a stranger, over a stranger's link, of another overlay: nobody's fault.
     let none = [
@@ -100,11 +99,11 @@ fn only_what_a_listed_member_signed_is_delivered_and_only_once() {
         (3, 1, "brahms"),
     ];
     for (from, origin, name) in none {
-        assert_eq!(hear(&mut overlay, from, payload(name, origin, 7)), []);
+        assert_eq!(receive(&mut overlay, from, payload(name, origin, 7)), []);
     }
     assert_eq!(overlay.stats().refused, 5);
     for (from, count) in [(4, 1), (1, 0)] {
-        let out = hear(&mut overlay, from, payload("hyparview", 1, 7));
+        let out = receive(&mut overlay, from, payload("hyparview", 1, 7));
         assert_eq!(delivered(&out), count);
     }
 }
@@ -114,9 +113,9 @@ fn a_message_of_one_step_is_its_senders_own() {
     let mut overlay = brahms::make(&setup(0));
     begin(&mut overlay);
     let pull = signer("brahms", 1).signed(Part::Datagram, &codec::encode(&Gossip::Pull));
-    let out = hear(&mut overlay, 2, pull.clone());
+    let out = receive(&mut overlay, 2, pull.clone());
     assert_eq!(out, [fault(2, OverlayFaultKind::BadSignature)]);
-    let out = hear(&mut overlay, 1, pull);
+    let out = receive(&mut overlay, 1, pull);
     assert!(matches!(out[..], [OverlayOutput::Send { to, .. }] if to == id(1)));
 }
 
@@ -125,7 +124,7 @@ fn suspicion_follows_the_links_of_listed_members() {
     let mut overlay = hyparview::make(&setup(0));
     begin(&mut overlay);
     let mut link = |i, is_up| {
-        let mut out = tell(&mut overlay, Time(0), OverlayInput::Reachable(id(i), is_up));
+        let mut out = tell(&mut overlay, OverlayInput::Reachable(id(i), is_up));
         out.retain(|output| !matches!(output, OverlayOutput::Send { .. }));
         out
     };
@@ -141,10 +140,10 @@ fn suspicion_follows_the_links_of_listed_members() {
 fn who_leaves_the_list_leaves_the_views() {
     let mut overlay = brahms::make(&setup(0));
     begin(&mut overlay);
-    tell(&mut overlay, Time(0), OverlayInput::Timer(ROUND));
+    tell(&mut overlay, OverlayInput::Timer(ROUND));
     assert_eq!(overlay.sample(9).len(), 4);
     overlay.notice(Time(0), Notice::Observers(Vec::new()), &mut Vec::new());
-    tell(&mut overlay, Time(0), OverlayInput::Members(list(0..2)));
+    tell(&mut overlay, OverlayInput::Members(list(0..2)));
     assert_eq!(overlay.sample(9), [id(1)]);
     assert!(overlay.report().gauges.contains(&("tree_neighbours", 1)));
 }
@@ -157,17 +156,17 @@ fn iroh_gossip_47_a_flood_fills_no_queue_and_others_are_still_heard() {
     for first in 0..40 {
         let names = (0..NAMES_MAX as u64).map(|i| broadcast_id(2, 1_000 * first + i + 1));
         let offer = codec::encode(&Message::Offer(names.collect()));
-        hear(&mut overlay, 1, flooder.signed(Part::Tree, &offer));
+        receive(&mut overlay, 1, flooder.signed(Part::Tree, &offer));
     }
     assert!(overlay.report().gauges.contains(&("wanted", 256)));
     for counter in 1..=9_000 {
-        out.extend(hear(&mut overlay, 1, payload("brahms", 1, counter)));
+        out.extend(receive(&mut overlay, 1, payload("brahms", 1, counter)));
     }
     // Four seconds of an origin's share.
     assert_eq!(delivered(&out), 4 * 512);
     assert!(out.contains(&fault(1, OverlayFaultKind::Flood)));
     assert_eq!(
-        delivered(&hear(&mut overlay, 3, payload("brahms", 3, 1))),
+        delivered(&receive(&mut overlay, 3, payload("brahms", 3, 1))),
         1
     );
 }
@@ -176,7 +175,7 @@ fn iroh_gossip_47_a_flood_fills_no_queue_and_others_are_still_heard() {
 fn an_origin_is_not_blamed_for_what_another_saved_up() {
     let mut overlay = brahms::make(&setup(0));
     begin(&mut overlay);
-    let replay = |counter| hear(&mut overlay, 4, payload("brahms", 1, counter));
+    let replay = |counter| receive(&mut overlay, 4, payload("brahms", 1, counter));
     let out: Vec<_> = (1..=3_000).flat_map(replay).collect();
     assert_eq!(delivered(&out), 4 * 512);
     assert!(!out.contains(&fault(1, OverlayFaultKind::Flood)));
@@ -205,7 +204,7 @@ fn nobody_can_make_a_member_flood_a_third() {
     let (relay, before) = (codec::encode(&Gossip::Relay(id(3))), overlay.stats().sent);
     for from in [1, 2, 4] {
         let frame = signer("brahms", from).signed(Part::Datagram, &relay);
-        (0..4_000).for_each(|_| _ = hear(&mut overlay, from, frame.clone()));
+        (0..4_000).for_each(|_| _ = receive(&mut overlay, from, frame.clone()));
     }
     // Four seconds of the limit for forwarded messages, a quarter of what the third peer accepts.
     assert_eq!(overlay.stats().sent - before, 4 * 512);
@@ -260,7 +259,7 @@ fn whatever_peers_sign_nobody_is_suspected_and_no_stranger_is_sent_to() {
                 }
                 _ => OverlayInput::Message { from, bytes },
             };
-            for output in tell(&mut *overlay, Time(step * 5_000), input) {
+            for output in tell_at(&mut *overlay, Time(step * 5_000), input) {
                 let is_sound = matches!(&output, Send { to, .. } if known.contains(to))
                     || matches!(output, Arm { .. } | Fault(_));
                 assert!(is_sound, "{choice}, step {step}: {output:?}");

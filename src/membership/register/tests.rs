@@ -1,8 +1,5 @@
-//! What each operation does, what each misuse is told, and what holds whatever is done.
-//!
-//! Source: `docs/reference/formats.md`, 'Operations of the ledger'. In: operations by members and
-//! strangers. Out: outcomes and the register after them. Holds: keys are of the simulated scheme.
-//! Elsewhere: operations inside blocks (`consortium::ledger`).
+//! Tests of each operation on the register, as specified in `docs/reference/formats.md` under
+//! 'Operations of the ledger'. Operations inside blocks are tested in `consortium::ledger`.
 
 mod absence;
 mod forms;
@@ -43,15 +40,9 @@ fn a_newcomer_that_asked_joins_with_the_last_approval_and_is_drawn_once_it_caugh
     let ann = secret(20);
     let ballot = land.ballot_of(&ann);
     assert_eq!(land.join(&ann, 60), Ok(open(ballot, 0, 3)));
-    assert_eq!(
-        land.founder_does(0, Operation::Approve(ballot)),
-        Ok(open(ballot, 1, 3))
-    );
+    assert_eq!(land.approve(0, ballot), Ok(open(ballot, 1, 3)));
     assert_eq!(land.invite(1, &ann), Ok(open(ballot, 2, 3)));
-    assert_eq!(
-        land.founder_does(2, Operation::Approve(ballot)),
-        Ok(Done::Effective)
-    );
+    assert_eq!(land.approve(2, ballot), Ok(Done::Effective));
     assert_eq!(land.status(&ann), Some(Status::Joining));
     assert_eq!(land.register.listed().len(), 5);
     assert_eq!(land.register.candidates().len(), 4);
@@ -78,10 +69,7 @@ fn who_is_invited_first_joins_at_once() {
     );
     assert_eq!(land.join(&ann, 60), Ok(Done::Effective));
     assert_eq!(land.status(&ann), Some(Status::Joining));
-    let member = land
-        .register
-        .get(&MemberId::of(&ann.public()))
-        .expect("it joined");
+    let member = land.member(&ann).expect("it joined");
     assert_eq!((&member.name[..], member.weight), ("newcomer", 1));
     assert_eq!(member.tags, ["eu", "region=de"]);
 }
@@ -101,10 +89,7 @@ fn a_ballot_falls_with_the_rejection_that_leaves_too_few() {
         Ok(Done::Fell)
     );
     assert_eq!(land.register.requests().count(), 0);
-    assert_eq!(
-        land.founder_does(2, Operation::Approve(ballot)),
-        Err(Refusal::NoBallot)
-    );
+    assert_eq!(land.approve(2, ballot), Err(Refusal::NoBallot));
 }
 
 #[test]
@@ -119,7 +104,7 @@ fn who_voted_may_say_it_again_once_fewer_votes_are_needed() {
         );
     }
     assert_eq!(land.moves(0, motion.clone()), Err(Refusal::AlreadyVoted));
-    assert_eq!(land.founder_does(4, Operation::Leave), Ok(Done::Effective));
+    assert_eq!(land.leave(4), Ok(Done::Effective));
     assert_eq!(land.moves(0, motion), Ok(Done::Effective));
     assert_eq!(land.register.get(&land.id(0)).map(|m| m.weight), Some(2));
 }
@@ -129,7 +114,7 @@ fn votes_of_those_who_left_do_not_count() {
     let mut land = Land::of(5);
     let motion = Motion::Weight(land.id(0), 2);
     land.moves(4, motion.clone()).expect("it opens");
-    land.founder_does(4, Operation::Leave).expect("others stay");
+    land.leave(4).expect("others stay");
     let ballot = motion.ballot();
     assert_eq!(land.moves(0, motion.clone()), Ok(open(ballot, 1, 3)));
     assert_eq!(land.moves(1, motion.clone()), Ok(open(ballot, 2, 3)));
@@ -139,12 +124,9 @@ fn votes_of_those_who_left_do_not_count() {
 #[test]
 fn who_leaves_sits_until_the_next_view_and_has_no_vote() {
     let mut land = Land::of(4);
-    land.founder_does(3, Operation::Leave).expect("others stay");
+    land.leave(3).expect("others stay");
     assert_eq!(land.status_of(3), Some(Status::Leaving));
-    assert_eq!(
-        land.founder_does(3, Operation::Leave),
-        Err(Refusal::Leaving)
-    );
+    assert_eq!(land.leave(3), Err(Refusal::Leaving));
     assert_eq!(land.register.majority().members, 3);
     assert!(land.register.is_changed());
     land.reconfigure();
@@ -156,7 +138,7 @@ fn who_leaves_sits_until_the_next_view_and_has_no_vote() {
 fn who_leaves_behind_a_freeze_sits_for_one_more_view() {
     let mut land = Land::of(4);
     land.register.freeze(land.height);
-    land.founder_does(3, Operation::Leave).expect("others stay");
+    land.leave(3).expect("others stay");
     land.reconfigure_frozen();
     assert_eq!(land.status_of(3), Some(Status::Leaving));
     assert_eq!(land.register.seats().len(), 4);
@@ -175,10 +157,7 @@ fn a_member_is_excluded_by_vote_though_it_objects() {
     land.moves(1, motion.clone()).expect("it is open");
     assert_eq!(land.moves(2, motion), Ok(Done::Effective));
     assert_eq!(land.status_of(3), Some(Status::Excluded));
-    assert_eq!(
-        land.founder_does(3, Operation::Leave),
-        Err(Refusal::Excluded)
-    );
+    assert_eq!(land.leave(3), Err(Refusal::Excluded));
     land.reconfigure();
     assert_eq!(land.status_of(3), None);
 }
@@ -194,9 +173,7 @@ fn vote(land: &Land, digest: u8) -> Vote {
     Vote {
         ballot,
         seat: Seat(3),
-        signature: land
-            .consensus(3)
-            .sign(&ballot.sign_bytes(land.register.chain())),
+        signature: secret(13).sign(&ballot.sign_bytes(land.register.chain())),
     }
 }
 
@@ -238,10 +215,7 @@ fn a_new_identity_takes_weight_vote_and_place_of_the_old_one() {
     assert_eq!(land.rename(3, &other, 60), Ok(Done::Effective));
     assert_eq!(land.status_of(3), Some(Status::Leaving));
     assert_eq!(land.status(&other), Some(Status::CaughtUp));
-    let member = land
-        .register
-        .get(&MemberId::of(&other.public()))
-        .expect("it is listed");
+    let member = land.member(&other).expect("it is listed");
     assert_eq!((member.weight, member.is_seated), (5, false));
     assert_eq!(
         land.act(&other, Operation::Move(motion)),
@@ -282,12 +256,7 @@ fn who_is_replaced_leaves_once_the_other_has_caught_up() {
         (land.status(&ann), land.status_of(3)),
         (Some(Status::CaughtUp), Some(Status::Leaving))
     );
-    assert_eq!(
-        land.register
-            .get(&MemberId::of(&ann.public()))
-            .map(|m| m.weight),
-        Some(7)
-    );
+    assert_eq!(land.member(&ann).map(|m| m.weight), Some(7));
     land.reconfigure();
     assert_eq!(land.register.seats().len(), 4);
 }
@@ -298,8 +267,7 @@ fn who_rejoins_waits_with_a_fresh_key_until_it_caught_up() {
     assert_eq!(land.rejoin(3, 60), Ok(Done::Effective));
     assert_eq!(land.status_of(3), Some(Status::Joining));
     assert!(!land.register.is_changed(), "the present view goes on");
-    let founder = land.founder(3);
-    land.catch_up(&founder).expect("the mark is recent");
+    land.catch_up(&secret(3)).expect("the mark is recent");
     assert!(land.register.is_changed(), "its key is another");
     land.reconfigure();
     assert_eq!(land.status_of(3), Some(Status::Seated));
@@ -362,10 +330,9 @@ fn a_founder_without_a_key_is_no_candidate_until_it_rejoined() {
     let mut land = Land::of(4);
     land.without_key(3);
     assert_eq!(land.register.candidates().len(), 3);
-    let founder = land.founder(3);
-    assert_eq!(land.catch_up(&founder), Err(Refusal::NoKey));
+    assert_eq!(land.catch_up(&secret(3)), Err(Refusal::NoKey));
     land.rejoin(3, 60).expect("the key is fresh");
-    land.catch_up(&founder).expect("the mark is recent");
+    land.catch_up(&secret(3)).expect("the mark is recent");
     assert!(land.register.is_changed());
 }
 
@@ -417,7 +384,7 @@ fn the_digest_of_the_list_follows_what_a_draw_depends_on() {
         .founder_does(0, Operation::Address("b:1".into()))
         .expect("it is another");
     let mut left = Land::of(4);
-    left.founder_does(3, Operation::Leave).expect("others stay");
+    left.leave(3).expect("others stay");
     let mut joined = Land::of(4);
     joined.join(&secret(20), 60).expect("there is room");
     joined.pass(Motion::Invite(secret(20).public()));
@@ -460,7 +427,7 @@ fn the_audit_trail_names_height_signer_and_deed_and_keeps_the_newest() {
         land.founder_does(0, Operation::Address(address))
             .expect("it is another");
     }
-    land.founder_does(1, Operation::Leave).expect("others stay");
+    land.leave(1).expect("others stay");
     let audit = land.register.audit();
     assert_eq!(audit.count(), AUDIT_MAX as u64 + 1);
     let entries: Vec<_> = audit.entries().collect();

@@ -1,7 +1,6 @@
 //! One member of `swim`, given packets that are made by hand. Whole groups: `lab/swim/tests.rs`.
 
-use consortium_crypto::internal::simulated_key;
-use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::internal::{simulated_key, simulated_verifier};
 use consortium_crypto::{Digest, Domain, PublicKey, Signature};
 use rand::rngs::ChaCha12Rng;
 
@@ -104,19 +103,17 @@ impl One {
     }
 
     fn tell(&mut self, input: OverlayInput) -> Out {
-        let mut out = Vec::new();
-        self.swim.handle(self.now, input, &mut out);
-        out
+        crate::tests::tell_at(&mut self.swim, self.now, input)
     }
 
-    fn hear(&mut self, from: usize, bytes: Bytes) -> Out {
+    fn receive(&mut self, from: usize, bytes: Bytes) -> Out {
         let from = id(from);
         self.tell(OverlayInput::Message { from, bytes })
     }
 
     /// A probe of member `from` with these records; gives the records of the answer.
     fn ping(&mut self, from: usize, records: &[Record]) -> Vec<Record> {
-        let out = self.hear(from, packet(Body::Ping(1), &[], records));
+        let out = self.receive(from, packet(Body::Ping(1), &[], records));
         packets(&out).pop().expect("a probe is answered").3
     }
 
@@ -160,7 +157,7 @@ fn memberlist_360_no_bytes_crash_a_receiver_or_grow_its_memory() {
             (records.iter()).for_each(|record| record.write(ACCUSERS_MAX, &mut again));
             assert_eq!(again, bytes, "round {round}: one message has one form");
         }
-        one.hear(1 + round % 3, bytes.into());
+        one.receive(1 + round % 3, bytes.into());
     }
     assert!(one.swim.table.len() <= 2 && one.swim.rate_limits.len() <= 3);
     assert_eq!((one.knows(1).1, one.knows(2).1), (9, 1), "what was signed");
@@ -175,7 +172,7 @@ fn memberlist_368_a_packet_of_an_unknown_kind_is_counted_and_harms_nothing() {
     for kind in (9..0x80).chain(0x89..=0xff) {
         let mut bytes = packet(Body::Ping(1), &[], &[]).to_vec();
         bytes[0] = kind;
-        assert_eq!(packets(&one.hear(1, bytes.into())), []);
+        assert_eq!(packets(&one.receive(1, bytes.into())), []);
     }
     assert_eq!(one.swim.stats().refused, 256 - 18);
     assert_eq!(one.ping(1, &[]), []);
@@ -188,7 +185,7 @@ fn memberlist_security_one_member_can_neither_speak_for_another_nor_kill_it() {
         member: id(2),
         ..said(1, 7, b"")
     };
-    let out = one.hear(1, packet(Body::News, &[], &[for_another]));
+    let out = one.receive(1, packet(Body::News, &[], &[for_another]));
     let (who, what) = (id(1), OverlayFaultKind::BadSignature);
     assert_eq!(out, [OverlayOutput::Fault(OverlayFault { who, what })]);
     let mut of_another = accused(said(2, 0, b""), &[1]);
@@ -235,7 +232,7 @@ fn incarnations_do_not_wrap_and_nobody_else_can_use_them_up() {
     let (to, head, ..) = packets(&one.after(1, PERIOD)).remove(0);
     assert_eq!(head.body, Body::Ping(0));
     let from = if to == id(1) { 1 } else { 2 };
-    let out = one.hear(from, packet(Body::Ack(0), &[], &[]));
+    let out = one.receive(from, packet(Body::Ack(0), &[], &[]));
     assert_eq!(out, [OverlayOutput::Cancel(ANSWER)]);
 }
 
@@ -263,7 +260,7 @@ fn foca_31_new_identities_never_grow_the_group() {
     for stranger in 3..200 {
         one.ping(1, &[said(stranger, 1, b"")]);
         one.ping(1, &[accused(said(2, 0, b""), &[stranger])]);
-        assert_eq!(one.hear(stranger, packet(Body::Ping(1), &[], &[])), []);
+        assert_eq!(one.receive(stranger, packet(Body::Ping(1), &[], &[])), []);
         assert_eq!(one.tell(OverlayInput::Reachable(id(stranger), true)), []);
     }
     assert_eq!((one.swim.table.len(), one.swim.rate_limits.len()), (0, 0));
@@ -281,7 +278,7 @@ fn consul_2430_a_member_is_its_key_whoever_answers_at_its_address() {
     };
     let (target, other) = if target == id(1) { (1, 2) } else { (2, 1) };
     one.after(500, ANSWER);
-    one.hear(other, packet(Body::Ack(number), &[], &[]));
+    one.receive(other, packet(Body::Ack(number), &[], &[]));
     one.after(500, PERIOD);
     assert_eq!(one.knows(target), (Liveness::Suspect, 0));
     assert_eq!(one.knows(other), (Liveness::Alive, 0), "it does not flap");
@@ -293,7 +290,7 @@ fn serf_604_who_is_taken_off_the_list_stays_off_whatever_is_said() {
     one.ping(3, &[said(3, 1, b"")]);
     one.tell(OverlayInput::Members((0..3).map(entry).collect()));
     assert_eq!(one.ping(1, &[said(3, 2, b"")]), []);
-    assert_eq!(one.hear(3, packet(Body::Ping(1), &[], &[])), []);
+    assert_eq!(one.receive(3, packet(Body::Ping(1), &[], &[])), []);
     assert_eq!((one.swim.peer(&id(3)), one.swim.table.len()), (None, 0));
     for timer in [PERIOD, ANSWER].repeat(10) {
         assert!(packets(&one.after(500, timer)).iter().all(|p| p.0 != id(3)));
@@ -330,7 +327,7 @@ fn chitchat_94_old_lives_take_no_room_and_do_not_come_back() {
 fn knowing_all(n: usize, tags: &[u8]) -> One {
     let mut one = One::of(n);
     for i in 1..n {
-        one.hear(i, packet(Body::News, &[], &[said(i, 1, tags)]));
+        one.receive(i, packet(Body::News, &[], &[said(i, 1, tags)]));
     }
     assert_eq!(one.swim.news.queue.len(), n - 1);
     one
@@ -342,7 +339,7 @@ fn memberlist_299_changes_of_state_cannot_starve_a_broadcast() {
     let out = one.tell(OverlayInput::Broadcast("block".into()));
     assert_eq!(out.len(), 16, "it waits for no probe");
     one.now = one.now + Span::from_ms(200);
-    let out = one.hear(1, packet(Body::Ping(1), &[], &[]));
+    let out = one.receive(1, packet(Body::Ping(1), &[], &[]));
     let (_, _, offers, records) = packets(&out).remove(0);
     assert_eq!((offers.len(), offers[0].origin), (1, id(0)));
     assert!(!records.is_empty());
@@ -370,7 +367,7 @@ fn chitchat_119_a_joiner_hears_who_is_missing_before_all_the_tags() {
     for i in [500, 1_000, 1_500] {
         one.ping(2, &[accused(said(i, 1, b"a=b\n"), &[2])]);
     }
-    let out = one.hear(1, packet(Body::Pull(Box::new([0; BUCKETS])), &[], &[]));
+    let out = one.receive(1, packet(Body::Pull(Box::new([0; BUCKETS])), &[], &[]));
     let first = packets(&out).remove(0).3;
     let first: BTreeSet<_> = first[..4].iter().map(|record| record.member).collect();
     assert_eq!(first, [1, 500, 1_000, 1_500].map(id).into());
@@ -391,7 +388,7 @@ fn quickwit_6653_the_summary_of_ten_thousand_members_fits_a_packet() {
         full.now = full.now + Span::from_ms(5_000);
         let pull = packet(Body::Pull(joiner.table.buckets()), &[], &[]);
         assert!(pull.len() <= DATAGRAM_BYTES_MAX);
-        for output in full.hear(1, pull) {
+        for output in full.receive(1, pull) {
             if let OverlayOutput::Send { bytes, .. } = output {
                 joiner.message(full.now, id(0), &bytes, &mut Vec::new());
             }
@@ -416,7 +413,10 @@ fn nothing_that_an_observer_says_changes_who_is_suspected() {
         let answer = one.ping(9, &[said(2, 1, b"")]);
         assert_eq!(answer, suspicion, "it receives, and uses no news up");
     }
-    assert_eq!(one.hear(9, packet(Body::PingFor(1, id(2)), &[], &[])), []);
+    assert_eq!(
+        one.receive(9, packet(Body::PingFor(1, id(2)), &[], &[])),
+        []
+    );
     assert_eq!(one.knows(2), (Liveness::Suspect, 0));
 }
 
@@ -439,7 +439,7 @@ fn a_member_that_misses_nacks_slows_down_and_an_answer_speeds_it_up() {
         for (to, head, ..) in packets(&one.after(500, ANSWER)) {
             let helper = (1..5).find(|i| id(*i) == to).expect("a member");
             if let (Body::PingFor(number, _), true) = (head.body, is_nacked) {
-                one.hear(helper, packet(Body::Nack(number), &[], &[]));
+                one.receive(helper, packet(Body::Nack(number), &[], &[]));
             }
         }
         let (from, head, ..) = packets(&one.after(500, PERIOD)).remove(0);
@@ -456,7 +456,7 @@ fn a_member_that_misses_nacks_slows_down_and_an_answer_speeds_it_up() {
 #[test]
 fn a_helper_says_that_it_has_no_answer_and_still_passes_a_late_one_on() {
     let mut one = One::of(3);
-    let out = one.hear(1, packet(Body::PingFor(77, id(2)), &[], &[]));
+    let out = one.receive(1, packet(Body::PingFor(77, id(2)), &[], &[]));
     let (to, Head { body, .. }, ..) = packets(&out).remove(0);
     let (true, Body::Ping(number)) = (to == id(2), body) else {
         panic!("it probes the target: {out:?}");
@@ -465,10 +465,10 @@ fn a_helper_says_that_it_has_no_answer_and_still_passes_a_late_one_on() {
     assert_eq!(first(one.after(200, NACK)), Some((id(1), Body::Nack(77))));
     let ack = packet(Body::Ack(number), &[], &[]);
     assert_eq!(
-        first(one.hear(2, ack.clone())),
+        first(one.receive(2, ack.clone())),
         Some((id(1), Body::Ack(77)))
     );
-    assert_eq!(first(one.hear(2, ack)), None);
+    assert_eq!(first(one.receive(2, ack)), None);
 }
 
 #[test]

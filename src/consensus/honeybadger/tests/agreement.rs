@@ -5,18 +5,22 @@ use crate::honeybadger::epoch::{Epoch, Node};
 use crate::honeybadger::keys::Keys;
 use crate::honeybadger::topic::{Broadcast, Proof};
 
-struct One(Group, Epoch);
+struct One {
+    group: Group,
+    epoch: Epoch,
+}
 
 impl One {
     fn new() -> Self {
         let group = Group::of(setup(4, 0), Rule::Gate(None)).unwrap();
         let epoch = Epoch::new(&group, Keys::public(&group), Slot::at(1), Bytes::new());
-        Self(group, epoch)
+        Self { group, epoch }
     }
 
     fn on_message(&mut self, senders: &[u16], message: &Bytes) {
         for from in senders {
-            assert_eq!(self.1.on_message(&self.0, *from, message), Ok(true));
+            let outcome = self.epoch.on_message(&self.group, *from, message);
+            assert_eq!(outcome, Ok(true));
         }
     }
 
@@ -27,7 +31,7 @@ impl One {
     }
 
     fn said(&self, kind: Kind, round: u64) -> Option<Bytes> {
-        self.1.said_to(1).find(|message| {
+        self.epoch.said_to(1).find(|message| {
             let topic = Topic::of(message, usize::MAX).unwrap();
             (topic.kind, topic.round) == (kind, round)
         })
@@ -77,15 +81,15 @@ fn a_second_word_on_one_topic_is_a_fault() {
     let mut one = One::new();
     let aux = |value| vote(0, Vote::Estimate(Estimate::Aux(value)));
     one.on_message(&[1], &aux(true));
-    assert_eq!(one.1.on_message(&one.0, 1, &aux(true)), Ok(false));
+    assert_eq!(one.epoch.on_message(&one.group, 1, &aux(true)), Ok(false));
     let fault = EngineFaultKind::Equivocation;
-    assert_eq!(one.1.on_message(&one.0, 1, &aux(false)), Err(fault));
+    assert_eq!(one.epoch.on_message(&one.group, 1, &aux(false)), Err(fault));
 }
 
 #[test]
 fn a_contribution_with_a_vote_is_unreadable() {
     use hbbft::dynamic_honey_badger::{DynamicHoneyBadger, InternalContrib, Message};
-    let mut voter = DynamicHoneyBadger::<u8, _>::builder().build(Keys::public(&One::new().0));
+    let mut voter = DynamicHoneyBadger::<u8, _>::builder().build(Keys::public(&One::new().group));
     let step = voter.vote_to_remove(&Node(1)).unwrap();
     let Message::SignedVote(vote) = &step.messages[0].message else {
         panic!("it votes");
@@ -111,7 +115,7 @@ fn a_conf_counts_once_a_late_estimate_bears_it_out() {
             one.round(1, true);
         }
         assert!(one.said(Kind::Coin, 2).is_some(), "{is_put_aside}");
-        assert!(one.1.culprits.is_empty());
+        assert!(one.epoch.culprits.is_empty());
     }
 }
 

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consortium_crypto::internal::simulated_key;
-use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::internal::{simulated_key, simulated_verifier};
 use consortium_machine::To;
 
 use super::*;
@@ -21,16 +20,10 @@ pub(super) fn setup(n: usize, me: usize) -> EngineSetup {
     };
     EngineSetup {
         chain: CHAIN,
-        participants: (0..n).map(participant).collect(),
         me: Some(id(me)),
         secret: Some(key(me)),
         verifier: simulated_verifier(Digest::ZERO),
-        seed: [0; 32],
-        emitted: Mark {
-            place: 0,
-            digest: Digest::ZERO,
-        },
-        journal: Vec::new(),
+        ..crate::choice::watcher_setup((0..n).map(participant).collect())
     }
 }
 

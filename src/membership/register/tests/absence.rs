@@ -42,7 +42,7 @@ fn evidence_of_two_opens_the_ballot_that_excludes_and_the_vote_decides() {
     assert_eq!(land.act_bytes(&secret(0), &bytes), Ok(open(ballot, 1, 3)));
     assert_eq!(land.act_bytes(&secret(1), &bytes), Ok(open(ballot, 2, 3)));
     assert_eq!(land.status_of(3), Some(Status::Seated));
-    let approval = land.founder_does(2, Operation::Approve(ballot));
+    let approval = land.approve(2, ballot);
     assert_eq!(approval, Ok(Done::Effective));
     assert_eq!(land.status_of(3), Some(Status::Excluded));
 }

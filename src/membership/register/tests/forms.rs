@@ -3,10 +3,10 @@
 use consortium_blocks::Call;
 use consortium_blocks::codec::ENCODED_BYTES_MAX;
 use consortium_committee::{EVERYONE_BELOW, MEMBERS_MAX, Risk};
-use consortium_crypto::Hasher;
+use consortium_crypto::Domain;
 
 use super::super::*;
-use super::land::{Land, secret};
+use super::land::{Land, digest, made_up_key, reread, secret};
 
 fn rules() -> (ViewRules, [u8; 24]) {
     let risk = Risk {
@@ -235,11 +235,6 @@ fn codes_are_distinct_and_above_those_of_applications() {
     assert_eq!(Refusal::of(0), None);
 }
 
-fn reread(register: &Register) -> Result<Register, RowsError> {
-    let rows = register.to_rows();
-    Register::from_rows(register.chain(), rows.each_ref().map(|row| &row[..]))
-}
-
 #[test]
 fn rows_read_back_and_belong_to_their_chain() {
     let mut land = Land::listed(4);
@@ -257,11 +252,6 @@ fn rows_read_back_and_belong_to_their_chain() {
 
 #[test]
 fn the_digest_of_states_differs_where_the_register_does() {
-    let digest = |register: &Register| {
-        let mut hasher = Hasher::new(consortium_crypto::Domain::State);
-        register.hash_into(&mut hasher);
-        hasher.finish()
-    };
     let mut land = Land::of(4);
     let mut seen = BTreeSet::from([digest(&land.register)]);
     land.join(&secret(20), 60).expect("there is room");
@@ -283,10 +273,7 @@ fn rows_of_a_full_register_fit_the_codec() {
     let key = register.members.values().next().and_then(|m| m.key);
     let text = (LIST_BYTES_MAX / MEMBERS_MAX).saturating_sub(216);
     for n in 0..MEMBERS_MAX as u32 {
-        let identity = PublicKey(Digest::of(
-            consortium_crypto::Domain::Audit,
-            &n.to_le_bytes(),
-        ));
+        let identity = made_up_key(Domain::Audit, n);
         let member = Member {
             address: "a".repeat(text),
             key,
@@ -305,10 +292,7 @@ fn rows_of_a_full_register_fit_the_codec() {
         key: key.expect("a founder has a key").proof,
     };
     for n in 0..(BALLOTS_MAX + REQUESTS_MAX) as u32 {
-        let identity = PublicKey(Digest::of(
-            consortium_crypto::Domain::Body,
-            &n.to_le_bytes(),
-        ));
+        let identity = made_up_key(Domain::Body, n);
         let mut ballot = Ballot::new(Motion::Invite(identity), Height(0), None);
         if n < BALLOTS_MAX as u32 {
             ballot.approvals = (0..MEMBERS_MAX as u32).collect();
@@ -322,7 +306,7 @@ fn rows_of_a_full_register_fit_the_codec() {
         }
         register.ballots.insert(ballot.motion.ballot(), ballot);
     }
-    let key = |n: u32| PublicKey(Digest::of(consortium_crypto::Domain::Map, &n.to_le_bytes()));
+    let key = |n: u32| made_up_key(Domain::Map, n);
     register.clients = Some(
         (0..consortium_blocks::LISTED_CLIENTS_MAX as u32)
             .map(key)

@@ -3,10 +3,10 @@
 
 use consortium_blocks::body::NextSeat;
 use consortium_blocks::{Call, Link};
-use consortium_crypto::{Hasher, SecretKey};
+use consortium_crypto::SecretKey;
 
 use super::super::*;
-use super::land::{Land, secret};
+use super::land::{Land, digest, reread, secret};
 use crate::register::threshold_key::*;
 
 const FROM: Height = Height(100);
@@ -316,21 +316,13 @@ fn everybody_seated_makes_no_key() {
 
 #[test]
 fn rows_and_digests_have_what_is_under_way() {
-    let digest = |register: &Register| {
-        let mut hasher = Hasher::new(consortium_crypto::Domain::State);
-        register.hash_into(&mut hasher);
-        hasher.finish()
-    };
     let mut bench = Bench::new();
     let mut seen = vec![digest(&bench.land.register)];
     for (members, height) in [(0..7, 101), (0..5, 102), (0..7, 103)] {
         for n in members {
-            let step = bench.step(n, height);
-            assert_eq!(bench.say(n, height, step), Ok(Done::Effective));
+            bench.all([n], height);
             seen.push(digest(&bench.land.register));
-            let rows = bench.land.register.to_rows();
-            let chain = *bench.land.register.chain();
-            let again = Register::from_rows(&chain, rows.each_ref().map(|row| &row[..]));
+            let again = reread(&bench.land.register);
             assert_eq!(again.as_ref(), Ok(&bench.land.register));
         }
     }

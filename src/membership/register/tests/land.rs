@@ -1,14 +1,10 @@
-//! A register for tests, with the secrets of its founders.
-//!
-//! In: a number of founders. Out: operations carried out, views made.
-//! Holds: everything is of the simulated scheme; marks name made-up digests.
-//! Elsewhere: what must follow (`tests`).
+//! A register for tests, with the secrets of its founders. It uses simulated signatures, and its
+//! marked blocks have made-up digests.
 
 use consortium_blocks::body::{Body, NextSeat, Reconfiguration};
 use consortium_blocks::{Founder, Link, Parameters};
-use consortium_crypto::SecretKey;
-use consortium_crypto::internal::simulated_key;
-use consortium_crypto::internal::simulated_verifier;
+use consortium_crypto::internal::{simulated_key, simulated_verifier};
+use consortium_crypto::{Domain, Hasher, SecretKey};
 
 use super::super::*;
 
@@ -32,6 +28,23 @@ pub(super) fn open(ballot: Digest, approvals: u32, needed: u32) -> Done {
 /// The header digest that the marked block of `height` has.
 pub(super) fn digest_at(height: u64) -> Digest {
     Digest([height as u8; 32])
+}
+
+pub(super) fn digest(register: &Register) -> Digest {
+    let mut hasher = Hasher::new(Domain::State);
+    register.hash_into(&mut hasher);
+    hasher.finish()
+}
+
+/// Encodes the register as rows and decodes it again.
+pub(super) fn reread(register: &Register) -> Result<Register, RowsError> {
+    let rows = register.to_rows();
+    Register::from_rows(register.chain(), rows.each_ref().map(Vec::as_slice))
+}
+
+/// Returns a public key that has no secret key.
+pub(super) fn made_up_key(domain: Domain, number: u32) -> PublicKey {
+    PublicKey(Digest::of(domain, &number.to_le_bytes()))
 }
 
 pub(super) struct Land {
@@ -99,21 +112,16 @@ impl Land {
         }
     }
 
-    pub(super) fn founder(&self, n: u16) -> SecretKey {
-        secret(n)
-    }
-
-    pub(super) fn consensus(&self, n: u16) -> SecretKey {
-        secret(10 + n)
-    }
-
     pub(super) fn id(&self, n: usize) -> MemberId {
         MemberId::of(&secret(n as u16).public())
     }
 
+    pub(super) fn member(&self, of: &SecretKey) -> Option<&Member> {
+        self.register.get(&MemberId::of(&of.public()))
+    }
+
     pub(super) fn status(&self, of: &SecretKey) -> Option<Status> {
-        let member = self.register.get(&MemberId::of(&of.public()));
-        member.map(|member| member.status)
+        self.member(of).map(|member| member.status)
     }
 
     pub(super) fn status_of(&self, n: usize) -> Option<Status> {
@@ -150,6 +158,14 @@ impl Land {
 
     pub(super) fn moves(&mut self, n: u16, motion: Motion) -> Result<Done, Refusal> {
         self.founder_does(n, Operation::Move(motion))
+    }
+
+    pub(super) fn approve(&mut self, n: u16, ballot: Digest) -> Result<Done, Refusal> {
+        self.founder_does(n, Operation::Approve(ballot))
+    }
+
+    pub(super) fn leave(&mut self, n: u16) -> Result<Done, Refusal> {
+        self.founder_does(n, Operation::Leave)
     }
 
     pub(super) fn invite(&mut self, n: u16, who: &SecretKey) -> Result<Done, Refusal> {

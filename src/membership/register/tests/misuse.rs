@@ -1,57 +1,43 @@
 //! Every misuse is told what is wrong with it, and changes nothing.
 
 use consortium_committee::{MEMBERS_MAX, POSITIONS_MAX, WEIGHT_MAX};
-use consortium_crypto::SecretKey;
+use consortium_crypto::{Domain, SecretKey};
 
 use super::super::*;
-use super::land::{Land, digest_at, secret};
+use super::land::{Land, digest_at, made_up_key, secret};
 
-/// Who does what, and what they are told.
-type Case = (SecretKey, Operation, Refusal);
-
-fn moves(n: u16, motion: Motion, refusal: Refusal) -> Case {
-    (secret(n), Operation::Move(motion), refusal)
-}
-
-/// What strangers and members who have no vote may not do.
-fn without_vote(land: &Land) -> Vec<Case> {
-    let proof = land.proof(&secret(40), 60);
-    let all = |_: &()| {
-        vec![
-            Operation::Move(Motion::Invite(secret(50).public())),
-            Operation::Approve(Digest::ZERO),
-            Operation::Reject(Digest::ZERO),
-            Operation::Leave,
-            Operation::Convict(Vec::new()),
-            Operation::Address("x:1".into()),
-            Operation::Identity(secret(50).public(), proof),
-            Operation::CaughtUp(Height(800), digest_at(800)),
-            Operation::Rejoin(proof),
-            Operation::Renew,
-        ]
-    };
-    let of = |n: u16, refusal: Refusal| {
-        all(&())
-            .into_iter()
-            .map(move |operation| (secret(n), operation, refusal))
-    };
-    of(40, Refusal::NotListed)
-        .chain(of(2, Refusal::Leaving))
-        .chain(of(3, Refusal::Excluded))
-        .collect()
+#[track_caller]
+fn assert_refused(land: &mut Land, signer: &SecretKey, operation: &Operation, refusal: Refusal) {
+    let outcome = land.act(signer, operation.clone());
+    assert_eq!(outcome, Err(refusal), "{operation:?}");
 }
 
 #[test]
 fn who_has_no_vote_is_told_why() {
     let mut land = Land::of(7);
     land.pass(Motion::Exclude(land.id(3)));
-    land.founder_does(2, Operation::Leave).expect("others stay");
-    for (signer, operation, refusal) in without_vote(&land) {
-        assert_eq!(
-            land.act(&signer, operation.clone()),
-            Err(refusal),
-            "{operation:?}"
-        );
+    land.leave(2).expect("others stay");
+    let proof = land.proof(&secret(40), 60);
+    let operations = [
+        Operation::Move(Motion::Invite(secret(50).public())),
+        Operation::Approve(Digest::ZERO),
+        Operation::Reject(Digest::ZERO),
+        Operation::Leave,
+        Operation::Convict(Vec::new()),
+        Operation::Address("x:1".into()),
+        Operation::Identity(secret(50).public(), proof),
+        Operation::CaughtUp(Height(800), digest_at(800)),
+        Operation::Rejoin(proof),
+        Operation::Renew,
+    ];
+    for (n, refusal) in [
+        (40, Refusal::NotListed),
+        (2, Refusal::Leaving),
+        (3, Refusal::Excluded),
+    ] {
+        for operation in &operations {
+            assert_refused(&mut land, &secret(n), operation, refusal);
+        }
     }
 }
 
@@ -61,7 +47,7 @@ fn motions_that_cannot_be_carried_out_are_refused() {
     let ann = secret(20).public();
     land.pass(Motion::Invite(ann));
     land.pass(Motion::Exclude(land.id(5)));
-    land.founder_does(6, Operation::Leave).expect("others stay");
+    land.leave(6).expect("others stay");
     let nobody = MemberId::of(&secret(50).public());
     let new = secret(50).public();
     let id = |n: usize| land.id(n);
@@ -70,36 +56,30 @@ fn motions_that_cannot_be_carried_out_are_refused() {
         ..*land.register.rules()
     };
     let cases = [
-        moves(
-            0,
-            Motion::Invite(secret(1).public()),
-            Refusal::AlreadyListed,
-        ),
-        moves(0, Motion::Invite(ann), Refusal::AlreadyInvited),
-        moves(0, Motion::Invite(secret(5).public()), Refusal::Excluded),
-        moves(0, Motion::Invite(secret(6).public()), Refusal::Leaving),
-        moves(0, Motion::Invite(secret(11).public()), Refusal::KeyUsed),
-        moves(0, Motion::Exclude(nobody), Refusal::NoMember),
-        moves(0, Motion::Exclude(id(5)), Refusal::NoChange),
-        moves(0, Motion::Replace(nobody, new), Refusal::NoMember),
-        moves(0, Motion::Replace(id(5), new), Refusal::Excluded),
-        moves(0, Motion::Replace(id(6), new), Refusal::Leaving),
-        moves(
-            0,
+        (Motion::Invite(secret(1).public()), Refusal::AlreadyListed),
+        (Motion::Invite(ann), Refusal::AlreadyInvited),
+        (Motion::Invite(secret(5).public()), Refusal::Excluded),
+        (Motion::Invite(secret(6).public()), Refusal::Leaving),
+        (Motion::Invite(secret(11).public()), Refusal::KeyUsed),
+        (Motion::Exclude(nobody), Refusal::NoMember),
+        (Motion::Exclude(id(5)), Refusal::NoChange),
+        (Motion::Replace(nobody, new), Refusal::NoMember),
+        (Motion::Replace(id(5), new), Refusal::Excluded),
+        (Motion::Replace(id(6), new), Refusal::Leaving),
+        (
             Motion::Replace(id(1), secret(2).public()),
             Refusal::AlreadyListed,
         ),
-        moves(0, Motion::Weight(nobody, 2), Refusal::NoMember),
-        moves(0, Motion::Weight(MemberId::of(&ann), 2), Refusal::NoMember),
-        moves(0, Motion::Weight(id(1), 1), Refusal::NoChange),
-        moves(0, Motion::Weight(id(1), WEIGHT_MAX + 1), Refusal::BadWeight),
-        moves(0, Motion::Client(new, true), Refusal::ClientsOpen),
-        moves(0, Motion::Rules(*land.register.rules()), Refusal::NoChange),
-        moves(0, Motion::Rules(bad_rules), Refusal::BadRules),
+        (Motion::Weight(nobody, 2), Refusal::NoMember),
+        (Motion::Weight(MemberId::of(&ann), 2), Refusal::NoMember),
+        (Motion::Weight(id(1), 1), Refusal::NoChange),
+        (Motion::Weight(id(1), WEIGHT_MAX + 1), Refusal::BadWeight),
+        (Motion::Client(new, true), Refusal::ClientsOpen),
+        (Motion::Rules(*land.register.rules()), Refusal::NoChange),
+        (Motion::Rules(bad_rules), Refusal::BadRules),
     ];
-    for (signer, operation, refusal) in cases {
-        let told = land.act(&signer, operation.clone());
-        assert_eq!(told, Err(refusal), "{operation:?}");
+    for (motion, refusal) in cases {
+        assert_refused(&mut land, &secret(0), &Operation::Move(motion), refusal);
     }
 }
 
@@ -115,8 +95,7 @@ fn what_members_do_alone_is_checked() {
         (Operation::Convict(vec![1]), Refusal::BadEvidence),
         (caught_up, Refusal::NoChange),
     ] {
-        let told = land.founder_does(0, operation.clone());
-        assert_eq!(told, Err(refusal), "{operation:?}");
+        assert_refused(&mut land, &secret(0), &operation, refusal);
     }
     let told = land.act_bytes(&secret(0), &[0, 99]);
     assert_eq!(told, Err(Refusal::Malformed));
@@ -145,11 +124,7 @@ fn keys_and_proofs_of_newcomers_are_checked() {
         (&ann, Operation::Join(other_chain), Refusal::BadProof),
     ];
     for (signer, operation, refusal) in cases {
-        assert_eq!(
-            land.act(signer, operation.clone()),
-            Err(refusal),
-            "{operation:?}"
-        );
+        assert_refused(&mut land, signer, &operation, refusal);
     }
     land.join(&ann, 60).expect("the key is new");
     land.join(&ann, 60).expect("it may ask again");
@@ -180,11 +155,7 @@ fn only_a_recent_marked_block_shows_that_a_newcomer_caught_up() {
         (808, digest_at(808)),
     ] {
         let claim = Operation::CaughtUp(Height(height), digest);
-        assert_eq!(
-            land.act(&three, claim),
-            Err(Refusal::BadMark),
-            "height {height}"
-        );
+        assert_refused(&mut land, &three, &claim, Refusal::BadMark);
     }
     let claim = Operation::CaughtUp(Height(296), digest_at(296));
     assert_eq!(land.act(&three, claim), Ok(Done::Effective));
@@ -193,8 +164,7 @@ fn only_a_recent_marked_block_shows_that_a_newcomer_caught_up() {
 #[test]
 fn somebody_can_always_be_drawn() {
     let mut land = Land::of(2);
-    land.founder_does(0, Operation::Leave)
-        .expect("another stays");
+    land.leave(0).expect("another stays");
     let last = secret(1);
     let id = land.id(1);
     assert_eq!(land.act(&last, Operation::Leave), Err(Refusal::LastMember));
@@ -239,10 +209,7 @@ fn ballots_are_bounded_in_all_and_for_each_member_and_end() {
     assert_eq!(opened, BALLOTS_MAX);
     let old = Motion::Invite(secret(200).public()).ballot();
     land.height = land.height.plus(BALLOT_BLOCKS_MAX + 1);
-    assert_eq!(
-        land.founder_does(1, Operation::Approve(old)),
-        Err(Refusal::NoBallot)
-    );
+    assert_eq!(land.approve(1, old), Err(Refusal::NoBallot));
     land.moves(9, Motion::Invite(secret(600).public()))
         .expect("the others are over");
     assert_eq!(land.register.ballots().count(), 1);
@@ -270,8 +237,7 @@ fn the_oldest_request_without_a_vote_gives_way_and_no_other_does() {
     for n in waiting.iter().filter(|n| **n != 100) {
         // Each founder may approve: one vote protects a request.
         let ballot = land.ballot_of(&secret(*n));
-        land.founder_does(1, Operation::Approve(ballot))
-            .expect("it is open");
+        land.approve(1, ballot).expect("it is open");
     }
     assert_eq!(land.join(&secret(98), 298), Err(Refusal::Full));
     assert_eq!(land.register.requests().count(), REQUESTS_MAX);
@@ -285,10 +251,7 @@ fn the_oldest_request_without_a_vote_gives_way_and_no_other_does() {
 fn the_list_keeps_its_bounds_of_members_bytes_and_positions() {
     let fill = |land: &mut Land, count: usize, weight: u32, address: usize| {
         for n in 0..count as u32 {
-            let identity = PublicKey(Digest::of(
-                consortium_crypto::Domain::Audit,
-                &n.to_le_bytes(),
-            ));
+            let identity = made_up_key(Domain::Audit, n);
             let member = Member {
                 weight,
                 address: "a".repeat(address),

@@ -2,10 +2,11 @@
 
 use consortium_blocks::Signer;
 use consortium_crypto::internal::simulated_verifier;
-use consortium_crypto::{Domain, Hasher, SecretKey, Signature};
+use consortium_crypto::{Domain, SecretKey, Signature};
 use proptest::prelude::*;
 
 use super::super::names::{Holder, Moment};
+use super::land::{digest, reread};
 use super::*;
 
 fn name(land: &Land, who: &SecretKey) -> Option<String> {
@@ -30,12 +31,8 @@ fn join(land: &mut Land, motion: Motion, number: u16, wanted: &str) -> SecretKey
 }
 
 fn invited(land: &mut Land, number: u16, wanted: &str) -> SecretKey {
-    join(
-        land,
-        Motion::Invite(secret(number).public()),
-        number,
-        wanted,
-    )
+    let motion = Motion::Invite(secret(number).public());
+    join(land, motion, number, wanted)
 }
 
 /// `by` acts in a block of its own; gives the code.
@@ -60,12 +57,6 @@ fn list(land: &mut Land, by: &SecretKey, called: &str, client: &SecretKey) -> u1
     let member = name(land, by).unwrap_or_default();
     let consent = Consent::make(land.register.chain(), &member, called, client);
     act(land, by, &Act::ListClient(called.into(), consent))
-}
-
-fn digest(register: &Register) -> Digest {
-    let mut hasher = Hasher::new(Domain::State);
-    register.hash_into(&mut hasher);
-    hasher.finish()
 }
 
 #[test]
@@ -286,8 +277,7 @@ fn the_largest_roster_fits_its_rows_and_forgets_the_oldest_names_first() {
         .iter()
         .filter(|(key, _)| key.starts_with(ROW_KEYS[1]));
     assert!(of_clients.flat_map(|(_, piece)| piece).eq(&rows[1]));
-    let read = Register::from_rows(register.chain(), rows.each_ref().map(Vec::as_slice));
-    assert!(read.as_ref() == Ok(register));
+    assert!(reread(register).as_ref() == Ok(register));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use consortium_committee::{MEMBERS_MAX, POSITIONS_MAX, View};
 use proptest::prelude::*;
 
 use super::super::*;
-use super::land::{Land, digest_at, secret};
+use super::land::{Land, digest_at, reread, secret};
 
 /// Identities that act: five founders and seven others.
 const PEOPLE: [u16; 12] = [0, 1, 2, 3, 4, 20, 21, 22, 23, 24, 25, 26];
@@ -114,8 +114,6 @@ proptest! {
             land.height = land.height.plus(u64::from(number % 7) * (BALLOT_BLOCKS_MAX / 30));
             check(&land);
         }
-        let rows = land.register.to_rows();
-        let again = Register::from_rows(land.register.chain(), rows.each_ref().map(|row| &row[..]));
-        prop_assert_eq!(again, Ok(land.register));
+        prop_assert_eq!(reread(&land.register), Ok(land.register));
     }
 }
