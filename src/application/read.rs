@@ -96,3 +96,8 @@ pub(crate) fn check_end(rest: &[u8]) -> Result<(), ReadError> {
         count => Err(ReadError::Trailing { count }),
     }
 }
+
+/// Returns the error for a tag or flag byte that has no meaning.
+pub(crate) fn unknown(field: &'static str, value: u8) -> ReadError {
+    ReadError::Unknown { field, value }
+}

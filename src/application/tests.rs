@@ -1,5 +1,6 @@
 //! What the contract promises holds for our machine and for a third party's smallest one.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use super::*;
@@ -166,19 +167,37 @@ fn machines() -> [(Make, Vec<Vec<u8>>); 3] {
 
 /// Executes `operations`, three a block, every second block sealed, from the height it stands at.
 fn run(machine: &mut dyn Application, operations: &[Vec<u8>]) -> Vec<Executed> {
-    let mut all = Vec::new();
-    for group in operations.chunks(3) {
-        let group: Vec<_> = group.iter().map(Vec::as_slice).collect();
-        let height = machine.height() + 1;
-        let block = Block {
-            height,
-            timestamp_us: height * 1000,
-            operations: &group,
-            sealed: height.is_multiple_of(2),
+    let next = |group| {
+        let sealed = machine.height() % 2 == 1;
+        execute(machine, sealed, group)
+    };
+    operations.chunks(3).map(next).collect()
+}
+
+/// Applies `changes` to `table`, as a host does with what it drains from an application.
+pub(crate) fn apply_changes(table: &mut BTreeMap<Bytes, Bytes>, changes: Vec<Change>) {
+    for (key, value) in changes {
+        match value {
+            Some(value) => table.insert(key, value),
+            None => table.remove(&key),
         };
-        all.push(machine.execute(&block));
     }
-    all
+}
+
+/// Executes `operations` as the next block.
+pub(crate) fn execute(
+    machine: &mut dyn Application,
+    sealed: bool,
+    operations: &[Vec<u8>],
+) -> Executed {
+    let operations: Vec<_> = operations.iter().map(Vec::as_slice).collect();
+    let height = machine.height() + 1;
+    machine.execute(&Block {
+        height,
+        timestamp_us: height * 1000,
+        operations: &operations,
+        sealed,
+    })
 }
 
 fn bytes(machine: &dyn Application) -> Vec<u8> {
@@ -230,12 +249,8 @@ fn an_operation_that_check_refuses_stays_in_its_block_without_effect() {
     for (make, operations) in machines() {
         let (mut with, mut without) = (make(), make());
         let garbage = [Vec::new(), vec![255; 9], vec![0; 3]];
-        garbage
-            .iter()
-            .for_each(|bytes| assert!(with.check(bytes).is_err()));
-        operations
-            .iter()
-            .for_each(|bytes| assert!(with.check(bytes).is_ok()));
+        assert!(garbage.iter().all(|bytes| with.check(bytes).is_err()));
+        assert!(operations.iter().all(|bytes| with.check(bytes).is_ok()));
         run(&mut *with, &operations);
         run(&mut *without, &operations);
         let executed = run(&mut *with, &garbage);

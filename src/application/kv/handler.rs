@@ -19,6 +19,7 @@ use super::super::{
     Application, Block, Change, CheckError, Chunks, Executed, Outcome, Reader, RestoreError,
     Signer, Signers, Snapshot, TableEntries, VerifyError,
 };
+use super::json::check_error;
 use super::{Code, KEY, Kv, VALUE, ValueRef, entry_bytes, key_path, outcome};
 
 /// The result code for an operation that would make the state larger than
@@ -172,14 +173,9 @@ impl<H: Handler> Handled<H> {
 
 /// Decodes an operation, and checks it with `handler`.
 fn read<H: Handler>(handler: &H, bytes: &[u8]) -> Result<H::Operation, CheckError> {
-    let operation = serde_json::from_slice(bytes).map_err(unreadable)?;
+    let operation = serde_json::from_slice(bytes).map_err(check_error)?;
     handler.check(&operation)?;
     Ok(operation)
-}
-
-fn unreadable(error: serde_json::Error) -> CheckError {
-    let reason = error.to_string();
-    CheckError { reason }
 }
 
 /// Executes one operation atomically on `kv`.
@@ -215,7 +211,7 @@ impl<H: Handler> Application for Handled<H> {
     }
 
     fn check_submitted(&self, operation: &[u8]) -> Result<(), CheckError> {
-        json::parse::<IgnoredAny>(operation).map_err(unreadable)?;
+        json::parse::<IgnoredAny>(operation).map_err(check_error)?;
         self.check(operation)
     }
 
@@ -242,9 +238,9 @@ impl<H: Handler> Application for Handled<H> {
     }
 
     fn operation_from_json(&self, operation: &Value) -> Result<Vec<u8>, CheckError> {
-        let read = H::Operation::deserialize(operation).map_err(unreadable)?;
+        let read = H::Operation::deserialize(operation).map_err(check_error)?;
         self.handler.check(&read)?;
-        serde_json::to_vec(&read).map_err(unreadable)
+        serde_json::to_vec(&read).map_err(check_error)
     }
 
     fn first_operation(&self) -> Option<Value> {
@@ -305,6 +301,7 @@ impl<H: Handler> Application for Handled<H> {
 mod tests {
     use super::super::{ENTRY_BYTES, state_bytes};
     use super::*;
+    use crate::tests::execute;
 
     /// Puts each word under the next one, and refuses in the middle where a word says so.
     struct Words;
@@ -340,13 +337,7 @@ mod tests {
             .iter()
             .map(|text| serde_json::to_vec(text).expect("text"))
             .collect();
-        let operations: Vec<&[u8]> = operations.iter().map(Vec::as_slice).collect();
-        let done = application.execute(&Block {
-            height: application.height() + 1,
-            timestamp_us: 0,
-            operations: &operations,
-            sealed: true,
-        });
+        let done = execute(application, true, &operations);
         assert_eq!(done.state_root, Some(application.kv.map().root()));
         done.results.iter().map(|outcome| outcome.code).collect()
     }
@@ -397,12 +388,7 @@ mod tests {
             "{rejected}"
         );
         assert_eq!(application.check(operation), Ok(()));
-        let executed = application.execute(&Block {
-            height: 1,
-            timestamp_us: 0,
-            operations: &[operation],
-            sealed: false,
-        });
+        let executed = execute(&mut application, false, &[operation.to_vec()]);
         assert_eq!(executed.results[0].bytes, r#"{"a":2}"#);
     }
 

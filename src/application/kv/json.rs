@@ -42,7 +42,7 @@ impl Encoding {
     pub(crate) fn read(self, text: &str) -> Result<Vec<u8>, CheckError> {
         match self {
             Encoding::Utf8 => Ok(text.as_bytes().to_vec()),
-            Encoding::Hex => hex::decode(text).map_err(refused),
+            Encoding::Hex => hex::decode(text).map_err(check_error),
         }
     }
 }
@@ -80,7 +80,7 @@ enum Form {
     },
 }
 
-pub(crate) fn refused(error: impl ToString) -> CheckError {
+pub(crate) fn check_error(error: impl ToString) -> CheckError {
     CheckError {
         reason: error.to_string(),
     }
@@ -132,7 +132,7 @@ pub(super) fn operation(bytes: &[u8]) -> Value {
 
 /// Encodes an operation that was written as JSON, and checks its limits.
 pub(super) fn parse(value: &Value) -> Result<Vec<u8>, CheckError> {
-    let encoded = match Form::deserialize(value).map_err(refused)? {
+    let encoded = match Form::deserialize(value).map_err(check_error)? {
         Form::Put {
             key,
             value,
@@ -162,11 +162,11 @@ pub(super) fn parse(value: &Value) -> Result<Vec<u8>, CheckError> {
         }
         .to_bytes(),
         Form::Raw { bytes } => Operation::Raw {
-            bytes: &hex::decode(bytes).map_err(refused)?,
+            bytes: &hex::decode(bytes).map_err(check_error)?,
         }
         .to_bytes(),
     };
-    encoded.map_err(refused)
+    encoded.map_err(check_error)
 }
 
 /// Converts an outcome to JSON, with its `code` and the code's name as `status`. A put adds

@@ -11,7 +11,7 @@ mod handler;
 pub(super) mod json;
 mod operation;
 mod snapshot;
-mod view;
+pub(super) mod view;
 
 #[cfg(test)]
 mod tests;
@@ -260,23 +260,10 @@ fn state_bytes(map: &Map) -> u64 {
     map.bytes() + map.len() * ENTRY_BYTES
 }
 
-/// Returns the state digest, which covers the application's name, the number of keys and the map's
-/// root.
-fn state_digest(map: &Map) -> Digest {
-    let mut hasher = Hasher::new(Domain::State);
-    hasher
-        .update(b"kv\0")
-        .update(&map.len().to_le_bytes())
-        .update(map.root().as_bytes());
-    hasher.finish()
-}
-
 impl Application for Kv {
     fn check(&self, operation: &[u8]) -> Result<(), CheckError> {
         let checked = Operation::from_bytes(operation);
-        checked.map(|_| ()).map_err(|error| CheckError {
-            reason: error.to_string(),
-        })
+        checked.map(drop).map_err(json::check_error)
     }
 
     fn execute(&mut self, block: &Block<'_>) -> Executed {
@@ -287,8 +274,13 @@ impl Application for Kv {
         self.view.height
     }
 
+    /// The digest covers the application's name, the number of keys and the map's root.
     fn state_digest(&self) -> Digest {
-        state_digest(&self.view.map)
+        Hasher::new(Domain::State)
+            .update(b"kv\0")
+            .update(&self.view.map.len().to_le_bytes())
+            .update(self.view.map.root().as_bytes())
+            .finish()
     }
 
     fn reader(&self) -> Arc<dyn Reader> {
@@ -355,14 +347,11 @@ impl Application for Kv {
     }
 
     fn snapshot(&self, piece_bytes: usize) -> Snapshot {
+        let View { height, map, .. } = &self.view;
         Snapshot {
-            height: self.view.height,
+            height: *height,
             digest: self.state_digest(),
-            chunks: Box::new(snapshot::write(
-                &self.view.map,
-                self.view.height,
-                piece_bytes,
-            )),
+            chunks: Box::new(snapshot::write(map, *height, piece_bytes)),
         }
     }
 

@@ -12,7 +12,7 @@
 //! | `05` | raw | bytes |
 
 use super::super::map::{KEY, VALUE, VALUE_BYTES_MAX};
-use super::super::read::{Bound, ReadError, check_end, cursor_over};
+use super::super::read::{Bound, ReadError, check_end, cursor_over, unknown};
 
 const RAW: Bound = Bound {
     field: "raw",
@@ -141,24 +141,14 @@ impl<'a> Operation<'a> {
                 old: match cursor.u8()? {
                     0 => None,
                     1 => Some(OLD.read(&mut cursor)?),
-                    value => {
-                        return Err(ReadError::Unknown {
-                            field: "old value flag",
-                            value,
-                        });
-                    }
+                    value => return Err(unknown("old value flag", value)),
                 },
                 new: VALUE.read(&mut cursor)?,
             },
             5 => Operation::Raw {
                 bytes: RAW.read(&mut cursor)?,
             },
-            value => {
-                return Err(ReadError::Unknown {
-                    field: "operation",
-                    value,
-                });
-            }
+            value => return Err(unknown("operation", value)),
         };
         check_end(cursor.rest())?;
         Ok(operation)

@@ -12,7 +12,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::super::map::{KEY, KEY_BYTES_MAX, Map, VALUE, VALUE_BYTES_MAX, key_path};
-use super::super::read::{ReadError, check_end, cursor_over};
+use super::super::read::{check_end, cursor_over, unknown};
 use super::super::{Chunks, RestoreError};
 use super::StateBuilder;
 
@@ -60,11 +60,7 @@ pub(super) fn read(chunks: Chunks<'_>, state_bytes_max: u64) -> Result<(Map, u64
     let mut head = cursor_over(&stream.buffer);
     let version = head.u8()?;
     if version != SNAPSHOT_VERSION {
-        return Err(ReadError::Unknown {
-            field: "snapshot version",
-            value: version,
-        }
-        .into());
+        return Err(unknown("snapshot version", version).into());
     }
     let (height, count) = (head.u64()?, head.u64()?);
     stream.buffer.advance(HEAD_BYTES);

@@ -9,6 +9,7 @@ use proptest::prelude::*;
 
 use super::super::{ReadError, Registry, RegistryError};
 use super::*;
+use crate::tests::{apply_changes, execute};
 
 /// Bytes of a piece in these tests.
 const PIECE: usize = 4096;
@@ -45,17 +46,6 @@ fn bytes(operation: Operation<'_>) -> Vec<u8> {
         .expect("the test's operations are within bounds")
 }
 
-/// Executes the next height.
-fn run(kv: &mut dyn Application, sealed: bool, operations: &[Vec<u8>]) -> Executed {
-    let operations: Vec<_> = operations.iter().map(Vec::as_slice).collect();
-    kv.execute(&Block {
-        height: kv.height() + 1,
-        timestamp_us: 0,
-        operations: &operations,
-        sealed,
-    })
-}
-
 fn value(kv: &dyn Application, key: &str) -> Option<Vec<u8>> {
     let answer = kv.query(&get(key)).expect("get is a request");
     Answer::from_bytes(&answer).expect("an answer reads back").0
@@ -66,7 +56,7 @@ fn filled(count: usize) -> Kv {
     let puts: Vec<_> = (0..count)
         .map(|i| put(&format!("key {i}"), &"x".repeat(i)))
         .collect();
-    run(&mut kv, true, &puts);
+    execute(&mut kv, true, &puts);
     kv
 }
 
@@ -108,7 +98,7 @@ fn each_operation_gives_its_result_and_code() {
         (put("b", ""), Code::Done, &[0]),
     ];
     let operations: Vec<_> = cases.iter().map(|case| case.0.clone()).collect();
-    let executed = run(&mut kv, false, &operations);
+    let executed = execute(&mut kv, false, &operations);
     for (place, ((_, code, bytes), got)) in cases.iter().zip(&executed.results).enumerate() {
         assert_eq!(Code::try_from(got.code), Ok(*code), "operation {place}");
         assert_eq!(&got.bytes[..], *bytes, "operation {place}");
@@ -135,7 +125,7 @@ fn an_operation_that_fails_changes_neither_state_nor_tables() {
         get("key 1"),
         get("z"),
     ];
-    run(&mut kv, true, &failing);
+    execute(&mut kv, true, &failing);
     assert_eq!(kv.state_digest(), before);
     assert_eq!(kv.drain_changes(), Vec::new());
 }
@@ -157,7 +147,7 @@ fn a_full_state_refuses_growth_and_allows_the_rest() {
         delete("a"),
         put("c", "x"),
     ];
-    let executed = run(&mut kv, false, &operations);
+    let executed = execute(&mut kv, false, &operations);
     let codes: Vec<_> = executed
         .results
         .iter()
@@ -181,18 +171,9 @@ fn check_refuses_by_bytes_alone() {
     let value = vec![b'v'; VALUE_BYTES_MAX + 1];
     assert!(Operation::Get { key: &key }.to_bytes().is_err());
     assert!(Operation::Get { key: b"" }.to_bytes().is_err());
-    assert!(
-        Operation::Put {
-            key: b"k",
-            value: &value
-        }
-        .to_bytes()
-        .is_err()
-    );
-    let largest = Operation::Put {
-        key: &key[1..],
-        value: &value[1..],
-    };
+    let put = |key, value| Operation::Put { key, value };
+    assert!(put(b"k", &value).to_bytes().is_err());
+    let largest = put(&key[1..], &value[1..]);
     assert_eq!(kv.check(&bytes(largest)), Ok(()));
     assert_eq!(kv.check(&bytes(Operation::Raw { bytes: b"?" })), Ok(()));
     let long = [&[2][..], &1025u32.to_le_bytes(), &key].concat();
@@ -202,12 +183,7 @@ fn check_refuses_by_bytes_alone() {
         min: 1,
         max: 1024,
     };
-    assert_eq!(
-        kv.check(&long),
-        Err(CheckError {
-            reason: error.to_string()
-        })
-    );
+    assert_eq!(kv.check(&long), Err(json::check_error(error)));
     assert!(kv.check(&[2, 255, 255, 255, 255]).is_err());
 }
 
@@ -233,9 +209,9 @@ fn operations_have_these_bytes() {
 fn a_sealed_root_stays_provable_until_it_is_released() {
     let mut kv = filled(20);
     let first = kv.map().root();
-    let second = run(&mut kv, true, &[put("key 1", "new"), delete("key 2")]).state_root;
+    let second = execute(&mut kv, true, &[put("key 1", "new"), delete("key 2")]).state_root;
     let second = second.expect("a sealed block has a root");
-    run(&mut kv, false, &[put("key 1", "newer")]);
+    execute(&mut kv, false, &[put("key 1", "newer")]);
     let unsealed = kv.map().root();
     let shown = |kv: &Kv, root: &Digest, key: &str| {
         let proof = kv
@@ -271,7 +247,7 @@ fn a_sealed_root_stays_provable_until_it_is_released() {
 fn retained_roots_are_bounded_and_the_lowest_goes_first() {
     let mut kv = Kv::new();
     let roots: Vec<_> = (0..=ROOTS_MAX)
-        .map(|i| run(&mut kv, true, &[put("k", &i.to_string())]).state_root)
+        .map(|i| execute(&mut kv, true, &[put("k", &i.to_string())]).state_root)
         .map(|root| root.expect("a sealed block has a root"))
         .collect();
     assert!(kv.prove(b"k", &roots[0]).is_err());
@@ -283,7 +259,7 @@ fn a_reader_on_another_thread_sees_one_state() {
     let mut kv = filled(5);
     let (reader, root) = (kv.reader(), kv.map().root());
     let thread = std::thread::spawn(move || (reader.query(&get("key 3")), reader.height()));
-    run(&mut kv, true, &[put("key 3", "later")]);
+    execute(&mut kv, true, &[put("key 3", "later")]);
     assert_eq!(
         thread.join().expect("the reader does not panic"),
         (Ok(b"\x01xxx".to_vec()), 1)
@@ -300,15 +276,7 @@ fn a_reader_on_another_thread_sees_one_state() {
 fn drained_changes_rebuild_the_state_and_its_provable_root() {
     let mut kv = filled(9);
     let mut table = BTreeMap::new();
-    let drain = |kv: &mut Kv, table: &mut BTreeMap<_, _>| {
-        for (key, value) in kv.drain_changes() {
-            match value {
-                Some(value) => table.insert(key, value),
-                None => table.remove(&key),
-            };
-        }
-    };
-    drain(&mut kv, &mut table);
+    apply_changes(&mut table, kv.drain_changes());
     let acts = [
         delete("key 3"),
         put("key 3", "back"),
@@ -316,18 +284,13 @@ fn drained_changes_rebuild_the_state_and_its_provable_root() {
         delete("key 5"),
         delete("n"),
     ];
-    let root = run(&mut kv, true, &acts)
+    let root = execute(&mut kv, true, &acts)
         .state_root
         .expect("a sealed block has a root");
-    drain(&mut kv, &mut table);
+    apply_changes(&mut table, kv.drain_changes());
     let mut entries: Vec<_> = kv.entries().collect();
     entries.sort();
-    assert!(
-        table
-            .iter()
-            .map(|(k, v)| (k.clone(), v.clone()))
-            .eq(entries)
-    );
+    assert_eq!(Vec::from_iter(table.clone()), entries);
 
     let mut loaded = filled(2);
     let mut rows = table.into_iter().rev().map(Ok);
@@ -348,31 +311,23 @@ fn a_table_that_fails_or_holds_no_state_changes_nothing() {
     let mut kv = filled(3);
     let before = kv.state_digest();
     let row = || Ok((Bytes::from_static(b"k"), Bytes::new()));
-    let mut twice = [row(), row()].into_iter();
-    assert!(matches!(
-        kv.load(&mut twice, 9),
-        Err(RestoreError::Order { index: 1 })
-    ));
+    let mut load = |rows: Vec<io::Result<(Bytes, Bytes)>>| kv.load(&mut rows.into_iter(), 9);
+    let twice = load(vec![row(), row()]);
+    assert!(matches!(twice, Err(RestoreError::Order { index: 1 })));
     let number = |i: u32| Ok((Bytes::from(i.to_string()), Bytes::new()));
-    let mut later = (0..250).chain([3]).map(number);
-    assert!(matches!(
-        kv.load(&mut later, 9),
-        Err(RestoreError::Order { index: 250 })
-    ));
-    let mut empty = [Ok((Bytes::new(), Bytes::new()))].into_iter();
-    assert!(matches!(kv.load(&mut empty, 9), Err(RestoreError::Read(_))));
-    let mut failing = [row(), Err(io::Error::other("gone"))].into_iter();
-    assert!(matches!(
-        kv.load(&mut failing, 9),
-        Err(RestoreError::Source(_))
-    ));
+    let later = load((0..250).chain([3]).map(number).collect());
+    assert!(matches!(later, Err(RestoreError::Order { index: 250 })));
+    let empty = load(vec![Ok((Bytes::new(), Bytes::new()))]);
+    assert!(matches!(empty, Err(RestoreError::Read(_))));
+    let failing = load(vec![row(), Err(io::Error::other("gone"))]);
+    assert!(matches!(failing, Err(RestoreError::Source(_))));
     assert_eq!((kv.height(), kv.state_digest()), (1, before));
 }
 
 #[test]
 fn a_snapshot_and_a_state_digest_have_these_bytes() {
     let mut kv = Kv::new();
-    run(&mut kv, false, &[put("k", "v")]);
+    execute(&mut kv, false, &[put("k", "v")]);
     let expected = "0101000000000000000100000000000000010000006b0100000076";
     assert_eq!(hex::encode(stream(&kv)), expected);
     assert_eq!(
@@ -395,7 +350,7 @@ fn a_snapshot_is_of_one_height_while_execution_goes_on() {
         .step_by(3)
         .map(|i| delete(&format!("key {i}")))
         .collect();
-    run(&mut kv, true, &acts);
+    execute(&mut kv, true, &acts);
     bytes.extend(snapshot.chunks.flatten());
     assert_eq!(bytes, expected);
     assert_eq!((snapshot.height, snapshot.digest), (1, digest));
@@ -418,7 +373,7 @@ fn a_change_alters_the_piece_that_it_is_in_and_no_other() {
         (delete("key 8"), 3),
     ] {
         let old = pieces(&kv);
-        run(&mut kv, true, &[act]);
+        execute(&mut kv, true, &[act]);
         // The head counts entries and names the height.
         let new = pieces(&kv);
         let other = new.iter().filter(|piece| !old.contains(piece)).count();
@@ -432,7 +387,7 @@ fn a_change_alters_the_piece_that_it_is_in_and_no_other() {
 fn an_entry_that_fits_no_piece_is_one() {
     let mut kv = Kv::new();
     let long = "x".repeat(3 * PIECE);
-    run(&mut kv, true, &[put("long", &long), put("short", "y")]);
+    execute(&mut kv, true, &[put("long", &long), put("short", "y")]);
     let sizes: Vec<usize> = kv.snapshot(PIECE).chunks.map(|piece| piece.len()).collect();
     assert_eq!(sizes.len(), 3);
     assert!(sizes.contains(&(4 + 4 + 4 + long.len())));
@@ -449,7 +404,7 @@ fn a_snapshot_does_not_tell_how_the_state_came_about() {
             .map(|i| put(&format!("key {i}"), &"x".repeat(i))),
     );
     acts.push(delete("passing"));
-    run(&mut other, false, &acts);
+    execute(&mut other, false, &acts);
     assert_eq!(stream(&one), stream(&other));
     assert_eq!(one.state_digest(), other.state_digest());
 }
@@ -470,17 +425,12 @@ fn a_snapshot_cut_short_lengthened_or_reordered_is_refused() {
     let mut entries: Vec<_> = kv.entries().map(entry).collect();
     assert_eq!([&bytes[..17], &entries.concat()].concat(), bytes);
     entries.swap(2, 3);
-    let swapped = [&bytes[..17], &entries.concat()].concat();
-    assert!(matches!(
-        restore(&swapped, 16),
-        Err(RestoreError::Order { index: 3 })
-    ));
+    let swapped = entries.concat();
     entries[2] = entries[3].clone();
-    let twice = [&bytes[..17], &entries.concat()].concat();
-    assert!(matches!(
-        restore(&twice, 16),
-        Err(RestoreError::Order { index: 3 })
-    ));
+    for entries in [swapped, entries.concat()] {
+        let refused = restore(&[&bytes[..17], &entries].concat(), 16);
+        assert!(matches!(refused, Err(RestoreError::Order { index: 3 })));
+    }
     let mut version = bytes.clone();
     version[0] = 2;
     assert!(matches!(restore(&version, 16), Err(RestoreError::Read(_))));
@@ -506,7 +456,10 @@ fn two_machines_fed_the_same_blocks_agree_on_everything() {
         // Asking one of them for hashes more often changes nothing.
         one.state_digest();
         let sealed = height % 4 == 0;
-        assert_eq!(run(&mut one, sealed, &acts), run(&mut other, sealed, &acts));
+        assert_eq!(
+            execute(&mut one, sealed, &acts),
+            execute(&mut other, sealed, &acts)
+        );
         if height == 30 {
             other = restore(&stream(&other), 7).expect("a snapshot reads back");
         }
@@ -561,7 +514,7 @@ fn operations_and_outcomes_are_written_as_json() {
         (vec![7], r#""07""#, "{}"),
     ];
     let operations: Vec<_> = cases.iter().map(|case| case.0.clone()).collect();
-    let results = run(&mut kv, false, &operations).results;
+    let results = execute(&mut kv, false, &operations).results;
     for ((operation, written, gives), outcome) in cases.iter().zip(&results) {
         let json = kv.operation_to_json(operation);
         assert_eq!(json.to_string(), *written);
@@ -599,21 +552,17 @@ fn json_that_is_no_operation_is_refused() {
     }
 }
 
-static THIRD: Plugin = Plugin {
-    name: "a-third-party",
-    about: "",
-    make: || Box::new(Kv::new()),
-};
-static IMPOSTOR: Plugin = Plugin {
-    name: "kv",
-    about: "",
-    make: || Box::new(Kv::new()),
-};
-static NAMELESS: Plugin = Plugin {
-    name: "K V",
-    about: "",
-    make: || Box::new(Kv::new()),
-};
+const fn plugin(name: &'static str) -> Plugin {
+    Plugin {
+        name,
+        about: "",
+        make: || Box::new(Kv::new()),
+    }
+}
+
+static THIRD: Plugin = plugin("a-third-party");
+static IMPOSTOR: Plugin = plugin("kv");
+static NAMELESS: Plugin = plugin("K V");
 
 inventory::submit!(Registration(&THIRD));
 
@@ -624,7 +573,7 @@ fn applications_are_found_by_name_in_sorted_order() {
     assert_eq!(names, ["a-third-party", "kv", "records"]);
     let mut made = (registry.get("kv").expect("kv is ours").make)();
     assert_eq!(
-        run(&mut *made, true, &[]).state_root,
+        execute(&mut *made, true, &[]).state_root,
         Some(Map::new().root())
     );
     assert_eq!(registry.register(&PLUGIN), Ok(()));
@@ -685,7 +634,7 @@ proptest! {
         chunk in vec(any::<u8>(), 0..60),
     ) {
         let mut kv = Kv::new();
-        let executed = run(&mut kv, true, &operations);
+        let executed = execute(&mut kv, true, &operations);
         prop_assert_eq!(executed.results.len(), operations.len());
         for operation in &operations {
             let _ = (kv.check(operation), kv.query(operation), Answer::from_bytes(operation));

@@ -24,9 +24,7 @@ impl Answer {
         match bytes.split_first() {
             Some((0, [])) => Ok(Self(None)),
             Some((1, value)) => Ok(Self(Some(value.to_vec()))),
-            _ => Err(QueryError::Malformed {
-                reason: "not a valid response to a get request".to_owned(),
-            }),
+            _ => Err(malformed("not a valid response to a get request")),
         }
     }
 }
@@ -46,17 +44,8 @@ impl Reader for View {
     }
 
     fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError> {
-        let malformed = |reason| QueryError::Malformed { reason };
-        match Operation::from_bytes(request) {
-            Ok(Operation::Get { key }) => Ok(match self.map.value(key) {
-                None => vec![0],
-                Some(value) => [&[1], value].concat(),
-            }),
-            Ok(_) => Err(malformed(
-                "a read request supports only the `get` operation".to_owned(),
-            )),
-            Err(error) => Err(malformed(error.to_string())),
-        }
+        let value = self.map.value(requested_key(request)?);
+        Ok(value.map_or_else(|| vec![0], |value| [&[1], value].concat()))
     }
 
     fn read_bytes(&self, operation: &[u8]) -> usize {
@@ -66,9 +55,7 @@ impl Reader for View {
     }
 
     fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError> {
-        let malformed = |reason: String| QueryError::Malformed { reason };
-        KEY.check(key.len())
-            .map_err(|error| malformed(error.to_string()))?;
+        KEY.check(key.len()).map_err(malformed)?;
         let mut newest_first = self.sealed.values().rev();
         let (_, map) = newest_first
             .find(|(sealed, _)| sealed == root)
@@ -78,4 +65,19 @@ impl Reader for View {
             .to_bytes()
             .expect("a value in the map must be within the size limit"))
     }
+}
+
+/// Decodes a read request, and returns the key that it asks for.
+pub(crate) fn requested_key(request: &[u8]) -> Result<&[u8], QueryError> {
+    let Operation::Get { key } = Operation::from_bytes(request).map_err(malformed)? else {
+        return Err(malformed(
+            "a read request supports only the `get` operation",
+        ));
+    };
+    Ok(key)
+}
+
+pub(crate) fn malformed(reason: impl ToString) -> QueryError {
+    let reason = reason.to_string();
+    QueryError::Malformed { reason }
 }

@@ -15,7 +15,7 @@
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
-use super::super::read::{ReadError, check_end, cursor_over};
+use super::super::read::{ReadError, check_end, cursor_over, unknown};
 use super::node::{
     branch_hash, empty_hash, first_difference, key_path, leaf_hash, side, value_digest,
 };
@@ -154,13 +154,7 @@ impl MapProof {
         let mut cursor = cursor_over(bytes);
         match cursor.u8()? {
             PROOF_VERSION => {}
-            value => {
-                return Err(ReadError::Unknown {
-                    field: "proof version",
-                    value,
-                }
-                .into());
-            }
+            value => return Err(unknown("proof version", value).into()),
         }
         let kind = cursor.u8()?;
         let end = match kind {
@@ -175,13 +169,7 @@ impl MapProof {
                 leaf: Digest(cursor.array()?),
                 value: Digest(cursor.array()?),
             },
-            value => {
-                return Err(ReadError::Unknown {
-                    field: "proof kind",
-                    value,
-                }
-                .into());
-            }
+            value => return Err(unknown("proof kind", value).into()),
         };
         let count = if kind == 0 { 0 } else { cursor.u16()? };
         let mut steps = Vec::new();

@@ -362,12 +362,7 @@ proptest! {
             };
             prop_assert_eq!(got.map(|v| v.to_vec()), expected);
         }
-        prop_assert_eq!(map.len(), plain.len() as u64);
-        let bytes: usize = plain.iter().map(|(key, value)| key.len() + value.len()).sum();
-        prop_assert_eq!(map.bytes(), bytes as u64);
-        prop_assert_eq!(map.root(), defined_root(&plain));
-        let entries: Plain = map.entries().map(|(k, v)| (k.to_vec(), v.to_vec())).collect();
-        prop_assert_eq!(&entries, &plain);
+        assert_is(&map, &plain);
         prop_assert!(map.entries().is_sorted_by_key(|(key, _)| key_path(&key)));
         let root = map.root();
         for key in (0..64u8).map(|k| vec![k & 3, k >> 2 & 3, k >> 4]) {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 
+pub(super) use super::super::read::unknown;
 use super::super::read::{Bound, Cursor, ReadError};
 
 /// The reason why an operation or query cannot be encoded or decoded.
@@ -19,10 +20,6 @@ pub enum FormError {
 /// Fails with the message `rule` unless `holds` is true.
 pub(super) fn require(holds: bool, rule: &'static str) -> Result<(), FormError> {
     holds.then_some(()).ok_or(FormError::Rule(rule))
-}
-
-pub(super) fn unknown(field: &'static str, value: u8) -> ReadError {
-    ReadError::Unknown { field, value }
 }
 
 pub(super) fn copy(cursor: &mut Cursor<'_>, bound: Bound) -> Result<Bytes, ReadError> {

@@ -11,7 +11,7 @@ use consortium_blocks::time;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
-use super::super::kv::json::{Encoding, refused};
+use super::super::kv::json::{Encoding, check_error};
 use super::super::{CheckError, Outcome};
 use super::operation::{Condition, Operation, SpaceChange, Transaction, code_name};
 use super::query::{Answer, Entry, Next, Query};
@@ -177,8 +177,8 @@ fn transact(transaction: &Transaction) -> Form {
 /// [`NAMES`].
 pub(super) fn parse(value: &Value) -> Option<Result<Vec<u8>, CheckError>> {
     NAMES.iter().find(|name| value.get(name).is_some())?;
-    let read = Form::deserialize(value).map_err(refused).and_then(read);
-    Some(read.and_then(|operation| operation.to_bytes().map_err(refused)))
+    let read = Form::deserialize(value).map_err(check_error).and_then(read);
+    Some(read.and_then(|operation| operation.to_bytes().map_err(check_error)))
 }
 
 fn read(form: Form) -> Result<Operation, CheckError> {

@@ -62,7 +62,7 @@ use self::rights::Spaces;
 pub use self::rows::Version;
 pub use self::space::{Keep, Mode, Rules, Space, WRITERS_MAX, Who, WhoError};
 use self::view::{Sealed, View};
-use super::kv::json::refused;
+use super::kv::json::check_error;
 use super::kv::{Kv, ROOTS_MAX};
 use super::map::Map;
 use super::tree::{Cache, Tree};
@@ -134,7 +134,9 @@ impl Records {
 impl Application for Records {
     fn check(&self, operation: &[u8]) -> Result<(), CheckError> {
         if Operation::has_records_tag(operation) {
-            Operation::from_bytes(operation).map(drop).map_err(refused)
+            Operation::from_bytes(operation)
+                .map(drop)
+                .map_err(check_error)
         } else {
             Kv::new().check(operation)
         }

@@ -135,6 +135,11 @@ fn create(prefix: &str, writers: &[&str], mut more: Value) -> Value {
     json!({ "create_space": more })
 }
 
+/// `create_space` with the default rules.
+fn space(prefix: &str, writers: &[&str]) -> Value {
+    create(prefix, writers, json!({}))
+}
+
 fn change(prefix: &str, mut fields: Value) -> Value {
     fields["prefix"] = prefix.into();
     json!({ "change_space": fields })

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
+use super::super::kv::view::{malformed, requested_key};
 use super::super::map::KEY;
 use super::super::{QueryError, Reader, kv};
 use super::draft::State;
@@ -47,13 +48,7 @@ impl Reader for View {
         if Query::has_records_tag(request) {
             return proof::prove(&self.state, request).map_err(malformed);
         }
-        let kv::Operation::Get { key } = kv::Operation::from_bytes(request).map_err(malformed)?
-        else {
-            return Err(malformed(
-                "a read request supports only the `get` operation",
-            ));
-        };
-        let value = value(&self.state, key);
+        let value = value(&self.state, requested_key(request)?);
         Ok(value.map_or(vec![0], |value| [&[1], &value[..]].concat()))
     }
 
@@ -90,9 +85,4 @@ impl Reader for View {
 fn value(state: &State, key: &[u8]) -> Option<Bytes> {
     let body = state.tree.get(&rows::row(ENTRY, key))?;
     Head::from_body(&body).ok()?.version.value
-}
-
-fn malformed(reason: impl ToString) -> QueryError {
-    let reason = reason.to_string();
-    QueryError::Malformed { reason }
 }

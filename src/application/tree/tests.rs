@@ -12,6 +12,7 @@ use super::super::read::{check_end, cursor_over};
 use super::super::{Store, Stored};
 use super::edit::{CHILDREN_MAX, LEAF_BYTES_MAX};
 use super::*;
+use crate::tests::apply_changes;
 
 /// A store in memory that counts what it holds, and can be full.
 #[derive(Debug, Default)]
@@ -60,12 +61,7 @@ impl Subject {
         let edits: BTreeMap<_, _> = edits.into_iter().collect();
         let (edits, mut fences) = (Vec::from_iter(edits), Vec::new());
         self.tree.apply(&edits, &mut self.cache, &mut fences);
-        for (key, body) in fences.into_iter().chain(edits) {
-            match body {
-                Some(body) => self.tables.insert(key, body),
-                None => self.tables.remove(&key),
-            };
-        }
+        apply_changes(&mut self.tables, [fences, edits].concat());
     }
 
     /// Holds the tree against the tables, and every page against its bound.

@@ -130,8 +130,8 @@ fn what_is_no_operation_or_query_is_refused_with_the_reason() {
             json!({"transact": {"do": [], "unless": []}}),
             "unknown field `unless`",
         ),
-        (create("", &["a"], json!({})), "prefix has 0 bytes"),
-        (create("p", &["a/"], json!({})), "invalid name 'a/'"),
+        (space("", &["a"]), "prefix has 0 bytes"),
+        (space("p", &["a/"]), "invalid name 'a/'"),
         (
             change("p", json!({ "add_writers": many })),
             "at most 32 writers",

@@ -26,7 +26,7 @@ fn told(entry: &Entry) -> (u64, Option<Bytes>) {
 fn busy(seed: u64) -> (Ledger, Model) {
     let (mut ledger, mut model) = (Ledger::new(), Model::new());
     let mut chance = ChaCha8Rng::seed_from_u64(seed);
-    ledger.does("alice", create("s/", &["bob"], json!({})));
+    ledger.does("alice", space("s/", &["bob"]));
     for height in 2..42 {
         let mut block = Vec::new();
         for _ in 0..chance.random_range(0..40) {

@@ -13,10 +13,7 @@ fn only_its_writers_write_in_a_space_and_the_refusal_names_space_and_owner() {
         ("e/", "everybody", [true; 6]),
     ];
     for (prefix, writer, may) in spaces {
-        assert_eq!(
-            ledger.says("bob", create(prefix, &[writer], json!({}))),
-            "done"
-        );
+        assert_eq!(ledger.says("bob", space(prefix, &[writer])), "done");
         let signers = [
             "alice",
             "alice/app",
@@ -62,32 +59,20 @@ fn entries_change_grow_or_stay_as_their_space_says() {
 #[test]
 fn a_space_is_made_by_a_member_where_nothing_is_and_locks_nobody_out() {
     let mut ledger = Ledger::new();
-    ledger.does("alice/app", create("a/b/", &["alice"], json!({})));
+    ledger.does("alice/app", space("a/b/", &["alice"]));
     ledger.does("stranger", put("x/1", "forged"));
     let odd = json!({"forgettable": true, "mode": "grow"});
     for (who, operation, want) in [
-        (
-            "stranger",
-            create("s/", &["everybody"], json!({})),
-            "denied",
-        ),
-        ("bob", create("a/", &["bob"], json!({})), "occupied"),
-        ("bob", create("a/b/", &["bob"], json!({})), "occupied"),
-        ("bob", create("a/b/c", &["bob"], json!({})), "occupied"),
-        ("bob", create("x/", &["bob"], json!({})), "occupied"),
-        ("bob", create("n/", &[], json!({})), "bad_rules"),
-        (
-            "bob",
-            create("n/", &["bob", "alcie"], json!({})),
-            "bad_rules",
-        ),
+        ("stranger", space("s/", &["everybody"]), "denied"),
+        ("bob", space("a/", &["bob"]), "occupied"),
+        ("bob", space("a/b/", &["bob"]), "occupied"),
+        ("bob", space("a/b/c", &["bob"]), "occupied"),
+        ("bob", space("x/", &["bob"]), "occupied"),
+        ("bob", space("n/", &[]), "bad_rules"),
+        ("bob", space("n/", &["bob", "alcie"]), "bad_rules"),
         ("bob", create("n/", &["bob"], odd), "bad_rules"),
-        ("bob", create("n/", &["alice/b/c"], json!({})), "bad_rules"),
-        (
-            "bob",
-            create("n/", &[&"0".repeat(64)], json!({})),
-            "bad_rules",
-        ),
+        ("bob", space("n/", &["alice/b/c"]), "bad_rules"),
+        ("bob", space("n/", &[&"0".repeat(64)]), "bad_rules"),
         ("bob", del("x/1"), "done"),
         (
             "bob",
@@ -102,8 +87,8 @@ fn a_space_is_made_by_a_member_where_nothing_is_and_locks_nobody_out() {
     // What the same block wrote before counts too, and the space holds for the rest of it.
     let block = [
         ("stranger", put("y/1", "forged")),
-        ("bob", create("y/", &["bob"], json!({}))),
-        ("bob", create("z/", &["bob"], json!({}))),
+        ("bob", space("y/", &["bob"])),
+        ("bob", space("z/", &["bob"])),
         ("stranger", put("z/1", "forged")),
     ];
     let outcomes = ledger.block(&block.map(|(who, it)| (who, bytes(&it))));
@@ -188,7 +173,7 @@ fn an_owner_removes_a_space_without_entries_and_a_vote_one_with() {
         ("vote", remove("used/"), "done"),
         ("vote", remove("secret/"), "occupied"),
         ("bob", put("used/1", "2"), "done"),
-        ("bob", create("empty/a/", &["bob"], json!({})), "done"),
+        ("bob", space("empty/a/", &["bob"]), "done"),
     ] {
         assert_eq!(ledger.says(who, operation.clone()), want, "{operation}");
     }
@@ -238,7 +223,7 @@ fn a_forgettable_space_takes_digests_and_its_owner_has_them_forgotten() {
         "alice",
         create("p/", &["bob"], json!({"forgettable": true})),
     );
-    ledger.does("alice", create("q/", &["bob"], json!({})));
+    ledger.does("alice", space("q/", &["bob"]));
     let digest = |value: &str| stand_in(b"p/1", &[7; 32], value.as_bytes());
     let stored = |value| put("p/1", str::from_utf8(&digest(value)).expect("text"));
     let forget = |key| json!({"forget": {"key": key}});
@@ -264,7 +249,7 @@ fn a_forgettable_space_takes_digests_and_its_owner_has_them_forgotten() {
 #[test]
 fn the_keys_of_a_members_tables_are_its_own_from_the_beginning() {
     let mut ledger = Ledger::new();
-    let space = |prefix| create(prefix, &["alice"], json!({}));
+    let space = |prefix| space(prefix, &["alice"]);
     let all = |changes: &[Value]| json!({"transact": {"do": changes}});
     let (a, b) = ("_tables/alice/a", "_tables/alice/b");
     for (who, operation, want) in [

@@ -8,6 +8,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::*;
 use crate::map::Map;
+use crate::tests::{apply_changes, execute};
 
 /// An operation of `kv` on one of a few keys, some of them too long for a part of the map.
 fn any_of_kv(chance: &mut ChaCha8Rng) -> Vec<u8> {
@@ -37,15 +38,10 @@ fn any_key(number: u8) -> Vec<u8> {
 fn outside_of_spaces_outcomes_values_and_proofs_are_those_of_kv() {
     let (mut ledger, mut plain) = (Ledger::new(), Kv::new());
     let mut chance = ChaCha8Rng::seed_from_u64(1);
-    for height in 1..=30 {
+    for _ in 0..30 {
         let block: Vec<_> = (0..40).map(|_| ("bob", any_of_kv(&mut chance))).collect();
-        let operations: Vec<&[u8]> = block.iter().map(|(_, bytes)| &bytes[..]).collect();
-        let want = plain.execute(&Block {
-            height,
-            timestamp_us: height,
-            operations: &operations,
-            sealed: true,
-        });
+        let operations: Vec<_> = block.iter().map(|(_, bytes)| bytes.clone()).collect();
+        let want = execute(&mut plain, true, &operations);
         assert_eq!(ledger.block(&block), want.results);
     }
     let (records, root) = (&ledger.records, ledger.root());
@@ -72,12 +68,7 @@ fn a_member_that_starts_from_tables_or_a_snapshot_goes_on_like_one_that_never_st
     let rules = json!({"keep_seconds": 3});
     ledger.does("bob", create("\u{1}", &["alice"], rules));
     for _ in 0..8 {
-        for (key, body) in ledger.records.drain_changes() {
-            match body {
-                Some(body) => tables.insert(key, body),
-                None => tables.remove(&key),
-            };
-        }
+        apply_changes(&mut tables, ledger.records.drain_changes());
         assert!(ledger.records.entries().eq(tables.clone()));
         let height = ledger.records.height();
         let mut others = [(); 3].map(|()| Ledger::new());
@@ -109,7 +100,7 @@ fn a_member_that_starts_from_tables_or_a_snapshot_goes_on_like_one_that_never_st
 #[test]
 fn a_damaged_snapshot_is_refused_or_is_another_state() {
     let mut ledger = Ledger::new();
-    ledger.does("bob", create("s/", &["bob"], json!({})));
+    ledger.does("bob", space("s/", &["bob"]));
     for operation in [put("s/a", "1"), put("s/a", "2"), put("b", "1"), del("b")] {
         ledger.does("bob", operation);
     }
