@@ -7,7 +7,6 @@
 //! - Each accepted batch is completed exactly once, in submission order.
 //! - A batch is reported as successful only after the sync that covers it.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::thread::{self, JoinHandle};
@@ -88,12 +87,17 @@ impl<M: Medium> GroupCommit<M> {
         let (jobs, received) = sync_channel(waiting_max);
         // A channel of capacity 1 is enough. Each time the preallocation thread wakes up, it
         // prepares all the spare log files that are missing.
-        let (wish, wished) = sync_channel(1);
+        let (wake_up, wake_ups) = sync_channel(1);
         let (reader, pool, counts) = (log.reader(), log.pool(), log.counts());
-        let spare = spawn("log-spare", move || prepare_spares(&pool, &wished))?;
-        wish.try_send(())
+        let spare = spawn("log-spare", move || prepare_spares(&pool, &wake_ups))?;
+        wake_up
+            .try_send(())
             .expect("a new channel must have room for one wake-up message");
-        let writer = Writer { log, options, wish };
+        let writer = Writer {
+            log,
+            options,
+            wake_up,
+        };
         let commit = spawn("log-commit", move || writer.run(&received))?;
         Ok(Self {
             jobs: Some(jobs),
@@ -200,7 +204,7 @@ impl Job {
 struct Writer<M: Medium> {
     log: Log<M>,
     options: GroupOptions,
-    wish: SyncSender<()>,
+    wake_up: SyncSender<()>,
 }
 
 impl<M: Medium> Writer<M> {
@@ -237,7 +241,7 @@ impl<M: Medium> Writer<M> {
             if pruned || self.log.end().file != file {
                 // If the preallocation thread already has a wake-up pending, a second one is not
                 // needed.
-                self.wish.try_send(()).ok();
+                self.wake_up.try_send(()).ok();
             }
         }
     }
@@ -262,8 +266,8 @@ impl<M: Medium> Writer<M> {
     }
 }
 
-fn prepare_spares<M: Medium>(pool: &Pool<M>, wished: &Receiver<()>) {
-    while wished.recv().is_ok() {
+fn prepare_spares<M: Medium>(pool: &Pool<M>, wake_ups: &Receiver<()>) {
+    while wake_ups.recv().is_ok() {
         // Ignore a failure to prepare a spare file. The log writer tries again when it needs a new
         // file, and reports any error to its callers.
         while matches!(pool.prepare(), Ok(true)) {}
@@ -274,5 +278,5 @@ fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<
     thread::Builder::new()
         .name(name.into())
         .spawn(work)
-        .map_err(|error: io::Error| failed(name, "start a thread")(error))
+        .map_err(failed(name, "start a thread"))
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use super::error::{LogError, failed};
 use super::frame::{FILE_HEADER_BYTES, FRAME_HEADER_BYTES, FrameHeader, Salt};
-use super::log::{Position, Record, log_name, log_number};
+use super::log::{Position, Record, log_name, log_numbers, open_with_size};
 use super::medium::{Directory, Medium, MediumFile, read_padded};
 use super::recovery::read_header;
 use super::store::StoreId;
@@ -116,8 +116,7 @@ impl Follower {
     ) -> Result<(Position, bool), LogError> {
         let name = log_name(at.file);
         let header = read_header(&self.medium, at.file, Some(self.store))?;
-        let file = self.medium.open(&name).map_err(failed(&name, "open"))?;
-        let there = file.size().map_err(failed(&name, "get the size"))?;
+        let (file, there) = open_with_size(&self.medium, &name)?;
         let size = u64::from(header.capacity);
         let salt = Salt::new(self.store, at.file);
         let head = u64::from(FRAME_HEADER_BYTES);
@@ -165,8 +164,6 @@ impl Follower {
 
     fn numbers(&self) -> Result<Vec<u64>, LogError> {
         let names = self.medium.names().map_err(failed("directory", "list"))?;
-        let mut numbers: Vec<u64> = names.iter().filter_map(|name| log_number(name)).collect();
-        numbers.sort_unstable();
-        Ok(numbers)
+        Ok(log_numbers(&names))
     }
 }

@@ -107,11 +107,7 @@ pub(super) struct FrameHeader {
 impl FrameHeader {
     fn fields(&self) -> [u8; 9] {
         let mut fields = [0; 9];
-        let length = if self.is_mark {
-            self.length | MARK_BIT
-        } else {
-            self.length
-        };
+        let length = self.length | if self.is_mark { MARK_BIT } else { 0 };
         fields[..4].copy_from_slice(&length.to_le_bytes());
         fields[4..8].copy_from_slice(&self.durable.to_le_bytes());
         fields[8] = self.kind;
@@ -367,7 +363,7 @@ fn search(salt: Salt, data: &[u8], from: u32) -> (bool, Option<u32>) {
     let (mut was_durable, mut resume) = (false, None);
     let mut offset = from + ALIGN;
     while offset + FRAME_HEADER_BYTES <= data.len() as u32 && !was_durable {
-        let next = match item(salt, data, offset) {
+        offset = match item(salt, data, offset) {
             Item::Record(header, _) => {
                 resume = resume.or(Some(offset));
                 was_durable = header.durable > from;
@@ -379,7 +375,6 @@ fn search(salt: Salt, data: &[u8], from: u32) -> (bool, Option<u32>) {
             }
             Item::Nothing | Item::Unreadable(_) => offset + ALIGN,
         };
-        offset = next;
     }
     (was_durable, resume)
 }

@@ -367,8 +367,7 @@ impl<M: Medium> Log<M> {
     fn recycle(&self, files: std::ops::Range<u64>) -> Result<(), LogError> {
         for number in files {
             let name = log_name(number);
-            let file = self.medium.open(&name).map_err(failed(&name, "open"))?;
-            let bytes = file.size().map_err(failed(&name, "get the size"))?;
+            let (_, bytes) = open_with_size(&*self.medium, &name)?;
             self.pool.recycle(&name, bytes)?;
         }
         self.medium
@@ -436,4 +435,21 @@ pub(super) fn log_name(number: u64) -> String {
 pub(super) fn log_number(name: &str) -> Option<u64> {
     let number = name.strip_suffix(".log")?.parse().ok()?;
     (log_name(number) == name).then_some(number)
+}
+
+/// Returns the numbers of the log files among `names`, in ascending order.
+pub(super) fn log_numbers(names: &[String]) -> Vec<u64> {
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| log_number(name)).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+/// Opens the file `name`, and returns it with its actual size.
+pub(super) fn open_with_size<M: Medium>(
+    medium: &M,
+    name: &str,
+) -> Result<(M::File, u64), LogError> {
+    let file = medium.open(name).map_err(failed(name, "open"))?;
+    let size = file.size().map_err(failed(name, "get the size"))?;
+    Ok((file, size))
 }

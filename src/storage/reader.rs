@@ -36,9 +36,8 @@ struct Shared<M: Medium> {
 
 struct State<F> {
     first: u64,
-    last: u64,
-    /// The offset up to which the last file has been written.
-    written: u32,
+    /// The last file, and the offset up to which it has been written.
+    end: Position,
     open: BTreeMap<u64, Arc<F>>,
 }
 
@@ -47,19 +46,12 @@ impl LogReader {
     /// does not know where the log ends, so reading an unwritten position may return
     /// [`LogError::Damaged`] or [`LogError::Io`].
     pub fn read_only(dir: &Path, store: StoreId) -> Self {
-        let state = State {
-            first: 0,
-            last: u64::MAX,
-            written: u32::MAX,
-            open: BTreeMap::new(),
+        let end = Position {
+            file: u64::MAX,
+            offset: u32::MAX,
         };
-        Self {
-            shared: Arc::new(Shared {
-                medium: Arc::new(Directory::read_only(dir)),
-                store,
-                state: Mutex::new(state),
-            }),
-        }
+        let medium = Arc::new(Directory::read_only(dir));
+        Self::new(medium, store, 0, end, BTreeMap::new())
     }
 }
 
@@ -69,22 +61,15 @@ impl<M: Medium> LogReader<M> {
         store: StoreId,
         first: u64,
         end: Position,
-        file: Arc<M::File>,
+        open: BTreeMap<u64, Arc<M::File>>,
     ) -> Self {
-        let open = BTreeMap::from([(end.file, file)]);
-        let state = State {
-            first,
-            last: end.file,
-            written: end.offset,
-            open,
-        };
-        Self {
-            shared: Arc::new(Shared {
-                medium,
-                store,
-                state: Mutex::new(state),
-            }),
-        }
+        let state = Mutex::new(State { first, end, open });
+        let shared = Arc::new(Shared {
+            medium,
+            store,
+            state,
+        });
+        Self { shared }
     }
 
     /// Returns the kind and payload of the record at `position`.
@@ -110,11 +95,7 @@ impl<M: Medium> LogReader<M> {
 
     /// Returns the position after the last readable record.
     pub fn end(&self) -> Position {
-        let state = self.state();
-        Position {
-            file: state.last,
-            offset: state.written,
-        }
+        self.state().end
     }
 
     fn read_in(&self, file: &M::File, position: Position) -> Result<(u8, Vec<u8>), LogError> {
@@ -171,28 +152,24 @@ impl<M: Medium> LogReader<M> {
         if position.file < state.first {
             return Err(LogError::Pruned { position });
         }
-        let end = Position {
-            file: state.last,
-            offset: state.written,
-        };
-        if position >= end || position.offset < FILE_HEADER_BYTES {
+        if position >= state.end || position.offset < FILE_HEADER_BYTES {
             return Err(LogError::NotWritten { position });
         }
         Ok(state.open.get(&position.file).map(Arc::clone))
     }
 
     pub(super) fn written(&self, end: u32) {
-        self.state().written = end;
+        self.state().end.offset = end;
     }
 
     pub(super) fn started(&self, number: u64, file: Arc<M::File>) {
         let mut state = self.state();
         assert!(
-            number == state.last + 1,
+            number == state.end.file + 1,
             "log files must be numbered without gaps"
         );
-        state.last = number;
-        state.written = FILE_HEADER_BYTES;
+        state.end.file = number;
+        state.end.offset = FILE_HEADER_BYTES;
         state.open.insert(number, file);
         if state.open.len() > OPEN_FILES_MAX {
             state.open.pop_first();

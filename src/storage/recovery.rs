@@ -17,8 +17,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::error::{LogError, failed};
-use super::frame::{self, FILE_HEADER_BYTES, FRAME_HEADER_BYTES, FileHeader, Flaw, Salt, Scan};
-use super::log::{Active, Log, Options, Position, Record, log_name, log_number, start};
+use super::frame::{self, FILE_HEADER_BYTES, FRAME_HEADER_BYTES, FileHeader, Salt, Scan};
+use super::log::{
+    Active, Log, Options, Position, Record, log_name, log_numbers, open_with_size, start,
+};
 use super::medium::{Directory, Medium, MediumFile, read_padded};
 use super::reader::LogReader;
 use super::spare_files::Pool;
@@ -45,11 +47,7 @@ impl Reading<'_> {
 
     /// Returns [`LogError::Ended`] if the caller has cancelled.
     fn check_cancelled(self) -> Result<(), LogError> {
-        if (self.go_on)() {
-            Ok(())
-        } else {
-            Err(LogError::Ended)
-        }
+        (self.go_on)().then_some(()).ok_or(LogError::Ended)
     }
 }
 
@@ -140,8 +138,8 @@ impl<M: Medium> Log<M> {
             offset: active.end,
         };
         let first_file = files.first().map_or(active.number, |header| header.file);
-        let file = Arc::clone(&active.file);
-        let reader = LogReader::new(Arc::clone(&medium), store, first_file, end, file);
+        let open = [(end.file, Arc::clone(&active.file))].into();
+        let reader = LogReader::new(Arc::clone(&medium), store, first_file, end, open);
         let recovered = Recovered {
             is_new: files.is_empty(),
             records,
@@ -149,21 +147,18 @@ impl<M: Medium> Log<M> {
             end,
             torn,
         };
-        let (buffer, poison) = (Vec::new(), None);
-        Ok((
-            Self {
-                medium,
-                options,
-                store,
-                pool,
-                reader,
-                active,
-                buffer,
-                poison,
-                counts: Arc::default(),
-            },
-            recovered,
-        ))
+        let log = Self {
+            medium,
+            options,
+            store,
+            pool,
+            reader,
+            active,
+            buffer: Vec::new(),
+            poison: None,
+            counts: Arc::default(),
+        };
+        Ok((log, recovered))
     }
 }
 
@@ -175,8 +170,7 @@ pub(super) fn read_headers<M: Medium>(
     store: Option<StoreId>,
     reading: Reading<'_>,
 ) -> Result<Vec<FileHeader>, LogError> {
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| log_number(name)).collect();
-    numbers.sort_unstable();
+    let numbers = log_numbers(names);
     let mut headers: Vec<FileHeader> = Vec::with_capacity(numbers.len());
     for file in numbers {
         reading.check_cancelled()?;
@@ -201,8 +195,7 @@ pub(super) fn read_header<M: Medium>(
 ) -> Result<FileHeader, LogError> {
     let name = log_name(file);
     let damaged = |offset, what| LogError::Damaged { file, offset, what };
-    let open = medium.open(&name).map_err(failed(&name, "open"))?;
-    let size = open.size().map_err(failed(&name, "get the size"))?;
+    let (open, size) = open_with_size(medium, &name)?;
     let mut bytes = [0; FILE_HEADER_BYTES as usize];
     if size < bytes.len() as u64 {
         return Err(damaged(size as u32, "the file is truncated"));
@@ -229,13 +222,6 @@ pub(super) fn read_header<M: Medium>(
     Ok(header)
 }
 
-/// Returns the actual size of a log file.
-fn size_of<M: Medium>(medium: &M, header: &FileHeader) -> Result<u64, LogError> {
-    let name = log_name(header.file);
-    let file = medium.open(&name).map_err(failed(&name, "open"))?;
-    file.size().map_err(failed(&name, "get the size"))
-}
-
 /// Returns whether truncation may have removed records from the last log file, whose actual size is
 /// `size`. A shortened file is known to be complete only if its last record is followed by a mark
 /// frame (the empty frame that is written after each sync).
@@ -249,8 +235,7 @@ pub(super) const TRUNCATED: &str = "the file is truncated and may have lost reco
 /// Reads a whole log file, restoring any trailing zeros that a copy omitted.
 pub(super) fn read_whole<M: Medium>(medium: &M, header: &FileHeader) -> Result<Vec<u8>, LogError> {
     let name = log_name(header.file);
-    let file = medium.open(&name).map_err(failed(&name, "open"))?;
-    let size = file.size().map_err(failed(&name, "get the size"))?;
+    let (file, size) = open_with_size(medium, &name)?;
     let mut data = vec![0; header.capacity as usize];
     read_padded(&file, size, 0, &mut data).map_err(failed(&name, "read"))?;
     Ok(data)
@@ -270,15 +255,7 @@ pub(super) fn lost_records(scan: &Scan, known_end: Option<u32>) -> Option<(u32, 
         (Some(end), _) if scan.end == end => None,
         (Some(_), Some(flaw)) => Some((flaw.offset, flaw.what.text())),
         (Some(_), None) => Some((scan.end, "records are missing at the end of this file")),
-        (
-            None,
-            Some(Flaw {
-                offset,
-                what,
-                was_durable: true,
-                ..
-            }),
-        ) => Some((offset, what.text())),
+        (None, Some(flaw)) if flaw.was_durable => Some((flaw.offset, flaw.what.text())),
         (None, _) => None,
     }
 }
@@ -321,7 +298,7 @@ fn scan_files<M: Medium>(
             return Err(LogError::Damaged { file, offset, what });
         }
         if known_end(headers, index).is_none() {
-            let size = size_of(medium, header)?;
+            let (_, size) = open_with_size(medium, &log_name(file))?;
             if is_truncated(size, header, &scan) {
                 let (offset, what) = (size as u32, TRUNCATED);
                 return Err(LogError::Damaged { file, offset, what });
@@ -339,8 +316,7 @@ fn reopen<M: Medium>(
     scan: Scan,
 ) -> Result<(Active<M::File>, Option<Position>), LogError> {
     let name = log_name(header.file);
-    let file = medium.open(&name).map_err(failed(&name, "open"))?;
-    let size = file.size().map_err(failed(&name, "get the size"))?;
+    let (file, size) = open_with_size(medium, &name)?;
     let mut data = vec![0; header.capacity as usize];
     read_padded(&file, size, 0, &mut data).map_err(failed(&name, "read"))?;
     if size < u64::from(header.capacity) {

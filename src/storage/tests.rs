@@ -88,8 +88,7 @@ fn records_are_read_back_in_order_over_many_files() {
 
 #[test]
 fn a_reader_refuses_what_is_not_written_or_pruned() {
-    let (disk, mut chance) = (SimulatedDisk::new(), ChaCha8Rng::seed_from_u64(2));
-    let (mut log, ..) = open(&disk).expect("opens");
+    let (_, mut log, mut chance) = new_log(2);
     let buffered = log.append(1, b"buffered").expect("fits");
     let reader = log.reader();
     assert!(matches!(
@@ -125,8 +124,7 @@ fn a_reader_refuses_what_is_not_written_or_pruned() {
 
 #[test]
 fn a_record_larger_than_a_file_is_refused_by_name_and_changes_nothing() {
-    let disk = SimulatedDisk::new();
-    let (mut log, ..) = open(&disk).expect("opens");
+    let (disk, mut log, _) = new_log(0);
     let longest = log.record_bytes_max();
     log.append(1, &vec![1; longest]).expect("the longest fits");
     let refused = log.append(1, &vec![1; longest + 1]);
@@ -142,8 +140,7 @@ fn a_record_larger_than_a_file_is_refused_by_name_and_changes_nothing() {
 fn a_torn_tail_at_every_byte_of_the_last_two_records_loses_only_them() {
     for garbage in [false, true] {
         for cut in 0..=80 {
-            let (disk, mut chance) = (SimulatedDisk::new(), ChaCha8Rng::seed_from_u64(3));
-            let (mut log, ..) = open(&disk).expect("opens");
+            let (disk, mut log, mut chance) = new_log(3);
             let synced: Vec<Position> = (0..3)
                 .map(|n| log.append(n, b"synced").expect("fits"))
                 .collect();
@@ -156,15 +153,13 @@ fn a_torn_tail_at_every_byte_of_the_last_two_records_loses_only_them() {
             assert_eq!(whole, 80);
             let unsynced = log.read(start).expect("written");
             drop(log);
-            let file = MediumFileOf::open(&disk, "00000001.log");
             let end = start.offset as usize + whole;
             let mut tail =
                 disk.bytes("00000001.log").expect("there")[start.offset as usize..end].to_vec();
             for byte in &mut tail[cut..] {
                 *byte = if garbage { chance.random() } else { 0 };
             }
-            file.write_at(u64::from(start.offset), &tail)
-                .expect("writes");
+            overwrite(&disk, "00000001.log", start.offset, &tail);
             let (mut log, records, recovered) = open(&disk).expect("a torn tail is no damage");
             let survivors = if cut == 80 { 2 } else { usize::from(cut >= 40) };
             // A cut in the padding, or garbage that happens to be zero, leaves the record whole.
@@ -187,18 +182,30 @@ fn a_torn_tail_at_every_byte_of_the_last_two_records_loses_only_them() {
     }
 }
 
-struct MediumFileOf;
+/// Overwrites a part of the file `name`, without a sync.
+fn overwrite(disk: &SimulatedDisk, name: &str, offset: u32, bytes: &[u8]) {
+    let file = disk.open(name).expect("the file is there");
+    file.write_at(offset.into(), bytes).expect("writes");
+}
 
-impl MediumFileOf {
-    fn open(disk: &SimulatedDisk, name: &str) -> simulated::SimulatedFile {
-        disk.open(name).expect("the file is there")
-    }
+/// Makes the syncs of `disk` fail after `syncs` successful ones.
+pub(crate) fn fail_syncs_after(disk: &SimulatedDisk, syncs: u64) {
+    disk.set_faults(Faults {
+        sync_after: Some(syncs),
+        ..Faults::default()
+    });
+}
+
+/// Returns an empty disk, an open log on it, and a random generator.
+fn new_log(seed: u64) -> (SimulatedDisk, Log<SimulatedDisk>, ChaCha8Rng) {
+    let disk = SimulatedDisk::new();
+    let (log, ..) = open(&disk).expect("opens");
+    (disk, log, ChaCha8Rng::seed_from_u64(seed))
 }
 
 #[test]
 fn each_of_a_thousand_flipped_bits_is_found_by_file_and_offset() {
-    let (disk, mut chance) = (SimulatedDisk::new(), ChaCha8Rng::seed_from_u64(4));
-    let (mut log, ..) = open(&disk).expect("opens");
+    let (disk, mut log, mut chance) = new_log(4);
     let written = fill(&mut log, 60, &mut chance);
     log.sync().expect("syncs");
     let (end, pool) = (log.end(), log.pool());
@@ -244,8 +251,7 @@ fn each_of_a_thousand_flipped_bits_is_found_by_file_and_offset() {
 
 #[test]
 fn a_missing_or_shortened_file_is_named() {
-    let (disk, mut chance) = (SimulatedDisk::new(), ChaCha8Rng::seed_from_u64(5));
-    let (mut log, ..) = open(&disk).expect("opens");
+    let (disk, mut log, mut chance) = new_log(5);
     fill(&mut log, 60, &mut chance);
     drop(log);
     disk.rename("00000003.log", "elsewhere").expect("renames");
@@ -262,8 +268,7 @@ fn a_missing_or_shortened_file_is_named() {
 
 #[test]
 fn recycled_files_never_bring_old_records_back() {
-    let (disk, mut chance) = (SimulatedDisk::new(), ChaCha8Rng::seed_from_u64(6));
-    let (mut log, ..) = open(&disk).expect("opens");
+    let (disk, mut log, mut chance) = new_log(6);
     let mut kept = Records::new();
     for round in 0..20 {
         kept.append(&mut fill(&mut log, 15, &mut chance));
@@ -294,21 +299,16 @@ fn recycled_files_never_bring_old_records_back() {
 
 #[test]
 fn stale_frames_left_in_a_file_are_not_records() {
-    let (disk, mut chance) = (SimulatedDisk::new(), ChaCha8Rng::seed_from_u64(7));
-    let (mut log, ..) = open(&disk).expect("opens");
+    let (disk, mut log, mut chance) = new_log(7);
     fill(&mut log, 30, &mut chance);
     log.sync().expect("syncs");
     let last = log::log_name(log.end().file);
     let first = disk.bytes("00000001.log").expect("there");
     let end = log.end().offset;
-    let count = {
-        drop(log);
-        open(&disk).expect("opens").1.len()
-    };
+    drop(log);
+    let count = open(&disk).expect("opens").1.len();
     // Frames of file 1 behind the end of the last file, at the very offsets they had there.
-    MediumFileOf::open(&disk, &last)
-        .write_at(u64::from(end), &first[end as usize..])
-        .expect("writes");
+    overwrite(&disk, &last, end, &first[end as usize..]);
     let (_, records, recovered) = open(&disk).expect("nothing durable is damaged");
     assert_eq!(records.len(), count);
     assert!(recovered.torn.is_some());
@@ -413,12 +413,8 @@ fn lose_power_three_times(crash: Crash, after: u64, seed: u64, context: &str) {
 
 #[test]
 fn a_failed_sync_stops_the_log_for_good() {
-    let disk = SimulatedDisk::new();
-    let (mut log, ..) = open(&disk).expect("opens");
-    disk.set_faults(Faults {
-        sync_after: Some(1),
-        ..Faults::default()
-    });
+    let (disk, mut log, _) = new_log(0);
+    fail_syncs_after(&disk, 1);
     log.append(1, b"first").expect("fits");
     log.sync().expect("the first sync works");
     let position = log.append(2, b"second").expect("fits");
@@ -436,17 +432,13 @@ fn a_failed_sync_stops_the_log_for_good() {
 #[test]
 fn what_an_opening_gave_is_durable_though_the_process_before_never_synced_it() {
     for sync_fails in [false, true] {
-        let (disk, mut chance) = (SimulatedDisk::new(), ChaCha8Rng::seed_from_u64(10));
-        let (mut log, ..) = open(&disk).expect("opens");
+        let (disk, mut log, mut chance) = new_log(10);
         log.append(1, b"synced").expect("fits");
         log.sync().expect("syncs");
         let position = log.append(2, b"only written").expect("fits");
         log.read(position).expect("written");
         if sync_fails {
-            disk.set_faults(Faults {
-                sync_after: Some(0),
-                ..Faults::default()
-            });
+            fail_syncs_after(&disk, 0);
             log.sync().expect_err("the disk fails");
             disk.set_faults(Faults::default());
         }
@@ -466,16 +458,14 @@ fn what_an_opening_gave_is_durable_though_the_process_before_never_synced_it() {
 
 #[test]
 fn an_unfinished_record_never_comes_back_behind_a_later_one() {
-    let (disk, mut chance) = (SimulatedDisk::new(), ChaCha8Rng::seed_from_u64(12));
-    let (mut log, ..) = open(&disk).expect("opens");
+    let (disk, mut log, mut chance) = new_log(12);
     let lost = log.append(1, b"lost").expect("fits");
     let stranded = log.append(2, b"stranded").expect("fits");
     log.read(stranded).expect("written");
     drop(log);
     disk.crash(Crash::Keep, &mut chance);
-    MediumFileOf::open(&disk, "00000001.log")
-        .write_at(u64::from(lost.offset), &[0; 24])
-        .expect("the first never reached the disk");
+    // The first record never reached the disk.
+    overwrite(&disk, "00000001.log", lost.offset, &[0; 24]);
     let (mut log, records, recovered) = open(&disk).expect("opens");
     assert_eq!((records.len(), recovered.torn), (0, Some(lost)));
     // Just as long as the one that was lost, so that the stranded one would follow it.
@@ -488,8 +478,7 @@ fn an_unfinished_record_never_comes_back_behind_a_later_one() {
 
 #[test]
 fn a_sync_of_nothing_new_costs_nothing_and_of_many_records_one() {
-    let disk = SimulatedDisk::new();
-    let (mut log, ..) = open(&disk).expect("opens");
+    let (disk, mut log, _) = new_log(0);
     disk.set_faults(Faults::default());
     log.sync().expect("nothing to do");
     assert_eq!(disk.syncs(), 0);
@@ -502,8 +491,7 @@ fn a_sync_of_nothing_new_costs_nothing_and_of_many_records_one() {
 
 #[test]
 fn a_full_disk_refuses_by_name_keeps_what_was_taken_and_goes_on_when_there_is_room() {
-    let (disk, mut chance) = (SimulatedDisk::new(), ChaCha8Rng::seed_from_u64(8));
-    let (mut log, ..) = open(&disk).expect("opens");
+    let (disk, mut log, mut chance) = new_log(8);
     disk.set_faults(Faults {
         bytes_max: Some(3 * 4096),
         ..Faults::default()
@@ -529,8 +517,7 @@ fn a_full_disk_refuses_by_name_keeps_what_was_taken_and_goes_on_when_there_is_ro
 
 #[test]
 fn group_commit_answers_every_batch_once_in_order_and_only_when_durable() {
-    let disk = SimulatedDisk::new();
-    let (log, ..) = open(&disk).expect("opens");
+    let (disk, log, _) = new_log(0);
     let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
     let (answers, answered) = mpsc::sync_channel(200);
     for n in 0..200_u8 {
@@ -567,8 +554,7 @@ fn group_commit_answers_every_batch_once_in_order_and_only_when_durable() {
 
 #[test]
 fn group_commit_refuses_when_too_many_wait_and_gives_the_batch_back() {
-    let disk = SimulatedDisk::new();
-    let (log, ..) = open(&disk).expect("opens");
+    let (_, log, _) = new_log(0);
     let options = GroupOptions {
         waiting_max: 1,
         ..GroupOptions::default()
@@ -600,8 +586,7 @@ fn group_commit_refuses_when_too_many_wait_and_gives_the_batch_back() {
 
 #[test]
 fn syncs_and_appended_bytes_are_counted() {
-    let disk = SimulatedDisk::new();
-    let (log, ..) = open(&disk).expect("opens");
+    let (_, log, _) = new_log(0);
     let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
     let counts = group.counts();
     assert_eq!((counts.syncs(), counts.bytes()), (0, 0));
@@ -615,16 +600,12 @@ fn syncs_and_appended_bytes_are_counted() {
 
 #[test]
 fn group_commit_tells_everybody_when_the_sync_fails() {
-    let disk = SimulatedDisk::new();
-    let (log, ..) = open(&disk).expect("opens");
+    let (disk, log, _) = new_log(0);
     let group = GroupCommit::start(log, GroupOptions::default()).expect("a thread");
     group
         .commit(vec![(1, Bytes::from_static(b"one"))])
         .expect("durable");
-    disk.set_faults(Faults {
-        sync_after: Some(0),
-        ..Faults::default()
-    });
+    fail_syncs_after(&disk, 0);
     assert!(group.commit(vec![(2, Bytes::from_static(b"two"))]).is_err());
     let after = group.commit(vec![(3, Bytes::from_static(b"three"))]);
     assert!(matches!(after, Err(LogError::Poisoned { .. })));
@@ -637,11 +618,7 @@ fn a_real_folder_works_as_the_twin_does() {
     let mut chance = ChaCha8Rng::seed_from_u64(9);
     let mut written = Records::new();
     for round in 0..3 {
-        let mut read = Records::new();
-        let (mut log, _) = Log::open(&dir, STORE, SMALL, |record| {
-            read.insert(record.position, (record.kind, record.payload.to_vec()));
-        })
-        .expect("opens");
+        let (mut log, read) = short::open_in(&dir).expect("opens");
         assert_eq!(read, written, "round {round}");
         for _ in 0..30 {
             let bytes = payload(&mut chance);
@@ -741,8 +718,7 @@ fn handles_can_be_shared_between_threads() {
 
 #[test]
 fn an_opening_from_a_later_file_reads_no_record_below_and_every_damage_is_still_named() {
-    let (disk, mut chance) = (SimulatedDisk::new(), ChaCha8Rng::seed_from_u64(11));
-    let (mut log, ..) = open(&disk).expect("opens");
+    let (disk, mut log, mut chance) = new_log(11);
     let mut written = fill(&mut log, 60, &mut chance);
     log.sync().expect("syncs");
     let last = log.end().file;
@@ -771,14 +747,10 @@ fn an_opening_from_a_later_file_reads_no_record_below_and_every_damage_is_still_
     disk.flip("00000002.log", u64::from(position.offset + 16), 1);
     let (mut log, _) = open_from(&disk, 3).expect("what it reads is whole");
     let read = log.read(position);
-    let place = position.offset;
-    let is_named = |error: &LogError| {
-        let LogError::Damaged { file, offset, .. } = error else {
-            return false;
-        };
-        (*file, *offset) == (2, place)
+    let Err(LogError::Damaged { file, offset, .. }) = read else {
+        panic!("{read:?}");
     };
-    assert!(read.as_ref().is_err_and(is_named), "{read:?}");
+    assert_eq!(Position { file, offset }, position);
     assert!(
         problems(&disk)
             .iter()
@@ -817,8 +789,7 @@ fn open_from(disk: &SimulatedDisk, file: u64) -> Result<(Log<SimulatedDisk>, Rec
 
 #[test]
 fn an_opening_that_is_ended_changes_nothing_and_the_next_one_gives_every_record() {
-    let (disk, mut chance) = (SimulatedDisk::new(), ChaCha8Rng::seed_from_u64(12));
-    let (mut log, ..) = open(&disk).expect("opens");
+    let (disk, mut log, mut chance) = new_log(12);
     let written = fill(&mut log, 60, &mut chance);
     log.sync().expect("syncs");
     let files = log.end().file;

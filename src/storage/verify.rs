@@ -10,7 +10,7 @@ use std::path::Path;
 
 use super::error::{LogError, failed};
 use super::frame::{self, FILE_HEADER_BYTES, FileHeader, FrameDamage, Salt, Scan, is_zero};
-use super::log::{Position, Record, log_name, log_number};
+use super::log::{Position, Record, log_name, log_numbers};
 use super::medium::{Directory, Medium, MediumFile};
 use super::recovery::{TRUNCATED, is_truncated, read_header};
 use super::store::StoreId;
@@ -88,8 +88,7 @@ pub(super) fn verify_on<M: Medium>(
 ) -> Result<DetailedReport, LogError> {
     let mut names = medium.names().map_err(failed("directory", "list"))?;
     names.sort_unstable();
-    let mut numbers: Vec<u64> = names.iter().filter_map(|name| log_number(name)).collect();
-    numbers.sort_unstable();
+    let numbers = log_numbers(&names);
     let mut check = Check {
         store,
         visit,

@@ -11,20 +11,30 @@ fn places() -> Vec<(Vec<Objects>, Option<tempfile::TempDir>)> {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let address = folder.path().join("deep/archive");
     let address = address.to_str().expect("text").to_owned();
-    let door = |_| Objects::open(&address, Access::Write).expect("it is made");
+    let client = |_| Objects::open(&address, Access::Write).expect("it is made");
     vec![
         (Objects::in_memory(8), None),
-        ((0..8).map(door).collect(), Some(folder)),
+        ((0..8).map(client).collect(), Some(folder)),
     ]
+}
+
+/// Gives `objects` a clock that stands still while any task runs, and jumps when all of them wait.
+fn pause_clock(objects: &mut Objects) {
+    let mut builder = Builder::new_current_thread();
+    objects.runtime = builder
+        .enable_all()
+        .start_paused(true)
+        .build()
+        .expect("a runtime");
 }
 
 #[test]
 fn of_many_that_create_one_object_one_does() {
-    for (doors, _folder) in places() {
+    for (clients, _folder) in places() {
         let firsts: Vec<bool> = thread::scope(|scope| {
-            let made = doors.iter().enumerate().map(|(number, door)| {
+            let made = clients.iter().enumerate().map(|(number, client)| {
                 let bytes = Bytes::from(vec![number as u8; 100_000]);
-                scope.spawn(move || door.create("chain/a.extent", bytes).expect("it answers"))
+                scope.spawn(move || client.create("chain/a.extent", bytes).expect("it answers"))
             });
             let made: Vec<_> = made.collect();
             made.into_iter()
@@ -33,7 +43,7 @@ fn of_many_that_create_one_object_one_does() {
         });
         assert_eq!(firsts.iter().filter(|first| **first).count(), 1);
         let winner = firsts.iter().position(|first| *first).expect("one");
-        let held = doors[0]
+        let held = clients[0]
             .get("chain/a.extent", 1 << 20)
             .expect("it is there");
         assert_eq!(held, vec![winner as u8; 100_000]);
@@ -42,22 +52,19 @@ fn of_many_that_create_one_object_one_does() {
 
 #[test]
 fn objects_are_listed_by_name_and_read_up_to_a_bound() {
-    for (doors, _folder) in places() {
-        let door = &doors[0];
-        assert_eq!(door.list("chain").expect("nothing"), []);
+    for (clients, _folder) in places() {
+        let client = &clients[0];
+        assert_eq!(client.list("chain").expect("nothing"), []);
         for name in ["chain/b", "chain/a", "other/c"] {
-            assert!(
-                door.create(name, Bytes::from_static(b"12345"))
-                    .expect("made")
-            );
+            assert!(client.create(name, "12345".into()).expect("made"));
         }
         let of_chain = |name: &str| Listed {
             name: name.into(),
             bytes: 5,
         };
-        let listed = door.list("chain").expect("two");
+        let listed = client.list("chain").expect("two");
         assert_eq!(listed, [of_chain("chain/a"), of_chain("chain/b")]);
-        let long = door.get("chain/a", 4).expect_err("too long");
+        let long = client.get("chain/a", 4).expect_err("too long");
         assert!(
             matches!(
                 long,
@@ -69,25 +76,27 @@ fn objects_are_listed_by_name_and_read_up_to_a_bound() {
             ),
             "{long}"
         );
-        let none = door.get("chain/c", 4).expect_err("not there");
+        let none = client.get("chain/c", 4).expect_err("not there");
         assert!(matches!(none, ObjectsError::Missing { .. }), "{none}");
-        assert_eq!(door.beginning("chain/a", 3).expect("there"), &b"123"[..]);
-        assert_eq!(door.beginning("chain/a", 30).expect("there"), &b"12345"[..]);
-        door.replace("chain/a", Bytes::from_static(b"6"))
-            .expect("replaced");
-        assert_eq!(door.get("chain/a", 4).expect("there"), &b"6"[..]);
+        assert_eq!(client.beginning("chain/a", 3).expect("there"), &b"123"[..]);
+        assert_eq!(
+            client.beginning("chain/a", 30).expect("there"),
+            &b"12345"[..]
+        );
+        client.replace("chain/a", "6".into()).expect("replaced");
+        assert_eq!(client.get("chain/a", 4).expect("there"), &b"6"[..]);
     }
 }
 
 #[test]
 fn what_another_one_wrote_since_it_was_looked_at_is_not_replaced() {
-    for (mut doors, _folder) in places() {
-        let (other, door) = (doors.pop().expect("eight"), &doors[0]);
+    for (mut clients, _folder) in places() {
+        let (other, client) = (clients.pop().expect("eight"), &clients[0]);
         let name = "chain/tail";
         // It is made, and then replaced, while somebody else is between the look and the write.
         for (theirs, ours) in [("2", "1"), ("4", "3")] {
             let mut looks = 0;
-            let written = door.advance(name, &Bytes::from_static(ours.as_bytes()), || {
+            let written = client.advance(name, &Bytes::from_static(ours.as_bytes()), || {
                 looks += 1;
                 if looks == 1 {
                     other.replace(name, Bytes::from_static(theirs.as_bytes()))?;
@@ -95,13 +104,13 @@ fn what_another_one_wrote_since_it_was_looked_at_is_not_replaced() {
                 Ok(looks == 1)
             });
             assert_eq!((written.expect("it answers"), looks), (false, 2));
-            assert_eq!(door.get(name, 4).expect("there"), theirs.as_bytes());
+            assert_eq!(client.get(name, 4).expect("there"), theirs.as_bytes());
         }
-        let written = door.advance(name, &Bytes::from_static(b"5"), || Ok(true));
+        let written = client.advance(name, &Bytes::from("5"), || Ok(true));
         assert!(written.expect("it answers"));
-        assert_eq!(door.get(name, 4).expect("there"), &b"5"[..]);
+        assert_eq!(client.get(name, 4).expect("there"), &b"5"[..]);
         assert_eq!(
-            door.list("chain").expect("one").len(),
+            client.list("chain").expect("one").len(),
             1,
             "its lock is no object"
         );
@@ -112,16 +121,11 @@ fn what_another_one_wrote_since_it_was_looked_at_is_not_replaced() {
 fn who_waits_for_a_lock_in_vain_says_who_holds_it() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let address = folder.path().to_str().expect("text");
-    let mut door = Objects::open(address, Access::Write).expect("it is there");
-    // Its clock stands still while anything runs, and jumps when all wait.
-    let clocked = Builder::new_current_thread()
-        .enable_all()
-        .start_paused(true)
-        .build();
-    door.runtime = clocked.expect("a runtime");
+    let mut client = Objects::open(address, Access::Write).expect("it is there");
+    pause_clock(&mut client);
     let write = |text: &'static str| {
         let bytes = Bytes::from_static(text.as_bytes());
-        door.advance("chain/tail", &bytes, || Ok(true))
+        client.advance("chain/tail", &bytes, || Ok(true))
     };
     assert!(write("1").expect("it is made"));
     let path = folder.path().join("chain/tail#0");
@@ -132,22 +136,23 @@ fn who_waits_for_a_lock_in_vain_says_who_holds_it() {
     assert!(told.contains(&holder), "{told}");
     drop(stopped);
     assert!(write("3").expect("nobody holds it"));
-    assert_eq!(door.get("chain/tail", 4).expect("there"), &b"3"[..]);
+    assert_eq!(client.get("chain/tail", 4).expect("there"), &b"3"[..]);
 }
 
 #[test]
 fn what_an_upload_that_died_leaves_in_a_folder_is_not_listed() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let address = format!("file://{}", folder.path().display());
-    let door = Objects::open(&address, Access::Read).expect("it is there");
+    let client = Objects::open(&address, Access::Read).expect("it is there");
     std::fs::create_dir(folder.path().join("chain")).expect("made");
     std::fs::write(folder.path().join("chain/a.extent#1"), b"half").expect("written");
-    assert_eq!(door.list("chain").expect("nothing"), []);
+    assert_eq!(client.list("chain").expect("nothing"), []);
     assert!(
-        door.create("chain/a.extent", Bytes::from_static(b"whole"))
+        client
+            .create("chain/a.extent", "whole".into())
             .expect("made")
     );
-    assert_eq!(door.list("chain").expect("one").len(), 1);
+    assert_eq!(client.list("chain").expect("one").len(), 1);
 }
 
 #[test]

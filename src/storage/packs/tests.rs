@@ -9,6 +9,7 @@ use rand::rngs::ChaCha12Rng;
 
 use super::*;
 use crate::simulated::{Crash, Faults, SimulatedDisk};
+use crate::tests::fail_syncs_after;
 
 fn segment(number: u64, bytes: usize) -> (Digest, Vec<u8>) {
     let content: Vec<u8> = (0..bytes).map(|i| (i as u64 * 31 + number) as u8).collect();
@@ -21,15 +22,35 @@ fn segment(number: u64, bytes: usize) -> (Digest, Vec<u8>) {
     )
 }
 
+fn segments(count: u64, bytes: usize) -> Vec<(Digest, Vec<u8>)> {
+    (0..count).map(|number| segment(number, bytes)).collect()
+}
+
+/// Appends `segments` and syncs them.
+fn store(packs: &Packs<impl Medium>, segments: &[(Digest, Vec<u8>)]) {
+    for (digest, bytes) in segments {
+        packs.append(digest, bytes).expect("it is written");
+    }
+    packs.sync().expect("the disk works");
+}
+
+fn assert_holds<'a>(
+    packs: &Packs<impl Medium>,
+    segments: impl IntoIterator<Item = &'a (Digest, Vec<u8>)>,
+) {
+    for (digest, bytes) in segments {
+        let read = packs.read(digest).expect("it is whole");
+        assert_eq!(read.as_deref(), Some(&bytes[..]));
+    }
+}
+
 #[test]
 fn what_was_synced_is_there_after_any_power_loss() {
     for seed in 0..40 {
         for how in [Crash::Lose, Crash::Keep, Crash::Prefix, Crash::Subset] {
             let disk = SimulatedDisk::default();
             let packs = Packs::open_on(disk.clone()).expect("an empty disk opens");
-            let all: Vec<_> = (0..20)
-                .map(|number| segment(number, 50 + 7 * seed))
-                .collect();
+            let all = segments(20, 50 + 7 * seed);
             for (index, (digest, bytes)) in all.iter().enumerate() {
                 assert!(packs.append(digest, bytes).expect("it is written"));
                 assert!(!packs.append(digest, bytes).expect("it is known"));
@@ -40,10 +61,7 @@ fn what_was_synced_is_there_after_any_power_loss() {
             drop(packs);
             disk.crash(how, &mut ChaCha12Rng::seed_from_u64(seed as u64));
             let packs = Packs::open_on(disk).expect("a torn pack opens");
-            for (digest, bytes) in &all[..10] {
-                let read = packs.read(digest).expect("it is whole");
-                assert_eq!(read.as_deref(), Some(&bytes[..]));
-            }
+            assert_holds(&packs, &all[..10]);
             for (digest, bytes) in &all[10..] {
                 match packs.read(digest) {
                     Ok(None) | Err(PackError::Damaged { .. }) => {}
@@ -51,15 +69,10 @@ fn what_was_synced_is_there_after_any_power_loss() {
                     Err(other) => panic!("{other}"),
                 }
             }
-            let (digest, bytes) = segment(99, 10);
-            packs
-                .append(&digest, &bytes)
-                .expect("it goes on in another pack");
-            packs.sync().expect("the disk works");
-            assert_eq!(
-                packs.read(&digest).expect("it is whole").as_deref(),
-                Some(&bytes[..])
-            );
+            // Writing continues in another pack.
+            let later = [segment(99, 10)];
+            store(&packs, &later);
+            assert_holds(&packs, &later);
         }
     }
 }
@@ -79,10 +92,7 @@ fn what_one_process_left_unsynced_is_durable_behind_the_sync_of_the_next() {
     drop(packs);
     disk.crash(Crash::Lose, &mut ChaCha12Rng::seed_from_u64(1));
     let packs = Packs::open_on(disk).expect("it opens");
-    for (digest, bytes) in [(first, bytes), (second, other)] {
-        let read = packs.read(&digest).expect("it is whole");
-        assert_eq!(read.as_deref(), Some(&bytes[..]));
-    }
+    assert_holds(&packs, &[(first, bytes), (second, other)]);
 }
 
 #[test]
@@ -91,7 +101,7 @@ fn what_was_synced_aside_is_durable_and_two_packs_that_were_not_are_looked_at() 
     for (seed, how) in (0..).zip([Crash::Prefix, Crash::Subset]) {
         let disk = SimulatedDisk::default();
         let packs = Packs::open_on(disk.clone()).expect("an empty disk opens");
-        let all: Vec<_> = (0..70).map(|number| segment(number, MIB)).collect();
+        let all = segments(70, MIB);
         for (index, (digest, bytes)) in all.iter().enumerate() {
             assert!(packs.append(digest, bytes).expect("it is written"));
             if index == 40 {
@@ -125,10 +135,7 @@ fn a_sync_aside_that_fails_is_told_and_leaves_all_to_the_next() {
     let packs = Packs::open_on(disk.clone()).expect("an empty disk opens");
     let (digest, bytes) = segment(1, 100);
     packs.append(&digest, &bytes).expect("it is written");
-    disk.set_faults(Faults {
-        sync_after: Some(0),
-        ..Faults::default()
-    });
+    fail_syncs_after(&disk, 0);
     let told = packs.sync_aside();
     assert!(matches!(told, Err(PackError::Io { .. })), "{told:?}");
     assert_eq!(packs.state().dirty.len(), 1);
@@ -150,11 +157,8 @@ fn a_sync_aside_that_fails_is_told_and_leaves_all_to_the_next() {
 fn what_nobody_refers_to_makes_room() {
     let dir = tempfile::tempdir().expect("a folder");
     let packs = Packs::open(dir.path()).expect("an empty folder opens");
-    let all: Vec<_> = (0..200).map(|number| segment(number, 1 << 20)).collect();
-    for (digest, bytes) in &all {
-        packs.append(digest, bytes).expect("it is written");
-    }
-    packs.sync().expect("the disk works");
+    let all = segments(200, 1 << 20);
+    store(&packs, &all);
     let size = || -> u64 {
         let files = fs::read_dir(dir.path()).expect("it is there").flatten();
         files
@@ -168,12 +172,7 @@ fn what_nobody_refers_to_makes_room() {
     assert_eq!(size(), packs.bytes());
     let again = Packs::open(dir.path()).expect("it opens again");
     assert_eq!(again.digests(), live);
-    for (digest, bytes) in all.iter().step_by(10) {
-        assert_eq!(
-            again.read(digest).expect("whole").as_deref(),
-            Some(&bytes[..])
-        );
-    }
+    assert_holds(&again, all.iter().step_by(10));
     assert!(again.problems().is_empty());
     assert_eq!(again.retain(&live).expect("nothing to do"), 0);
 }
@@ -182,11 +181,8 @@ fn what_nobody_refers_to_makes_room() {
 fn every_flipped_bit_is_found() {
     let dir = tempfile::tempdir().expect("a folder");
     let packs = Packs::open(dir.path()).expect("an empty folder opens");
-    let all: Vec<_> = (0..3).map(|number| segment(number, 40)).collect();
-    for (digest, bytes) in &all {
-        packs.append(digest, bytes).expect("it is written");
-    }
-    packs.sync().expect("the disk works");
+    let all = segments(3, 40);
+    store(&packs, &all);
     let path = dir.path().join(pack_name(1));
     let whole = fs::read(&path).expect("the pack is there");
     for place in 0..whole.len() {
@@ -208,19 +204,14 @@ fn every_flipped_bit_is_found() {
 fn what_is_damaged_is_forgotten_and_stored_anew() {
     let dir = tempfile::tempdir().expect("a folder");
     let packs = Packs::open(dir.path()).expect("an empty folder opens");
-    let all: Vec<_> = (0..3).map(|number| segment(number, 4096)).collect();
-    for (digest, bytes) in &all {
-        packs.append(digest, bytes).expect("it is written");
-    }
-    packs.sync().expect("the disk works");
+    let all = segments(3, 4096);
+    store(&packs, &all);
     drop(packs);
     // Later packs, so that the damaged one is not taken for an unfinished write.
     let (later, _) = segment(9, 10);
     for number in [8, 9] {
         let packs = Packs::open(dir.path()).expect("it opens");
-        let (digest, bytes) = segment(number, 10);
-        packs.append(&digest, &bytes).expect("it is written");
-        packs.sync().expect("the disk works");
+        store(&packs, &[segment(number, 10)]);
     }
     let path = dir.path().join("00000001.pack");
     let mut file = fs::read(&path).expect("readable");
@@ -235,10 +226,7 @@ fn what_is_damaged_is_forgotten_and_stored_anew() {
     assert!(packs.append(damaged, bytes).expect("it is written"));
     packs.sync().expect("the disk works");
     for packs in [packs, Packs::open(dir.path()).expect("it opens")] {
-        assert_eq!(
-            packs.read(damaged).expect("whole").as_deref(),
-            Some(&bytes[..])
-        );
+        assert_holds(&packs, [&all[2]]);
         assert_eq!(packs.forget_damaged(&|| true).expect("readable"), 0);
     }
 }
@@ -246,13 +234,10 @@ fn what_is_damaged_is_forgotten_and_stored_anew() {
 #[test]
 fn an_opening_that_is_ended_forgets_nothing_and_the_next_one_has_every_segment() {
     let disk = SimulatedDisk::default();
-    let all: Vec<_> = (0..24).map(|number| segment(number, 100)).collect();
+    let all = segments(24, 100);
     for some in all.chunks(8) {
         let packs = Packs::open_on(disk.clone()).expect("it opens");
-        for (digest, bytes) in some {
-            packs.append(digest, bytes).expect("it is written");
-        }
-        packs.sync().expect("the disk works");
+        store(&packs, some);
     }
     let asked = Cell::new(0);
     let until = |most: usize| {
@@ -282,13 +267,10 @@ fn an_opening_that_is_ended_forgets_nothing_and_the_next_one_has_every_segment()
 /// not taken for an unfinished write.
 fn worn_out() -> (SimulatedDisk, Vec<(Digest, Vec<u8>)>) {
     let disk = SimulatedDisk::default();
-    let all: Vec<_> = (0..10).map(|number| segment(number, 4096)).collect();
+    let all = segments(10, 4096);
     for some in [&all[..8], &all[8..9], &all[9..]] {
         let packs = Packs::open_on(disk.clone()).expect("it opens");
-        for (digest, bytes) in some {
-            packs.append(digest, bytes).expect("it is written");
-        }
-        packs.sync().expect("the disk works");
+        store(&packs, some);
     }
     let third = HEAD_BYTES + 2 * record_bytes(4096);
     disk.wear_out(&pack_name(1), third + 2000);

@@ -39,6 +39,25 @@ fn lasting() -> Vec<&'static str> {
         .collect()
 }
 
+/// Commits one row.
+fn put(
+    tables: &dyn Tables,
+    table: &'static str,
+    key: impl Into<Vec<u8>>,
+    value: impl Into<Vec<u8>>,
+) {
+    let mut batch = Batch::new();
+    batch.put(table, key, value);
+    tables.commit(batch).expect("commits");
+}
+
+/// Asserts that the closed tables in `dir` are sealed and have no problems.
+fn assert_sealed(dir: &Path, scratch: &Path, engine: &str) {
+    let report = verify_tables(dir, scratch).expect("looks");
+    assert!(report.is_sealed, "{engine}");
+    assert_eq!(report.problems, [], "{engine}");
+}
+
 fn rows(tables: &dyn Tables, table: &str) -> Vec<Row> {
     tables
         .scan(table, &Range::all(), Direction::Forward, usize::MAX)
@@ -88,9 +107,7 @@ fn each_engine_keeps_tables_apart_and_rows_in_order() {
 #[test]
 fn each_engine_makes_the_changes_of_a_batch_in_their_order() {
     on_each_engine(|engine, _, tables| {
-        let mut batch = Batch::new();
-        batch.put("state", *b"old", *b"1");
-        tables.commit(batch).expect("commits");
+        put(tables, "state", *b"old", *b"1");
         let mut batch = Batch::new();
         batch.put("state", *b"new", *b"2");
         batch.delete_range("state", Range::all());
@@ -178,7 +195,7 @@ fn each_lasting_engine_keeps_what_was_flushed_over_restarts_like_a_model() {
 }
 
 /// The folder as a kill at this moment would leave it.
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("makes the folder");
     for entry in fs::read_dir(from).expect("lists") {
         let entry = entry.expect("lists");
@@ -234,16 +251,17 @@ fn each_lasting_engine_survives_a_kill_with_whole_batches_and_all_that_was_flush
 fn a_directory_of_another_engine_or_a_newer_version_is_refused_by_both_names() {
     let folder = tempfile::tempdir().expect("a folder");
     drop(open_tables(folder.path(), "redb", &options()).expect("opens"));
-    let other = open_tables(folder.path(), "memory", &options())
-        .err()
-        .expect("refused");
+    let refusal = |engine| {
+        open_tables(folder.path(), engine, &options())
+            .err()
+            .expect("refused")
+    };
+    let other = refusal("memory");
     assert!(
         other.to_string().contains("'redb', not by 'memory'"),
         "{other}"
     );
-    let none = open_tables(folder.path(), "abacus", &options())
-        .err()
-        .expect("refused");
+    let none = refusal("abacus");
     assert!(
         none.to_string().contains("'abacus'") && none.to_string().contains("redb"),
         "{none}"
@@ -254,9 +272,7 @@ fn a_directory_of_another_engine_or_a_newer_version_is_refused_by_both_names() {
     let body = &body[..body.rfind("sum").expect("ends in a sum")];
     let newer = format!("{body}sum {:08x}\n", crc32c::crc32c(body.as_bytes()));
     fs::write(&path, newer).expect("writes");
-    let newer = open_tables(folder.path(), "redb", &options())
-        .err()
-        .expect("refused");
+    let newer = refusal("redb");
     assert!(
         matches!(
             &newer,
@@ -269,9 +285,7 @@ fn a_directory_of_another_engine_or_a_newer_version_is_refused_by_both_names() {
         "{newer}"
     );
     fs::write(&path, text.replace("state", "stale")).expect("writes");
-    let damaged = open_tables(folder.path(), "redb", &options())
-        .err()
-        .expect("refused");
+    let damaged = refusal("redb");
     assert!(matches!(damaged, TableError::Damaged { .. }));
 }
 
@@ -279,9 +293,7 @@ fn a_directory_of_another_engine_or_a_newer_version_is_refused_by_both_names() {
 fn a_table_keeps_its_rows_when_the_list_is_longer_or_in_another_order() {
     let folder = tempfile::tempdir().expect("a folder");
     let tables = open_tables(folder.path(), "redb", &options()).expect("opens");
-    let mut batch = Batch::new();
-    batch.put("index", *b"key", *b"value");
-    tables.commit(batch).expect("commits");
+    put(&*tables, "index", *b"key", *b"value");
     tables.flush().expect("flushes");
     drop(tables);
     let names = ["peers", "index", "state"].map(String::from).to_vec();
@@ -326,12 +338,7 @@ fn any_flipped_bit_of_closed_tables_is_found_and_named() {
         }
         tables.commit(batch).expect("commits");
         drop(tables);
-        let clean = verify_tables(&dir, &scratch).expect("looks");
-        assert_eq!(
-            (clean.is_sealed, clean.problems),
-            (true, vec![]),
-            "{engine}"
-        );
+        assert_sealed(&dir, &scratch, engine);
         let files = files_below(&dir);
         for _ in 0..60 {
             let path = &files[chance.random_range(0..files.len())];
@@ -364,12 +371,7 @@ fn a_draft_of_a_seal_is_no_part_of_the_next_one() {
         drop(open_tables(&dir, engine, &options()).expect("opens"));
         fs::rename(dir.join("SEAL"), dir.join("SEAL.tmp")).expect("renames");
         drop(open_tables(&dir, engine, &options()).expect("opens"));
-        let report = verify_tables(&dir, &scratch).expect("looks");
-        assert_eq!(
-            (report.is_sealed, report.problems),
-            (true, vec![]),
-            "{engine}"
-        );
+        assert_sealed(&dir, &scratch, engine);
     }
 }
 
@@ -379,9 +381,7 @@ fn tables_that_were_not_closed_are_checked_row_by_row_on_a_copy() {
         let folder = tempfile::tempdir().expect("a folder");
         let (dir, scratch) = (folder.path().join("tables"), folder.path().join("scratch"));
         let tables = open_tables(&dir, engine, &options()).expect("opens");
-        let mut batch = Batch::new();
-        batch.put("state", *b"key", *b"value");
-        tables.commit(batch).expect("commits");
+        put(&*tables, "state", *b"key", *b"value");
         tables.flush().expect("flushes");
         let killed = folder.path().join("killed");
         copy(&dir, &killed);
@@ -396,7 +396,7 @@ fn tables_that_were_not_closed_are_checked_row_by_row_on_a_copy() {
     }
 }
 
-fn files_below(dir: &Path) -> Vec<std::path::PathBuf> {
+pub(super) fn files_below(dir: &Path) -> Vec<std::path::PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).expect("lists") {
         let path = entry.expect("lists").path();
@@ -621,9 +621,7 @@ fn flusher(act: &str, dir: &Path) -> Box<dyn FnMut(u32)> {
     }
     let tables = open_tables(dir, act, &options()).expect("opens");
     Box::new(move |key| {
-        let mut batch = Batch::new();
-        batch.put("state", key.to_be_bytes(), [1; 100]);
-        tables.commit(batch).expect("commits");
+        put(&*tables, "state", key.to_be_bytes(), [1; 100]);
         tables.flush().expect("flushes");
     })
 }
@@ -697,9 +695,7 @@ fn a_long_value_is_read_whole_while_it_is_written_anew() {
     let folder = tempfile::tempdir().expect("a folder");
     let tables = open_tables(folder.path(), "sled", &options()).expect("opens");
     let write = |number: u8| {
-        let mut batch = Batch::new();
-        batch.put("state", *b"key", vec![number; 50_000]);
-        tables.commit(batch).expect("commits");
+        put(&*tables, "state", *b"key", vec![number; 50_000]);
     };
     write(0);
     std::thread::scope(|scope| {

@@ -8,7 +8,7 @@ use super::super::{Follower, verify_log};
 use super::*;
 
 /// Opens the log in `dir`; gives its records.
-fn open_in(dir: &Path) -> Result<(Log, Records), LogError> {
+pub(super) fn open_in(dir: &Path) -> Result<(Log, Records), LogError> {
     let mut records = Records::new();
     let (log, _) = Log::open(dir, STORE, SMALL, |record| {
         records.insert(record.position, (record.kind, record.payload.to_vec()));

@@ -134,14 +134,14 @@ fn who_wrote_an_object_whose_answer_got_lost_is_settled_by_reading_it() {
             let is_lost = asked.method == "PUT" && puts.fetch_add(1, Ordering::Relaxed) % 2 == 0;
             if is_lost { lost() } else { reply }
         });
-        for door in [s3(&server, &[]).expect("settings"), azure(&server)] {
-            let (ours, theirs) = (Bytes::from_static(b"ours"), Bytes::from_static(b"theirs"));
-            assert!(door.create("a", ours.clone()).expect("it answers"));
-            assert!(!door.create("a", theirs.clone()).expect("it answers"));
-            assert_eq!(door.get("a", 9).expect("there"), ours);
-            let replaced = door.advance("a", &theirs, || Ok(true));
+        for client in [s3(&server, &[]).expect("settings"), azure(&server)] {
+            let (ours, theirs) = (Bytes::from("ours"), Bytes::from("theirs"));
+            assert!(client.create("a", ours.clone()).expect("it answers"));
+            assert!(!client.create("a", theirs.clone()).expect("it answers"));
+            assert_eq!(client.get("a", 9).expect("there"), ours);
+            let replaced = client.advance("a", &theirs, || Ok(true));
             assert!(replaced.expect("it answers"));
-            assert_eq!(door.get("a", 9).expect("there"), theirs);
+            assert_eq!(client.get("a", 9).expect("there"), theirs);
         }
         assert_eq!(bucket.0.lock().expect("no panic").len(), 2);
     }
@@ -156,12 +156,9 @@ fn what_is_there_was_written_though_no_answer_ever_comes() {
             (_, reply) => reply,
         },
     );
-    let door = s3(&server, &[]).expect("settings");
-    assert!(
-        door.create("a", Bytes::from_static(b"ours"))
-            .expect("there")
-    );
-    let other = door.create("a", Bytes::from_static(b"theirs"));
+    let client = s3(&server, &[]).expect("settings");
+    assert!(client.create("a", "ours".into()).expect("there"));
+    let other = client.create("a", "theirs".into());
     assert!(
         matches!(other, Err(ObjectsError::Failed { .. })),
         "{other:?}"
@@ -188,8 +185,8 @@ fn the_rest_of_an_object_that_stops_coming_is_asked_for() {
         .with_skip_signature(true)
         .with_http_connector(transport);
     let store = Arc::new(store.build().expect("settings"));
-    let door = Objects::of(store, Key::default()).expect("a runtime");
-    assert_eq!(door.get("a", 8).expect("whole"), &b"12345678"[..]);
+    let client = Objects::of(store, Key::default()).expect("a runtime");
+    assert_eq!(client.get("a", 8).expect("whole"), &b"12345678"[..]);
 }
 
 #[test]
@@ -200,12 +197,9 @@ fn what_is_written_to_s3_bears_a_checksum_that_is_signed() {
         None if asked.method == "PUT" => says(400, "InvalidRequest"),
         _ => bucket.reply(asked),
     });
-    let door = s3(&server, &[]).expect("settings");
-    assert!(
-        door.create("a", Bytes::from_static(b"hello"))
-            .expect("made")
-    );
-    door.get("a", 9).expect("there");
+    let client = s3(&server, &[]).expect("settings");
+    assert!(client.create("a", "hello".into()).expect("made"));
+    client.get("a", 9).expect("there");
     let asked = &server.asked()[0];
     assert_eq!(asked.headers["content-md5"], "XUFAKrxLKna5cZ2REBfFkg==");
     let signed = &asked.headers["authorization"];
@@ -214,10 +208,7 @@ fn what_is_written_to_s3_bears_a_checksum_that_is_signed() {
         assert_eq!(signature(&asked), asked.headers["authorization"]);
     }
     let open = s3(&server, &[("AWS_SKIP_SIGNATURE", "true")]).expect("settings");
-    assert!(
-        open.create("b", Bytes::from_static(b"hello"))
-            .expect("made")
-    );
+    assert!(open.create("b", "hello".into()).expect("made"));
 }
 
 #[test]
@@ -232,7 +223,7 @@ fn a_conflict_that_is_no_other_writer_is_told() {
             "PUT" => says(status, code),
             _ => Reply::Says(404, String::new(), Vec::new()),
         });
-        let error = azure(&server).create("a", Bytes::from_static(b"ours"));
+        let error = azure(&server).create("a", "ours".into());
         assert_told(error.expect_err(code), code, is_lasting, next);
         // It is there: who may not replace it need not, and the tail's writer is told.
         let bucket = Bucket::default();
@@ -245,9 +236,9 @@ fn a_conflict_that_is_no_other_writer_is_told() {
             "PUT" => says(status, code),
             _ => bucket.reply(asked),
         });
-        let door = azure(&server);
-        assert!(!door.create("a", Bytes::from_static(b"ours")).expect(code));
-        let error = door.advance("a", &Bytes::from_static(b"ours"), || Ok(true));
+        let client = azure(&server);
+        assert!(!client.create("a", "ours".into()).expect(code));
+        let error = client.advance("a", &Bytes::from("ours"), || Ok(true));
         assert_told(error.expect_err(code), code, is_lasting, next);
     }
 }
@@ -283,8 +274,8 @@ fn what_nobody_can_mend_by_asking_again_is_asked_once() {
             let body = format!("<Error><Code>{code}</Code></Error>");
             Reply::Says(status, head.into(), body.into_bytes())
         });
-        let door = s3(&server, &[]).expect("settings");
-        let error = door.list("chain").expect_err(code);
+        let client = s3(&server, &[]).expect("settings");
+        let error = client.list("chain").expect_err(code);
         let ObjectsError::Refused { next: ours, .. } = &error else {
             panic!("{error}");
         };
@@ -308,9 +299,9 @@ fn a_bucket_of_another_region_is_found_where_the_store_says() {
                 Reply::Says(status, head.into(), body.into_bytes())
             }
         });
-        let door = s3(&server, &[]).expect("settings");
-        assert!(door.create("a", Bytes::from_static(b"ours")).expect("made"));
-        assert_eq!(door.get("a", 4).expect("there"), &b"ours"[..]);
+        let client = s3(&server, &[]).expect("settings");
+        assert!(client.create("a", "ours".into()).expect("made"));
+        assert_eq!(client.get("a", 4).expect("there"), &b"ours"[..]);
         assert_eq!(server.asked().len(), 3, "it is told once");
     }
     let server = Server::start(|_| {
@@ -340,8 +331,8 @@ fn a_store_that_is_busy_is_asked_again() {
         3 => says(400, "RequestTimeout"),
         _ => bucket.reply(request),
     });
-    let door = s3(&server, &[]).expect("settings");
-    assert!(door.create("a", Bytes::from_static(b"ours")).expect("made"));
+    let client = s3(&server, &[]).expect("settings");
+    assert!(client.create("a", "ours".into()).expect("made"));
     assert_eq!(server.asked().len(), 5);
 }
 
@@ -354,15 +345,10 @@ fn where_no_service_gives_credentials_the_settings_are_named() {
         ("AWS_SECRET_ACCESS_KEY", ""),
         ("AWS_METADATA_ENDPOINT", &endpoint),
     ];
-    let mut door = s3(&server, &none).expect("settings");
-    // Its clock stands still while anything runs, and jumps when all wait.
-    let clocked = Builder::new_current_thread()
-        .enable_all()
-        .start_paused(true)
-        .build();
-    door.runtime = clocked.expect("a runtime");
+    let mut client = s3(&server, &none).expect("settings");
+    pause_clock(&mut client);
     let off = [&none[..], &[("AWS_EC2_METADATA_DISABLED", "true")]].concat();
-    for error in [door.list("chain").err(), s3(&server, &off).err()] {
+    for error in [client.list("chain").err(), s3(&server, &off).err()] {
         let told = match error {
             Some(ObjectsError::Refused { what, next, .. }) => format!("{what}; {next}"),
             // A service that does not answer may do so later.
@@ -420,8 +406,8 @@ fn a_certificate_that_does_not_hold_is_looked_at_once() {
         }
     });
     let server = Server::start(|_| Reply::Closes);
-    let door = s3(&server, &[("AWS_ENDPOINT_URL", &endpoint)]).expect("settings");
-    let error = door.list("chain").expect_err("nobody trusts it");
+    let client = s3(&server, &[("AWS_ENDPOINT_URL", &endpoint)]).expect("settings");
+    let error = client.list("chain").expect_err("nobody trusts it");
     let ObjectsError::Refused { what, next, .. } = &error else {
         panic!("{error}");
     };

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io;
 
 use rand::rngs::ChaCha8Rng;
 use rand::{RngExt, SeedableRng};
 
 use super::super::checked::Checked;
+use super::super::tests::{copy, files_below};
 use super::super::{Batch, Tables, marker, verify_tables};
 use super::*;
 
@@ -147,29 +147,9 @@ fn is_changed(folders: &Folders) -> bool {
     folders.contains_key("sled") && folders.get("sled-1") == Some(&true)
 }
 
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).expect("makes the folder");
-    for entry in fs::read_dir(from).expect("lists") {
-        let entry = entry.expect("lists");
-        let target = to.join(entry.file_name());
-        match entry.path() {
-            path if path.is_dir() => copy(&path, &target),
-            path => drop(fs::copy(path, target).expect("copies")),
-        }
-    }
-}
-
-fn bytes_below(dir: &Path) -> io::Result<u64> {
-    let mut bytes = 0;
-    for entry in fs::read_dir(dir)? {
-        let path = entry?.path();
-        bytes += if path.is_dir() {
-            bytes_below(&path)?
-        } else {
-            fs::metadata(path)?.len()
-        };
-    }
-    Ok(bytes)
+fn bytes_below(dir: &Path) -> u64 {
+    let length = |path| fs::metadata(path).expect("measures").len();
+    files_below(dir).into_iter().map(length).sum()
 }
 
 #[test]
@@ -213,7 +193,7 @@ fn files_stay_short_and_without_renewals_they_do_not() {
             };
             let edits = (0..200).map(|_| put()).collect();
             apply(&engine, edits).expect("applies");
-            most = most.max(bytes_below(folder.path()).expect("measures"));
+            most = most.max(bytes_below(folder.path()));
         }
         assert_eq!(
             most < BYTES_MAX,
@@ -235,14 +215,14 @@ fn a_file_that_was_long_before_there_were_renewals_gets_short() {
     let few = Edit::DeleteRange(100_u32.to_be_bytes().to_vec(), vec![1]);
     engine.apply(vec![few]).expect("applies");
     assert!(engine.close());
-    let before = bytes_below(folder.path()).expect("measures");
+    let before = bytes_below(folder.path());
     let engine = open(folder.path());
     for number in 0..10 {
         engine.apply(vec![put(number)]).expect("applies");
     }
     assert_eq!(rows(&engine).len(), 100);
     assert!(engine.close());
-    let after = bytes_below(folder.path()).expect("measures");
+    let after = bytes_below(folder.path());
     assert!(after < before / 10, "{before} bytes, then {after}");
     assert_eq!(rows(&open(folder.path())).len(), 100);
 }
@@ -278,20 +258,11 @@ fn a_kill_at_any_stage_of_a_renewal_leaves_every_row() {
         }
         world.apply().expect("applies");
     }
-    let stages: Vec<Vec<(&str, bool)>> = { seen.iter() }
-        .map(|found| {
-            found
-                .iter()
-                .map(|(name, is_whole)| (&name[..], *is_whole))
-                .collect()
-        })
-        .collect();
-    let [begun, changed, gone] = [
-        vec![("sled", false), ("sled-1", false)],
-        vec![("sled", false), ("sled-1", true)],
-        vec![("sled-1", true)],
-    ];
-    assert_eq!(stages, [begun, changed, gone]);
+    let folder = |name: &str, is_whole| (name.to_owned(), is_whole);
+    let begun = Folders::from([folder("sled", false), folder("sled-1", false)]);
+    let changed = Folders::from([folder("sled", false), folder("sled-1", true)]);
+    let gone = Folders::from([folder("sled-1", true)]);
+    assert_eq!(seen, BTreeSet::from([begun, changed, gone]));
 }
 
 impl World {
@@ -350,15 +321,13 @@ fn a_renewal_that_cannot_begin_is_tried_again_when_the_file_has_grown() {
         (writer.latest, writer.length_max)
     };
     let mut tries = vec![latest(&world)];
-    let found = {
-        while folders(&world.dir).len() == 1 {
-            world.apply().expect("applies");
-            if tries.last() != Some(&latest(&world)) {
-                tries.push(latest(&world));
-            }
+    while folders(&world.dir).len() == 1 {
+        world.apply().expect("applies");
+        if tries.last() != Some(&latest(&world)) {
+            tries.push(latest(&world));
         }
-        folders(&world.dir)
-    };
+    }
+    let found = folders(&world.dir);
     assert!(found.contains_key("sled-3"), "{found:?}");
     let generations: Vec<Generation> = tries.iter().map(|(latest, _)| *latest).collect();
     assert_eq!(generations, [0, 1, 2, 3].map(generation));
