@@ -7,3 +7,14 @@ mod proofs;
 mod replay;
 mod rules;
 mod view_chain;
+
+use consortium_committee::{Claim, Height, Lock, Regency};
+
+fn claim(height: u64, is_decided: bool, regency: u64, digest: u8) -> Claim {
+    let (regency, digest) = (Regency(regency), crate::testing::fill(digest));
+    Claim {
+        height: Height(height),
+        is_decided,
+        lock: Lock { regency, digest },
+    }
+}

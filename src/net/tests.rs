@@ -139,6 +139,14 @@ impl Member {
     }
 }
 
+/// Starts member 1 with the limits that `change` sets. It knows member 2, which is not running.
+fn alone(change: impl FnOnce(&mut Limits)) -> (Member, SocketAddr) {
+    let (listener, at) = socket();
+    let mut options = options(1, listener, vec![peer(2, nowhere())]);
+    change(&mut options.limits);
+    (Member::start(options), at)
+}
+
 /// Two members on one chain that are up for each other.
 fn pair() -> (Member, Member) {
     let ((a, at_a), (b, at_b)) = (socket(), socket());
@@ -278,8 +286,7 @@ fn members_of_another_chain_are_refused_with_that_reason() {
 
 #[test]
 fn an_end_that_names_no_chain_is_refused() {
-    let (a, at_a) = socket();
-    let a = Member::start(options(1, a, vec![peer(2, nowhere())]));
+    let (a, at_a) = alone(|_| {});
     let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
     let mut config = identity.client(secret(1).public(), Lane::Votes);
     Arc::get_mut(&mut config)
@@ -384,8 +391,7 @@ proptest! {
 
 #[test]
 fn a_faulty_frame_closes_the_connection_and_is_counted() {
-    let (a, at_a) = socket();
-    let a = Member::start(options(1, a, vec![peer(2, nowhere())]));
+    let (a, at_a) = alone(|_| {});
     let faulty = [
         [0xff, 0xff, 0xff, 0xff, 0],
         header(Kind::Payload, Lane::Bulk, 1),
@@ -441,11 +447,10 @@ fn a_silent_handshake_is_cut_off() {
 
 #[test]
 fn silent_strangers_do_not_keep_a_member_out() {
-    let (a, at_a) = socket();
-    let mut options = options(1, a, vec![peer(2, nowhere())]);
-    options.limits.handshakes_max = 2;
-    options.limits.handshake_timeout = PATIENCE * 2;
-    let a = Member::start(options);
+    let (a, at_a) = alone(|limits| {
+        limits.handshakes_max = 2;
+        limits.handshake_timeout = PATIENCE * 2;
+    });
     let silent: Vec<TcpStream> = (0..5)
         .map(|_| TcpStream::connect(at_a).expect("a member listens there"))
         .collect();
@@ -592,10 +597,9 @@ fn a_full_queue_drops_the_oldest_vote_and_the_newest_bulk() {
 
 #[test]
 fn a_queue_holds_no_more_bytes_than_its_bound() {
-    let (a, _) = socket();
-    let mut options = options(1, a, vec![peer(2, nowhere())]);
-    options.limits.queue_bytes_max = BULK_FRAME_BYTES_MAX + HEADER_BYTES;
-    let a = Member::start(options);
+    let (a, _) = alone(|limits| {
+        limits.queue_bytes_max = BULK_FRAME_BYTES_MAX + HEADER_BYTES;
+    });
     let big = Bytes::from(vec![0; BULK_FRAME_BYTES_MAX]);
     assert_eq!(a.net.send(id(2), Lane::Bulk, big.clone()), Sent::Queued);
     assert_eq!(a.net.send(id(2), Lane::Bulk, Bytes::new()), Sent::Full);
@@ -626,8 +630,7 @@ fn a_broadcast_reaches_everybody_it_names() {
 
 #[test]
 fn the_newest_connection_of_a_peer_and_lane_wins() {
-    let (a, at_a) = socket();
-    let a = Member::start(options(1, a, vec![peer(2, nowhere())]));
+    let (a, at_a) = alone(|_| {});
     let mut older = raw_member(2, 1, at_a, Lane::Votes);
     let bulk = raw_member(2, 1, at_a, Lane::Bulk);
     let mut newer = raw_member(2, 1, at_a, Lane::Votes);
@@ -662,11 +665,10 @@ fn our_own_entry_is_ignored() {
 
 #[test]
 fn a_dialer_that_falls_silent_is_let_go() {
-    let (a, at_a) = socket();
-    let mut options = options(1, a, vec![peer(2, nowhere())]);
-    options.limits.ping_interval = Duration::from_millis(10);
-    options.limits.silence_max = Duration::from_millis(30);
-    let _a = Member::start(options);
+    let (_a, at_a) = alone(|limits| {
+        limits.ping_interval = Duration::from_millis(10);
+        limits.silence_max = Duration::from_millis(30);
+    });
     read_out(&mut raw_member(2, 1, at_a, Lane::Votes));
 }
 
@@ -695,8 +697,7 @@ fn a_listener_that_falls_silent_is_dialed_anew() {
 
 #[test]
 fn heartbeats_keep_an_idle_connection_open() {
-    let (a, at_a) = socket();
-    let a = Member::start(options(1, a, vec![peer(2, nowhere())]));
+    let (a, at_a) = alone(|_| {});
     let mut client = raw_member(2, 1, at_a, Lane::Bulk);
     for _ in 0..3 {
         let ping = header(Kind::Ping, Lane::Bulk, 0);
@@ -846,8 +847,7 @@ impl ServerCertVerifier for Gullible {
 
 #[test]
 fn a_self_made_certificate_does_not_get_in() {
-    let (a, at_a) = socket();
-    let a = Member::start(options(1, a, vec![peer(2, nowhere())]));
+    let (a, at_a) = alone(|_| {});
     let identity = tls::Identity::new(&secret(2), chain(1)).expect("an ed25519 key");
     let (certificate, key) = self_made();
     let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))

@@ -145,36 +145,22 @@ fn proofs_are_the_published_ones() {
 fn every_tree_up_to_seventy_leaves_agrees_with_the_definition() {
     let leaves = leaves(70);
     let full = tree(&leaves);
-    for size in 0..=70 {
-        let part = &leaves[..size];
+    for size in 0..=70u64 {
+        let part = &leaves[..size as usize];
         let root = naive(part);
         assert_eq!(tree(part).frontier().root(), root);
-        assert_eq!(full.root_at(size as u64), Ok(root));
-        for (index, leaf) in part.iter().enumerate() {
-            let path = full
-                .inclusion_proof(index as u64, size as u64)
-                .expect("in range");
-            assert_eq!(path, naive_path(index, part));
+        assert_eq!(full.root_at(size), Ok(root));
+        for (index, leaf) in (0..).zip(part) {
+            let path = full.inclusion_proof(index, size).expect("in range");
+            assert_eq!(path, naive_path(index as usize, part));
             assert!(path.len() <= INCLUSION_PATH_MAX);
-            assert!(verify_inclusion(
-                &root,
-                size as u64,
-                index as u64,
-                leaf,
-                &path
-            ));
+            assert!(verify_inclusion(&root, size, index, leaf, &path));
         }
         for old in 1..=size {
-            let path = full
-                .consistency_proof(old as u64, size as u64)
-                .expect("in range");
-            assert_eq!(path, naive_consistency(old, part, true));
-            let old_root = naive(&part[..old]);
-            assert!(verify_consistency(
-                (old as u64, &old_root),
-                (size as u64, &root),
-                &path
-            ));
+            let path = full.consistency_proof(old, size).expect("in range");
+            assert_eq!(path, naive_consistency(old as usize, part, true));
+            let old_root = naive(&part[..old as usize]);
+            assert!(verify_consistency((old, &old_root), (size, &root), &path));
         }
     }
 }
@@ -226,18 +212,10 @@ fn the_empty_tree_begins_every_tree_and_proves_no_leaf() {
 #[test]
 fn what_is_beyond_the_tree_is_an_error() {
     let full = tree(&leaves(3));
-    assert_eq!(
-        full.root_at(4),
-        Err(ReceiptError::Range { asked: 4, size: 3 })
-    );
-    assert_eq!(
-        full.inclusion_proof(2, 2),
-        Err(ReceiptError::Range { asked: 2, size: 2 })
-    );
-    assert_eq!(
-        full.consistency_proof(3, 2),
-        Err(ReceiptError::Range { asked: 3, size: 2 })
-    );
+    let range = |asked, size| ReceiptError::Range { asked, size };
+    assert_eq!(full.root_at(4), Err(range(4, 3)));
+    assert_eq!(full.inclusion_proof(2, 2), Err(range(2, 2)));
+    assert_eq!(full.consistency_proof(3, 2), Err(range(3, 2)));
 }
 
 #[test]
@@ -382,9 +360,7 @@ proptest! {
         let receipt = Receipt::from_bytes(&bytes).expect("version and length are right");
         prop_assert_eq!(&receipt.to_bytes()[..], &bytes[..]);
     }
-}
 
-proptest! {
     #[test]
     fn one_path_proves_any_set_of_leaves_and_nothing_else(
         size in 1u64..70,
@@ -432,9 +408,7 @@ proptest! {
         let path: Vec<_> = path.into_iter().map(Digest).collect();
         prop_assert!(!verify_several(&Digest::ZERO, size, &named, &path));
     }
-}
 
-proptest! {
     #[test]
     fn a_tree_that_adopts_nodes_is_the_one_that_hashes_them(
         counts in proptest::collection::vec(0usize..40, 1..8),

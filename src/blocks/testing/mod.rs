@@ -31,21 +31,17 @@ pub fn fill(byte: u8) -> Digest {
     Digest([byte; 32])
 }
 
+/// Returns the proof of the consensus key that founder `n` has in view 0.
+fn first_key(chain: &Digest, n: u8) -> KeyProof {
+    KeyProof::make(chain, ViewId(0), &Digest::ZERO, &identity(n), &consensus(n))
+}
+
 pub fn genesis() -> Genesis {
-    let founders = (0..4).map(|n| {
-        let proof = KeyProof::make(
-            &Digest::ZERO,
-            ViewId(0),
-            &Digest::ZERO,
-            &identity(n),
-            &consensus(n),
-        );
-        Founder {
-            name: format!("member-{n}"),
-            identity: identity(n).public(),
-            consensus: (n != 3).then_some(proof),
-            address: format!("127.0.0.1:710{n}"),
-        }
+    let founders = (0..4).map(|n| Founder {
+        name: format!("member-{n}"),
+        identity: identity(n).public(),
+        consensus: (n != 3).then(|| first_key(&Digest::ZERO, n)),
+        address: format!("127.0.0.1:710{n}"),
     });
     Genesis {
         version: FORMAT_VERSION,
@@ -63,15 +59,17 @@ pub fn genesis() -> Genesis {
 /// The same founders, all of them with a key.
 pub fn full_genesis() -> Genesis {
     let mut genesis = genesis();
-    let (zero, three) = (Digest::ZERO, (identity(3), consensus(3)));
-    let proof = KeyProof::make(&zero, ViewId(0), &zero, &three.0, &three.1);
-    genesis.founders[3].consensus = Some(proof);
+    genesis.founders[3].consensus = Some(first_key(&Digest::ZERO, 3));
     genesis
 }
 
 pub fn certify(view: &View, height: Height, header: Digest) -> Certificate {
-    let votes: Vec<_> = (0..4)
-        .filter_map(|n| Voter::new(view, consensus(n)))
+    certify_with(view, &[0, 1, 2, 3].map(consensus), height, header)
+}
+
+fn certify_with(view: &View, keys: &[SecretKey], height: Height, header: Digest) -> Certificate {
+    let voters = keys.iter().filter_map(|key| Voter::new(view, key.clone()));
+    let votes: Vec<_> = voters
         .map(|mut voter| voter.persist(height, header).expect("a first vote").1)
         .collect();
     Certificate::assemble(view, &votes)

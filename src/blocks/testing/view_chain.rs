@@ -3,7 +3,6 @@
 use consortium_crypto::Domain;
 
 use super::*;
-use crate::body::{Listed, NextSeat, Reconfiguration};
 
 /// The chain under construction: the newest view, its keys by founder, and how it came about.
 #[derive(Clone)]
@@ -22,13 +21,7 @@ pub fn fresh(n: u8, call: &Call) -> SecretKey {
 
 /// Votes of all four over a header.
 pub fn certify_by(view: &View, keys: &[SecretKey], header: &Header) -> Certificate {
-    let voters = keys.iter().filter_map(|key| Voter::new(view, key.clone()));
-    let votes: Vec<_> = voters
-        .map(|mut voter| voter.persist(header.height, header.digest()))
-        .map(|vote| vote.expect("a first vote").1)
-        .collect();
-    let certificate = Certificate::assemble(view, &votes);
-    certificate.expect("a quorum").into_inner()
+    certify_with(view, keys, header.height, header.digest())
 }
 
 impl Builder {
@@ -70,13 +63,7 @@ impl Builder {
             name: format!("member-{n}"),
             address: format!("127.0.0.1:710{n}"),
             weight: 1,
-            admitted: KeyProof::make(
-                &chain,
-                ViewId(0),
-                &Digest::ZERO,
-                &identity(n),
-                &consensus(n),
-            ),
+            admitted: first_key(&chain, n),
         });
         let seats = (0..4).map(|n| {
             let made = &keys[usize::from(n)];

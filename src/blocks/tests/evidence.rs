@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 use consortium_committee::{
-    Certificate, Claim, Height, Lock, Regency, Seat, StopData, View, Vote, Voter,
+    Certificate, Claim, Height, Regency, Seat, StopData, View, Vote, Voter,
 };
 use consortium_crypto::{Digest, Signature, Verifier};
 
+use super::claim;
 use crate::evidence::{Evidence, EvidenceError, FaultKind, Law, forgets};
 use crate::testing::{certify, consensus, fill, full_genesis};
 use crate::{BatchRef, Body, Bounds, FORMAT_VERSION, Genesis, Proposal};
@@ -79,17 +80,6 @@ impl Court {
     }
 }
 
-fn claim(height: u64, is_decided: bool, regency: u64) -> Claim {
-    Claim {
-        height: Height(height),
-        is_decided,
-        lock: Lock {
-            regency: Regency(regency),
-            digest: fill(1),
-        },
-    }
-}
-
 #[test]
 fn two_votes_for_one_place_convict() {
     let court = Court::new();
@@ -141,11 +131,11 @@ fn claims_without_the_lock_of_an_accept_convict() {
     let accept = *court.voter(1).accept(&lock).expect("an ACCEPT").1;
     let cases = [
         (0, vec![], true),
-        (0, vec![claim(4, true, 0)], true),
-        (0, vec![claim(5, false, 0)], true),
-        (0, vec![claim(5, false, 1)], false),
-        (0, vec![claim(5, false, 2)], false),
-        (0, vec![claim(5, true, 0)], false),
+        (0, vec![claim(4, true, 0, 1)], true),
+        (0, vec![claim(5, false, 0, 1)], true),
+        (0, vec![claim(5, false, 1, 1)], false),
+        (0, vec![claim(5, false, 2, 1)], false),
+        (0, vec![claim(5, true, 0, 1)], false),
         (5, vec![], false),
     ];
     for (base, claims, is_guilty) in cases {

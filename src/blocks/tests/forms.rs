@@ -1,5 +1,7 @@
 //! Readers are strict: what they take encodes back to the same bytes, and nothing makes them panic.
 
+use std::sync::LazyLock;
+
 use consortium_committee::*;
 use consortium_crypto::internal::simulated_verifier;
 use consortium_crypto::{Digest, Verifier};
@@ -7,9 +9,9 @@ use proptest::prelude::*;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::claim;
 use crate::codec::{DecodeError, ENCODED_BYTES_MAX, decode, encode};
 use crate::receipts::{Frontier, Receipt};
-use crate::testing::Builder;
 use crate::testing::*;
 use crate::*;
 
@@ -30,15 +32,7 @@ fn form<T: Serialize + DeserializeOwned>(name: &str, value: &T) -> Form {
 }
 
 fn stop_data(view: &View) -> StopData {
-    let claim = |height, is_decided| Claim {
-        height: Height(height),
-        is_decided,
-        lock: Lock {
-            regency: Regency(1),
-            digest: fill(0xa1),
-        },
-    };
-    let claims = vec![claim(4, true), claim(6, false)];
+    let claims = vec![claim(4, true, 1, 0xa1), claim(6, false, 1, 0xa1)];
     let mut voter = Voter::new(view, consensus(0)).expect("a seat");
     let signed = voter.stop(Regency(2), (Height(3), fill(0xa2)), 7, claims, vec![]);
     signed.expect("canonical claims").1
@@ -232,8 +226,7 @@ proptest! {
     /// 3000 inputs for each of two dozen types.
     #[test]
     fn arbitrary_bytes_never_panic(bytes in garbage(), seed in any::<u64>()) {
-        let forms = FORMS.with(|forms| forms.clone());
-        for form in forms.iter() {
+        for form in FORMS.iter() {
             form.assert_strict(&bytes);
             // The same garbage in the middle of something good reaches deeper.
             let at = usize::try_from(seed % form.good.len() as u64).expect("below a length");
@@ -261,7 +254,7 @@ proptest! {
             bytes[at] ^= change;
             bytes
         };
-        let proof = FORMS_PROOF.with(|proof| proof.clone());
+        let proof = PROOF.clone();
         match which {
             0 => {
                 let proposal = proposal(&view, Some(proof.certificate));
@@ -279,7 +272,7 @@ proptest! {
                 prop_assert!(batch.is_err());
             }
             2 => {
-                let bytes = flip(FORMS_STEP.with(Vec::clone));
+                let bytes = flip(STEP.to_bytes());
                 if let Ok(read) = Step::from_bytes(&bytes) {
                     let mut chain = ViewChain::of(&genesis).expect("founders make a view");
                     prop_assert!(chain.walk(&[read], &Verifier::ed25519()).is_err());
@@ -299,11 +292,11 @@ proptest! {
     }
 }
 
-thread_local! {
-    static FORMS: std::rc::Rc<Vec<Form>> = std::rc::Rc::new(forms());
-    static FORMS_STEP: Vec<u8> = Builder::rotated(&full_genesis(), 1).steps[0].to_bytes();
-    static FORMS_PROOF: proof::TransactionProof = transaction_proof(&full_genesis());
-}
+static FORMS: LazyLock<Vec<Form>> = LazyLock::new(forms);
+static STEP: LazyLock<Step> =
+    LazyLock::new(|| Builder::rotated(&full_genesis(), 1).steps.remove(0));
+static PROOF: LazyLock<proof::TransactionProof> =
+    LazyLock::new(|| transaction_proof(&full_genesis()));
 
 #[test]
 fn json_of_the_genesis_document_never_panics() {

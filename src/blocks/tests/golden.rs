@@ -6,6 +6,7 @@ use std::fmt::Write;
 use consortium_committee::*;
 use consortium_crypto::{Digest, SignBytes, Signature, sha256};
 
+use super::claim;
 use crate::testing::*;
 use crate::*;
 
@@ -58,6 +59,14 @@ impl Table {
     fn row(&mut self, name: &str, code: &[u8], by_hand: &[u8]) {
         assert_eq!(hex::encode(code), hex::encode(by_hand), "{name}");
         writeln!(self.0, "{name} {}", hex::encode(code)).expect("a string takes text");
+    }
+
+    fn digest(&mut self, name: &str, code: Digest, by_hand: &[u8]) {
+        self.row(name, code.as_bytes(), by_hand);
+    }
+
+    fn encoded(&mut self, name: &str, value: &impl serde::Serialize, by_hand: &[u8]) {
+        self.row(name, &codec::encode(value), by_hand);
     }
 }
 
@@ -124,7 +133,7 @@ fn snapshots(table: &mut Table) {
     let statement = taken.statement(&fill(0xc1), ViewId(2));
     let by_hand = cat(&[&opening("checkpt", &[0xc1; 32]), &n8(2), &what]);
     table.row("sign.checkpoint", statement.as_slice(), &by_hand);
-    table.row("encoded.taken", &codec::encode(&taken), &what);
+    table.encoded("encoded.taken", &taken, &what);
 }
 
 fn stop_data(chain: &Digest) -> SignBytes {
@@ -134,14 +143,6 @@ fn stop_data(chain: &Digest) -> SignBytes {
         key: Some(key),
     };
     let view = View::new(ViewId(0), *chain, vec![seat], chain).expect("one seat");
-    let claim = |height, is_decided, regency, digest| Claim {
-        height: Height(height),
-        is_decided,
-        lock: Lock {
-            regency: Regency(regency),
-            digest: fill(digest),
-        },
-    };
     let data = StopData {
         view: ViewId(0),
         regency: Regency(6),
@@ -164,7 +165,7 @@ fn groups(table: &mut Table) {
     let bytes = cat(&[&n8(2), &first, &second]);
     table.row("encoded.transactions", &group.bytes, &bytes);
     let digest = hash("group", &bytes);
-    table.row("digest.group", group.digest().as_bytes(), &digest);
+    table.digest("digest.group", group.digest(), &digest);
     let statement = group.check(&chain).statement;
     let by_hand = cat(&[&opening("group", &[0xc1; 32]), key.as_bytes(), &digest]);
     table.row("sign.group", statement.as_slice(), &by_hand);
@@ -175,7 +176,7 @@ fn groups(table: &mut Table) {
     );
     let length = n8(bytes.len() as u64);
     let by_hand = cat(&[key.as_bytes(), &length, &bytes, &group.signature.0]);
-    table.row("encoded.group", &codec::encode(&group), &by_hand);
+    table.encoded("encoded.group", &group, &by_hand);
     let batch = Batch {
         groups: vec![group.clone()],
     };
@@ -183,15 +184,11 @@ fn groups(table: &mut Table) {
     let encoded = codec::encode(&batch);
     table.row("encoded.batch", &encoded, &by_hand);
     let inline = BatchRef::Inline(encoded.into());
-    table.row(
-        "digest.batch",
-        inline.digest().as_bytes(),
-        &hash("batch", &by_hand),
-    );
+    table.digest("digest.batch", inline.digest(), &hash("batch", &by_hand));
     let operation = transactions()[0].digest();
-    table.row(
+    table.digest(
         "digest.operation",
-        operation.as_bytes(),
+        operation,
         &hash("operation", b"put a 1"),
     );
     let outcome = Outcome {
@@ -199,7 +196,7 @@ fn groups(table: &mut Table) {
         bytes: bytes::Bytes::from_static(b"done"),
     };
     let digest = hash("outcome", b"\x01\x02done");
-    table.row("digest.outcome", outcome.digest().as_bytes(), &digest);
+    table.digest("digest.outcome", outcome.digest(), &digest);
     let receipt = receipt(&group, &outcome);
     let place = cat(&[&[1], &n8(3), &n8(8), key.as_bytes(), &n8(9)]);
     let by_hand = cat(&[&place, group.digest().as_bytes(), &n4(1), &digest]);
@@ -270,17 +267,9 @@ fn body_bytes() -> Vec<(Vec<u8>, Vec<u8>)> {
 
 fn block_bodies(table: &mut Table) {
     for ((name, body), (encoded, hashed)) in bodies().iter().zip(body_bytes()) {
-        table.row(
-            &format!("encoded.body.{name}"),
-            &codec::encode(body),
-            &encoded,
-        );
+        table.encoded(&format!("encoded.body.{name}"), body, &encoded);
         let root = hash("body", &cat(&[&[1], &hashed]));
-        table.row(
-            &format!("digest.body.{name}"),
-            body.root().as_bytes(),
-            &root,
-        );
+        table.digest(&format!("digest.body.{name}"), body.root(), &root);
     }
 }
 
@@ -295,18 +284,10 @@ fn proposals(table: &mut Table) {
     let signatures: Vec<u8> = certificate.signatures.iter().flat_map(|s| s.0).collect();
     let ballot = cat(&[&n8(0), &n8(0), &n8(8), &[0xd5; 32]]);
     let encoded = cat(&[&n4(3), &ballot, &n8(1), &[7], &n8(3), &signatures]);
-    table.row(
-        "encoded.certificate",
-        &codec::encode(&certificate),
-        &encoded,
-    );
+    table.encoded("encoded.certificate", &certificate, &encoded);
     let hashed = cat(&[&[1, 3], &ballot, &n4(1), &[7], &n4(3), &signatures]);
     let digest = hash("certificate", &hashed);
-    table.row(
-        "digest.certificate",
-        certificate.digest().as_bytes(),
-        &digest,
-    );
+    table.digest("digest.certificate", certificate.digest(), &digest);
 
     let (body_encoded, body_hashed) = body_bytes().remove(6);
     let root = hash("body", &cat(&[&[1], &body_hashed]));
@@ -321,16 +302,12 @@ fn proposals(table: &mut Table) {
     let by_hand = cat(&[&fields, &[1], &body_encoded, &[0]]);
     table.row("encoded.proposal", &bare.to_bytes(), &by_hand);
     let by_hand = hash("proposal", &cat(&[&fields, &[1, 0], &root]));
-    table.row("digest.proposal", bare.digest().as_bytes(), &by_hand);
+    table.digest("digest.proposal", bare.digest(), &by_hand);
     let carrying = proposal(&view, Some(certificate));
     let by_hand = cat(&[&fields, &[1], &body_encoded, &[1], &encoded]);
     table.row("encoded.proposal.carrying", &carrying.to_bytes(), &by_hand);
     let by_hand = hash("proposal", &cat(&[&fields, &[1, 1], &root, &digest]));
-    table.row(
-        "digest.proposal.carrying",
-        carrying.digest().as_bytes(),
-        &by_hand,
-    );
+    table.digest("digest.proposal.carrying", carrying.digest(), &by_hand);
 }
 
 fn headers(table: &mut Table) {
@@ -348,19 +325,15 @@ fn headers(table: &mut Table) {
     let links = cat(&[&n8(3), &[0x95; 32], &n8(0), &[0x96; 32]]);
     let after = cat(&[&n8(1_700_000_000_000_010), &links]);
     let bytes = cat(&[&before, &[1], &[0x94; 32], &after]);
-    table.row("encoded.header", &codec::encode(&header), &bytes);
-    table.row(
-        "digest.header",
-        header.digest().as_bytes(),
-        &hash("header", &bytes),
-    );
+    table.encoded("encoded.header", &header, &bytes);
+    table.digest("digest.header", header.digest(), &hash("header", &bytes));
     header.state = None;
     let bytes = cat(&[&before, &[0], &after]);
-    table.row("encoded.header.stateless", &codec::encode(&header), &bytes);
+    table.encoded("encoded.header.stateless", &header, &bytes);
     let bytes = cat(&[&before, &[0], &[0; 32], &after]);
-    table.row(
+    table.digest(
         "digest.header.stateless",
-        header.digest().as_bytes(),
+        header.digest(),
         &hash("header", &bytes),
     );
 }
@@ -378,7 +351,7 @@ fn succession(table: &mut Table, genesis: &Genesis, bytes: &[u8]) {
     };
     let link = cat(&[&[1], &[1; 32], &n8(2), &[3; 32], &[4; 32]]);
     let by_hand = hash("chain", &cat(&[bytes, &link]));
-    table.row("chain.successor", successor.chain().as_bytes(), &by_hand);
+    table.digest("chain.successor", successor.chain(), &by_hand);
 }
 
 fn founding(table: &mut Table) {
@@ -419,14 +392,14 @@ fn founding(table: &mut Table) {
         bytes.extend(cat(&[&length, &signatures[1]]));
     }
     let chain = hash("chain", &bytes);
-    table.row("chain", genesis.chain().as_bytes(), &chain);
+    table.digest("chain", genesis.chain(), &chain);
     succession(table, &genesis, &bytes);
     let member = MemberId::of(&genesis.founders[0].identity);
     let by_hand = hash("member", identity(0).public().as_bytes());
-    table.row("member", member.0.as_bytes(), &by_hand);
+    table.digest("member", member.0, &by_hand);
     let place = position(&fill(1), 2, &MemberId(fill(3)));
     let by_hand = hash("ring", &cat(&[&[1; 32], &n4(2), &[3; 32]]));
-    table.row("ring", place.as_bytes(), &by_hand);
+    table.digest("ring", place, &by_hand);
     let second = positions(&fill(1), 2, &MemberId(fill(3))).nth(1);
     let second = second.expect("a stretched digest never ends");
     let by_hand = stretched("ring", &cat(&[&[1; 32], &n4(2), &[3; 32]]));
@@ -436,11 +409,7 @@ fn founding(table: &mut Table) {
     let log = cat(&[&n8(0), sha256(&[]).as_bytes(), &[0], &[0; 32]]);
     let tail = cat(&[&n8(genesis.founded_us), &n8(0), &[0; 32], &n8(0), &[0; 32]]);
     let by_hand = hash("header", &cat(&[&head, &log, &tail]));
-    table.row(
-        "digest.header.genesis",
-        genesis.header().digest().as_bytes(),
-        &by_hand,
-    );
+    table.digest("digest.header.genesis", genesis.header().digest(), &by_hand);
 }
 
 #[test]

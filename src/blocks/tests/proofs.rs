@@ -56,7 +56,7 @@ fn replacements(byte: u8) -> impl Iterator<Item = u8> {
     all.filter(move |other| *other != byte && other.is_ascii())
 }
 
-pub(super) fn every_change_is_refused(
+fn every_change_is_refused(
     text: &str,
     replacements_count: usize,
     is_refused: impl Fn(&Proof) -> bool,
@@ -102,16 +102,27 @@ fn a_change_of_any_byte_of_a_transaction_proof_is_refused() {
 #[test]
 fn a_change_of_any_byte_of_a_state_proof_is_refused() {
     let genesis = full_genesis();
-    // Stands for the application: the root is the digest of key and path.
-    let root_of = |p: &StateProof| Digest::of(Domain::Map, &[&p.key[..], &p.map].concat());
     let mut proof = state_proof(&genesis);
     proof.header.state = Some(root_of(&proof));
     let view = genesis.view().expect("a view");
     proof.certificate = certify(&view, proof.header.height, proof.header.digest());
+    every_change_of_a_state_proof_is_refused(proof, &genesis, usize::MAX);
+}
+
+/// Stands in for the application: the root is the digest of the key and the path.
+pub(super) fn root_of(proof: &StateProof) -> Digest {
+    Digest::of(Domain::Map, &[&proof.key[..], &proof.map].concat())
+}
+
+pub(super) fn every_change_of_a_state_proof_is_refused(
+    proof: StateProof,
+    genesis: &Genesis,
+    count: usize,
+) {
     let text = Proof::State(proof).to_json();
-    every_change_is_refused(&text, usize::MAX, |proof| match proof {
+    every_change_is_refused(&text, count, |proof| match proof {
         Proof::State(proof) => proof
-            .verify(&genesis, &Verifier::ed25519())
+            .verify(genesis, &Verifier::ed25519())
             .map_or(true, |proved| proved.root != root_of(proof)),
         Proof::Transaction(_) => true,
     });

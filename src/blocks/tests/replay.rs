@@ -4,6 +4,7 @@
 use consortium_committee::*;
 use consortium_crypto::{Check, Digest, SecretKey, SignBytes, Signature, Verifier};
 
+use super::claim;
 use crate::SignedGroup;
 use crate::testing::*;
 
@@ -26,22 +27,14 @@ fn statements(secret: &SecretKey) -> Vec<(String, SignBytes)> {
         let digest = fill(0xd2);
         add(format!("{kind:?}"), base.sign_bytes(&here));
         add(format!("{kind:?} chain"), base.sign_bytes(&there));
-        add(
-            format!("{kind:?} view"),
-            Ballot { view, ..base }.sign_bytes(&here),
-        );
-        add(
-            format!("{kind:?} regency"),
-            Ballot { regency, ..base }.sign_bytes(&here),
-        );
-        add(
-            format!("{kind:?} height"),
-            Ballot { height, ..base }.sign_bytes(&here),
-        );
-        add(
-            format!("{kind:?} digest"),
-            Ballot { digest, ..base }.sign_bytes(&here),
-        );
+        for (field, ballot) in [
+            ("view", Ballot { view, ..base }),
+            ("regency", Ballot { regency, ..base }),
+            ("height", Ballot { height, ..base }),
+            ("digest", Ballot { digest, ..base }),
+        ] {
+            add(format!("{kind:?} {field}"), ballot.sign_bytes(&here));
+        }
     }
     for (name, check) in stop_data(secret, here, there) {
         add(name, check.statement);
@@ -70,14 +63,6 @@ fn statements(secret: &SecretKey) -> Vec<(String, SignBytes)> {
 }
 
 fn stop_data(secret: &SecretKey, here: Digest, there: Digest) -> Vec<(String, Check)> {
-    let claim = |height, is_decided, regency, digest| Claim {
-        height: Height(height),
-        is_decided,
-        lock: Lock {
-            regency: Regency(regency),
-            digest: fill(digest),
-        },
-    };
     let base = StopData {
         view: ViewId(1),
         regency: Regency(2),
@@ -88,33 +73,20 @@ fn stop_data(secret: &SecretKey, here: Digest, there: Digest) -> Vec<(String, Ch
         seat: Seat(0),
         signature: Signature([0; 64]),
     };
-    let claims = |claims| move |data: &mut StopData| data.claims = claims;
-    type Change = Box<dyn FnOnce(&mut StopData)>;
-    let cases: Vec<(&str, Digest, Change)> = vec![
-        ("base", here, Box::new(|_| ())),
-        ("chain", there, Box::new(|_| ())),
-        ("view", here, Box::new(|d| d.view = ViewId(2))),
-        ("regency", here, Box::new(|d| d.regency = Regency(3))),
-        ("base height", here, Box::new(|d| d.base = Height(4))),
-        ("base digest", here, Box::new(|d| d.base_digest = fill(2))),
-        ("timeout", here, Box::new(|d| d.timeout_us = 8)),
-        ("no claim", here, Box::new(claims(vec![]))),
-        (
-            "height",
-            here,
-            Box::new(claims(vec![claim(6, false, 1, 1)])),
-        ),
-        (
-            "decided",
-            here,
-            Box::new(claims(vec![claim(5, true, 1, 1)])),
-        ),
-        ("lock", here, Box::new(claims(vec![claim(5, false, 0, 1)]))),
-        (
-            "digest",
-            here,
-            Box::new(claims(vec![claim(5, false, 1, 2)])),
-        ),
+    type Change = fn(&mut StopData);
+    let cases: [(&str, Digest, Change); 12] = [
+        ("base", here, |_| ()),
+        ("chain", there, |_| ()),
+        ("view", here, |d| d.view = ViewId(2)),
+        ("regency", here, |d| d.regency = Regency(3)),
+        ("base height", here, |d| d.base = Height(4)),
+        ("base digest", here, |d| d.base_digest = fill(2)),
+        ("timeout", here, |d| d.timeout_us = 8),
+        ("no claim", here, |d| d.claims.clear()),
+        ("height", here, |d| d.claims[0].height = Height(6)),
+        ("decided", here, |d| d.claims[0].is_decided = true),
+        ("lock", here, |d| d.claims[0].lock.regency = Regency(0)),
+        ("digest", here, |d| d.claims[0].lock.digest = fill(2)),
     ];
     let make = |(name, chain, change): (&str, Digest, Change)| {
         let mut data = base.clone();

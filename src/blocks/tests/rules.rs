@@ -14,11 +14,7 @@ fn view() -> View {
     full_genesis().view().expect("founders make a view")
 }
 
-type Change<T> = Box<dyn Fn(&mut T)>;
-
-fn change<T>(f: impl Fn(&mut T) + 'static) -> Change<T> {
-    Box::new(f)
-}
+type Change<T> = fn(&mut T);
 
 fn named(count: usize) -> Vec<BatchRef> {
     let digest = |n: usize| Digest::of(Domain::Batch, &n.to_le_bytes());
@@ -29,12 +25,12 @@ fn inline(length: usize) -> BatchRef {
     BatchRef::Inline(Bytes::from(vec![1; length]))
 }
 
-fn batches(batches: Vec<BatchRef>) -> Change<Proposal> {
-    change(move |p: &mut Proposal| p.body = Body::Transactions(batches.clone()))
+fn set_batches(proposal: &mut Proposal, batches: Vec<BatchRef>) {
+    proposal.body = Body::Transactions(batches);
 }
 
-fn carrying(f: impl Fn(&mut Certificate) + 'static) -> Change<Proposal> {
-    change(move |p: &mut Proposal| f(p.carried.as_mut().expect("it carries one")))
+fn carried(proposal: &mut Proposal) -> &mut Ballot {
+    &mut proposal.carried.as_mut().expect("it carries one").ballot
 }
 
 #[test]
@@ -43,32 +39,33 @@ fn a_proposal_is_judged_by_its_bytes_and_the_view() {
     let good = proposal(&view, Some(certify(&view, Height(8), fill(1))));
     assert_eq!(good.check(&view, Height(9), 32), Ok(()));
     let (got, want) = (Height(10), Height(9));
-    let same = inline(3);
-    let twice = vec![BatchRef::Named(same.digest()), same.clone()];
-    let repeated = same.digest();
-    let too_long = INLINE_BYTES_MAX + 1;
+    let digest = inline(3).digest();
+    const TOO_LONG: usize = INLINE_BYTES_MAX + 1;
     use ProposalError::*;
     let cases: Vec<(Change<Proposal>, ProposalError)> = vec![
-        (change(|p: &mut Proposal| p.version = 2), OtherChain),
-        (change(|p: &mut Proposal| p.chain = fill(9)), OtherChain),
-        (change(|p: &mut Proposal| p.view = ViewId(1)), OtherChain),
+        (|p| p.version = 2, OtherChain),
+        (|p| p.chain = fill(9), OtherChain),
+        (|p| p.view = ViewId(1), OtherChain),
+        (|p| p.height = Height(10), OtherHeight { got, want }),
+        (|p| set_batches(p, named(257)), TooManyBatches { got: 257 }),
         (
-            change(|p: &mut Proposal| p.height = Height(10)),
-            OtherHeight { got, want },
+            |p| set_batches(p, vec![BatchRef::Named(inline(3).digest()), inline(3)]),
+            Repeated { digest },
         ),
-        (batches(named(257)), TooManyBatches { got: 257 }),
-        (batches(twice), Repeated { digest: repeated }),
-        (batches(vec![inline(0)]), Inline { bytes: 0 }),
-        (batches(vec![inline(too_long)]), Inline { bytes: too_long }),
+        (|p| set_batches(p, vec![inline(0)]), Inline { bytes: 0 }),
         (
-            change(|p: &mut Proposal| p.body = crate::Body::Genesis(fill(1))),
+            |p| set_batches(p, vec![inline(TOO_LONG)]),
+            Inline { bytes: TOO_LONG },
+        ),
+        (
+            |p| p.body = crate::Body::Genesis(fill(1)),
             Body(BodyError::Genesis),
         ),
-        (carrying(|c| c.ballot.kind = Kind::Accept), Carried),
-        (carrying(|c| c.ballot.regency = Regency(1)), Carried),
-        (carrying(|c| c.ballot.height = Height(9)), Carried),
-        (carrying(|c| c.ballot.height = Height(0)), Carried),
-        (carrying(|c| c.ballot.view = ViewId(1)), Carried),
+        (|p| carried(p).kind = Kind::Accept, Carried),
+        (|p| carried(p).regency = Regency(1), Carried),
+        (|p| carried(p).height = Height(9), Carried),
+        (|p| carried(p).height = Height(0), Carried),
+        (|p| carried(p).view = ViewId(1), Carried),
     ];
     for (index, (change, expected)) in cases.iter().enumerate() {
         let mut bad = good.clone();
@@ -123,25 +120,26 @@ fn the_first_proposal_of_a_view_carries_the_certificate_that_made_it() {
     let view_1 = View::new(ViewId(1), *view_0.chain(), seats, view_0.chain());
     let view_1 = view_1.expect("a view").opened_by(opening);
     let of_0 = certify(&view_0, Height(8), fill(1));
+    let refused = Err(ProposalError::Carried);
     let other = proposal(&view_1, Some(certify(&view_0, Height(8), fill(2))));
-    assert_eq!(
-        other.check(&view_1, Height(9), 32),
-        Err(ProposalError::Carried)
-    );
+    assert_eq!(other.check(&view_1, Height(9), 32), refused);
     let good = proposal(&view_1, Some(of_0.clone()));
     assert_eq!(good.check(&view_1, Height(9), 32), Ok(()));
     let without = proposal(&view_1, None);
-    assert_eq!(
-        without.check(&view_1, Height(9), 32),
-        Err(ProposalError::Carried)
-    );
+    assert_eq!(without.check(&view_1, Height(9), 32), refused);
     let seats = view_0.seats().to_vec();
     let view_2 = View::new(ViewId(2), *view_0.chain(), seats, view_0.chain()).expect("a view");
     let old = proposal(&view_2, Some(of_0));
-    assert_eq!(
-        old.check(&view_2, Height(9), 32),
-        Err(ProposalError::Carried)
-    );
+    assert_eq!(old.check(&view_2, Height(9), 32), refused);
+}
+
+fn assemble_body(beacon: Option<Beacon>, committee: Vec<MemberId>) -> Body {
+    Body::Assemble(Assemble {
+        next: ViewId(1),
+        beacon,
+        seed: fill(1),
+        committee,
+    })
 }
 
 #[test]
@@ -153,17 +151,7 @@ fn control_bodies_keep_their_bounds_and_repeat_nothing() {
         };
         assert_eq!(body.check(), expected, "{name}");
     }
-    let assemble = |committee: Vec<MemberId>| {
-        let next = ViewId(1);
-        let (beacon, seed) = (None, fill(1));
-        Body::Assemble(Assemble {
-            next,
-            beacon,
-            seed,
-            committee,
-        })
-        .check()
-    };
+    let assemble = |committee| assemble_body(None, committee).check();
     let id = |n: usize| MemberId(Digest::of(Domain::Member, &n.to_le_bytes()));
     let bounds = |field| Err(BodyError::Bounds { field });
     let repeated = |field| Err(BodyError::Repeated { field });
@@ -216,16 +204,7 @@ fn control_bodies_keep_their_bounds_and_repeat_nothing() {
 
 #[test]
 fn a_missing_beacon_and_an_empty_one_have_two_roots() {
-    let root = |beacon| {
-        let (next, seed, committee) = (ViewId(1), fill(1), vec![]);
-        Body::Assemble(Assemble {
-            next,
-            beacon,
-            seed,
-            committee,
-        })
-        .root()
-    };
+    let root = |beacon| assemble_body(beacon, vec![]).root();
     let freeze = Link {
         height: Height(0),
         digest: Digest::ZERO,
@@ -292,54 +271,32 @@ fn two_headers() -> (Header, Header, Digest, Link) {
 
 #[test]
 fn a_header_follows_its_parent_in_every_field() {
-    let (good, parent, digest, before) = two_headers();
+    let (good, parent, digest, _) = two_headers();
     let (height, tip) = (good.height, parent.height);
     let (got, want) = (fill(1), digest);
     let other_parent = LinkError::Parent { height, got, want };
     let got = Height(11);
     let gap = LinkError::Gap { tip, got };
-    let stranger = Link {
+    const STRANGER: Link = Link {
         height: Height(4),
-        digest: fill(9),
+        digest: Digest([9; 32]),
     };
-    let linked: Vec<(Change<Header>, LinkError)> = vec![
-        (change(|h: &mut Header| h.height = Height(11)), gap),
-        (
-            change(|h: &mut Header| h.chain = fill(1)),
-            LinkError::OtherChain,
-        ),
-        (
-            change(|h: &mut Header| h.version = 2),
-            LinkError::OtherChain,
-        ),
-        (change(|h: &mut Header| h.previous = fill(1)), other_parent),
+    let step = |field| LinkError::Step { height, field };
+    let cases: Vec<(Change<Header>, LinkError)> = vec![
+        (|h| h.height = Height(11), gap),
+        (|h| h.chain = fill(1), LinkError::OtherChain),
+        (|h| h.version = 2, LinkError::OtherChain),
+        (|h| h.previous = fill(1), other_parent),
+        (|h| h.timestamp_us -= 1, step("timestamp")),
+        (|h| h.receipts.size = 4, step("receipts")),
+        (|h| h.receipts.root = fill(1), step("receipts")),
+        (|h| h.checkpoint = STRANGER, step("checkpoint")),
+        (|h| h.reconfiguration = STRANGER, step("view")),
+        (|h| h.view = ViewId(1), step("view")),
+        (|h| h.reconfiguration = two_headers().3, step("view")),
     ];
-    let stepped: Vec<(Change<Header>, &str)> = vec![
-        (change(|h: &mut Header| h.timestamp_us -= 1), "timestamp"),
-        (change(|h: &mut Header| h.receipts.size = 4), "receipts"),
-        (
-            change(|h: &mut Header| h.receipts.root = fill(1)),
-            "receipts",
-        ),
-        (
-            change(move |h: &mut Header| h.checkpoint = stranger),
-            "checkpoint",
-        ),
-        (
-            change(move |h: &mut Header| h.reconfiguration = stranger),
-            "view",
-        ),
-        (change(|h: &mut Header| h.view = ViewId(1)), "view"),
-        (
-            change(move |h: &mut Header| h.reconfiguration = before),
-            "view",
-        ),
-    ];
-    let stepped = stepped
-        .into_iter()
-        .map(|(change, field)| (change, LinkError::Step { height, field }));
     assert_eq!(good.follows(&parent, &digest), Ok(()));
-    for (index, (change, expected)) in linked.into_iter().chain(stepped).enumerate() {
+    for (index, (change, expected)) in cases.into_iter().enumerate() {
         let mut bad = good.clone();
         change(&mut bad);
         assert_eq!(bad.follows(&parent, &digest), Err(expected), "case {index}");
@@ -392,21 +349,21 @@ fn the_first_header_follows_genesis() {
 fn a_header_binds_every_field() {
     let base = header(fill(0xc1));
     let changes: Vec<Change<Header>> = vec![
-        change(|h: &mut Header| h.version = 2),
-        change(|h: &mut Header| h.chain = fill(1)),
-        change(|h: &mut Header| h.height = Height(1)),
-        change(|h: &mut Header| h.view = ViewId(1)),
-        change(|h: &mut Header| h.previous = fill(1)),
-        change(|h: &mut Header| h.body = fill(1)),
-        change(|h: &mut Header| h.receipts.size = 1),
-        change(|h: &mut Header| h.receipts.root = fill(1)),
-        change(|h: &mut Header| h.state = None),
-        change(|h: &mut Header| h.state = Some(Digest::ZERO)),
-        change(|h: &mut Header| h.timestamp_us = 1),
-        change(|h: &mut Header| h.checkpoint.height = Height(1)),
-        change(|h: &mut Header| h.checkpoint.digest = fill(1)),
-        change(|h: &mut Header| h.reconfiguration.height = Height(1)),
-        change(|h: &mut Header| h.reconfiguration.digest = fill(1)),
+        |h| h.version = 2,
+        |h| h.chain = fill(1),
+        |h| h.height = Height(1),
+        |h| h.view = ViewId(1),
+        |h| h.previous = fill(1),
+        |h| h.body = fill(1),
+        |h| h.receipts.size = 1,
+        |h| h.receipts.root = fill(1),
+        |h| h.state = None,
+        |h| h.state = Some(Digest::ZERO),
+        |h| h.timestamp_us = 1,
+        |h| h.checkpoint.height = Height(1),
+        |h| h.checkpoint.digest = fill(1),
+        |h| h.reconfiguration.height = Height(1),
+        |h| h.reconfiguration.digest = fill(1),
     ];
     let mut digests = std::collections::BTreeSet::from([base.digest()]);
     for change in &changes {

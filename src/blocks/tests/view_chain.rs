@@ -1,9 +1,9 @@
 //! The view chain: steps that follow each other are walked, and nothing else is.
 
 use consortium_committee::*;
-use consortium_crypto::{Digest, Domain, Verifier};
+use consortium_crypto::Verifier;
 
-use super::proofs::every_change_is_refused;
+use super::proofs::{every_change_of_a_state_proof_is_refused, root_of};
 use crate::body::{BodyError, Reconfiguration};
 use crate::proof::{Proof, ProofError, StateProof};
 use crate::testing::*;
@@ -83,8 +83,10 @@ type Change = fn(&Builder, &mut Vec<Step>);
 
 type Case = (&'static str, Change, u64, StepError);
 
-fn steps_out_of_place() -> Vec<Case> {
+fn cases() -> Vec<Case> {
+    let bad_signature = StepError::Certificate(CertificateError::BadSignature);
     vec![
+        // Steps that are out of place.
         (
             "a step is missing",
             |_, steps| drop(steps.remove(1)),
@@ -115,11 +117,7 @@ fn steps_out_of_place() -> Vec<Case> {
             2,
             StepError::OtherChain,
         ),
-    ]
-}
-
-fn blocks_that_do_not_follow() -> Vec<Case> {
-    vec![
+        // Blocks that do not follow the previous step.
         (
             "another opening",
             |b, steps| {
@@ -153,12 +151,7 @@ fn blocks_that_do_not_follow() -> Vec<Case> {
             3,
             StepError::OtherBody,
         ),
-    ]
-}
-
-fn certificates_that_do_not_hold() -> Vec<Case> {
-    let bad_signature = StepError::Certificate(CertificateError::BadSignature);
-    vec![
+        // Invalid certificates.
         (
             "a certificate of another block",
             |_, steps| steps[2].certificate = steps[1].certificate.clone(),
@@ -209,16 +202,11 @@ fn certificates_that_do_not_hold() -> Vec<Case> {
 
 #[test]
 fn every_kind_of_tampering_is_refused_and_the_view_named() {
-    let cases = [
-        steps_out_of_place(),
-        blocks_that_do_not_follow(),
-        certificates_that_do_not_hold(),
-    ];
     let genesis = full_genesis();
     let mut builder = Builder::rotated(&genesis, 2);
     let before = builder.clone();
     builder.step();
-    for (name, change, view, why) in cases.concat() {
+    for (name, change, view, why) in cases() {
         let mut steps = builder.steps.clone();
         change(&before, &mut steps);
         let view = ViewId(view);
@@ -339,16 +327,9 @@ fn a_proof_of_a_later_view_holds_with_its_steps_and_with_no_others() {
 #[test]
 fn a_change_of_any_byte_of_a_proof_with_a_step_is_refused() {
     let genesis = full_genesis();
-    let root_of = |p: &StateProof| Digest::of(Domain::Map, &[&p.key[..], &p.map].concat());
     let builder = Builder::rotated(&genesis, 1);
     let mut proof = builder.proof(&genesis);
     proof.header.state = Some(root_of(&proof));
     proof.certificate = certify_by(&builder.view, &builder.keys, &proof.header);
-    let text = Proof::State(proof).to_json();
-    every_change_is_refused(&text, 2, |proof| match proof {
-        Proof::State(proof) => proof
-            .verify(&genesis, &Verifier::ed25519())
-            .map_or(true, |proved| proved.root != root_of(proof)),
-        Proof::Transaction(_) => true,
-    });
+    every_change_of_a_state_proof_is_refused(proof, &genesis, 2);
 }
