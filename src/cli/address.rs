@@ -1,6 +1,6 @@
 //! Validates the address at which other members reach a member, and suggests the correct spelling.
 
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{Ipv6Addr, SocketAddr};
 
 use super::failure::Failure;
 use crate::blocks::is_address;
@@ -45,8 +45,7 @@ pub(crate) fn reachable(given: &str) -> Result<String, Failure> {
         );
     }
     match given.parse::<SocketAddr>().map(|address| address.ip()) {
-        Ok(IpAddr::V4(ip)) if ip.is_unspecified() => everywhere(given, port),
-        Ok(IpAddr::V6(ip)) if ip.is_unspecified() => everywhere(given, port),
+        Ok(ip) if ip.is_unspecified() => everywhere(given, port),
         Ok(_) | Err(_) => Ok(given.to_owned()),
     }
 }

@@ -255,6 +255,8 @@ fn for_store(error: &StoreError) -> NextStep {
 mod tests {
     use std::sync::Arc;
 
+    use rustix::io::Errno;
+
     use super::*;
     use crate::net::NetError;
 
@@ -287,10 +289,10 @@ mod tests {
     #[test]
     fn what_the_system_would_not_do_has_its_remedy_and_costs_no_data() {
         for (errno, remedy) in [
-            (rustix::io::Errno::ACCESS, "chown -R"),
-            (rustix::io::Errno::ROFS, "mount"),
-            (rustix::io::Errno::NOSPC, "df -h DIR"),
-            (rustix::io::Errno::MFILE, "LimitNOFILE"),
+            (Errno::ACCESS, "chown -R"),
+            (Errno::ROFS, "mount"),
+            (Errno::NOSPC, "df -h DIR"),
+            (Errno::MFILE, "LimitNOFILE"),
         ] {
             for error in errors_caused_by(errno.raw_os_error()) {
                 let failure = Failure::from(error);
@@ -302,16 +304,16 @@ mod tests {
 
     #[test]
     fn an_address_wants_room_and_files_but_no_rights_to_a_folder() {
-        let next = |errno: rustix::io::Errno| {
+        let next = |errno: Errno| {
             let error = NodeError::Net(NetError::Listen {
                 address: "127.0.0.1:1".into(),
                 source: errno.into(),
             });
             Failure::from(error).next.to_string()
         };
-        assert!(next(rustix::io::Errno::MFILE).contains("LimitNOFILE"));
-        assert!(next(rustix::io::Errno::NOSPC).contains("df -h DIR"));
-        assert!(next(rustix::io::Errno::ACCESS).contains("listen_p2p"));
+        assert!(next(Errno::MFILE).contains("LimitNOFILE"));
+        assert!(next(Errno::NOSPC).contains("df -h DIR"));
+        assert!(next(Errno::ACCESS).contains("listen_p2p"));
     }
 
     #[test]

@@ -167,19 +167,11 @@ fn operations_are_parsed_from_arguments_and_lines() {
         operation_of(&strings(&["put", "k", "v w"]), false).expect("a put"),
         put
     );
-    assert_eq!(
-        operation_of_line("put k v w", "kv").expect("a put"),
-        Some(put.clone().into())
-    );
-    assert_eq!(
-        operation_of_line("put k v w\r", "kv").expect("a put"),
-        Some(put.clone().into())
-    );
     let json = r#"{"put": {"key": "k", "value": "v w"}}"#;
-    assert_eq!(
-        operation_of_line(json, "kv").expect("a put"),
-        Some(put.clone().into())
-    );
+    for line in ["put k v w", "put k v w\r", json] {
+        let operation = operation_of_line(line, "kv").expect(line);
+        assert_eq!(operation, Some(put.clone().into()), "{line}");
+    }
     let absent = Operation::CompareAndSet {
         key: b"k",
         old: None,

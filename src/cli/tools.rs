@@ -1,4 +1,4 @@
-//! The `overlays`, `applications`, `completions` and `man` commands, and validation of listed-in
+//! The `overlays`, `applications`, `completions` and `man` commands, and validation of plug-in
 //! names.
 
 use serde::Serialize;
@@ -10,7 +10,7 @@ use crate::application::Registry;
 use crate::blocks::ViewRules;
 use crate::membership::{self, Overlay, OverlayChoice, OverlayParameter};
 
-/// A listed-in that a genesis file or `member.toml` can name.
+/// A plug-in that a genesis file or `member.toml` can name.
 #[derive(Clone, Debug, Serialize)]
 struct Listed {
     name: &'static str,
@@ -105,7 +105,9 @@ pub(crate) fn applications(common: &Common) -> Result<(), Failure> {
     let report = Applications {
         applications: applications.collect(),
     };
-    Output::new(common).document(&report, |report| rows(&report.applications))
+    let row = |it: &Listed| vec![it.name.into(), it.roles.join(" "), it.about.into()];
+    let rows: Vec<Vec<String>> = report.applications.iter().map(row).collect();
+    Output::new(common).document(&report, |_| table(&["name", "roles", "about"], &rows))
 }
 
 /// Returns `text` if it names an overlay of this program with valid parameters.
@@ -135,18 +137,12 @@ pub(crate) fn known_application(name: &str) -> Result<String, Failure> {
     Ok(found.name.to_owned())
 }
 
-/// Returns the failure for two listed-ins that were registered under the same name.
+/// Returns the failure for two plug-ins that were registered under the same name.
 pub(crate) fn duplicate_plugin(error: impl ToString) -> Failure {
     Failure::refused(
         error.to_string(),
-        "rename one of the two listed-ins, or build the program without it",
+        "rename one of the two plug-ins, or build the program without it",
     )
-}
-
-fn rows(plugins: &[Listed]) -> String {
-    let row = |it: &Listed| vec![it.name.into(), it.roles.join(" "), it.about.into()];
-    let rows: Vec<Vec<String>> = plugins.iter().map(row).collect();
-    table(&["name", "roles", "about"], &rows)
 }
 
 pub(crate) fn completions(common: &Common, args: &CompletionsArgs) -> Result<(), Failure> {

@@ -480,10 +480,8 @@ impl Report {
                     && let Ok((query, answer)) = check_answer(&root, map)
                 {
                     let page = answer.to_json(&query);
-                    let (table, query) = (
-                        show::page(&query, &answer),
-                        show::question(&query, header.timestamp_us),
-                    );
+                    let table = show::page(&query, &answer);
+                    let query = show::question(&query, header.timestamp_us);
                     self.proof = Some(ProofReport::Page { query, page, table });
                     return;
                 }

@@ -209,10 +209,8 @@ pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Resul
         output
             .value(&crate::cli::forgettable::bytes_of(targets, &key, page.height, held).await?)?;
     }
-    let (key, next) = (
-        show::text(&key),
-        next!["list the retained versions with ", on_ledger("history KEY")],
-    );
+    let key = show::text(&key);
+    let next = next!["list the retained versions with ", on_ledger("history KEY")];
     if entry.is_some_and(|entry| entry.version.is_none()) {
         let what = format!("the version of {key} at {at} is no longer retained");
         return Err(Failure::refused(what, next));

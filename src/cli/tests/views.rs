@@ -1,8 +1,9 @@
 //! A member behind its HTTP server, whose ledger has seen several views.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -20,6 +21,8 @@ use crate::consortium::Record;
 use crate::node::testing::World;
 use crate::node::{self, Node};
 
+const LIMIT: Duration = Duration::from_secs(10);
+
 /// An observer with the log of a member whose views lasted eight blocks.
 struct Served {
     world: World,
@@ -27,7 +30,7 @@ struct Served {
     node: Node,
     url: String,
     genesis: PathBuf,
-    /// The door closes when it is dropped.
+    /// The server stops when this is dropped.
     _open: oneshot::Sender<()>,
 }
 
@@ -72,16 +75,12 @@ impl Served {
     async fn report(&self, genesis: &Genesis) -> Result<Report, Failure> {
         let line = format!(
             "verify --views --genesis {} --api {}",
-            place(&self.genesis),
+            self.genesis.display(),
             self.url
         );
         let common = parse(words(&line)).expect("a good line").common;
         walked(&Targets::find(&common)?, genesis).await
     }
-}
-
-fn place(path: &Path) -> String {
-    path.display().to_string()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -111,17 +110,16 @@ async fn the_view_chain_of_a_member_is_walked_from_the_genesis_document() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn the_door_gives_the_view_chain_in_pages() {
+async fn the_api_serves_the_view_chain_in_pages() {
     let served = Served::start().await;
-    let limit = std::time::Duration::from_secs(10);
-    let page = served.api().views(ViewId(2), limit).await.expect("a page");
+    let page = served.api().views(ViewId(2), LIMIT).await.expect("a page");
     assert_eq!(page.newest, ViewId(served.views()));
     let views: Vec<u64> = page.views.iter().map(|entry| entry.view.0).collect();
     assert_eq!(views, (2..=served.views()).collect::<Vec<_>>());
     let first = &page.views[0];
     assert_eq!(first.height, first.step.header.height);
     assert_eq!(first.digest, first.step.header.digest());
-    let behind = served.api().views(ViewId(99), limit).await.expect("a page");
+    let behind = served.api().views(ViewId(99), LIMIT).await.expect("a page");
     assert!(behind.views.is_empty());
     served.node.shutdown().expect("a clean end");
 }
@@ -129,11 +127,10 @@ async fn the_door_gives_the_view_chain_in_pages() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn proofs_of_a_later_view_are_files_that_the_genesis_document_alone_checks() {
     let served = Served::start().await;
-    let limit = std::time::Duration::from_secs(10);
     let genesis = &served.world.genesis;
     let value = served
         .api()
-        .value(b"key 1", true, limit)
+        .value(b"key 1", true, LIMIT)
         .await
         .expect("an answer");
     let state = value.proof.expect("it is certified");
@@ -148,7 +145,7 @@ async fn proofs_of_a_later_view_are_files_that_the_genesis_document_alone_checks
         }
     }
     let name = (&client, (last.0 - 1) * 4);
-    let result = served.api().transaction(name, true, limit).await;
+    let result = served.api().transaction(name, true, LIMIT).await;
     let transaction = result
         .expect("it is remembered")
         .proof
@@ -168,8 +165,8 @@ async fn proofs_of_a_later_view_are_files_that_the_genesis_document_alone_checks
         fs::write(&file, read.to_json()).expect("ours");
         let line = format!(
             "consortium verify --genesis {} --proof {}",
-            place(&served.genesis),
-            place(&file)
+            served.genesis.display(),
+            file.display()
         );
         let code = crate::cli::main(line.split(' ').map(Into::into));
         assert_eq!(code, std::process::ExitCode::SUCCESS);
@@ -180,8 +177,7 @@ async fn proofs_of_a_later_view_are_files_that_the_genesis_document_alone_checks
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn signers_of_a_block_are_those_of_its_view() {
     let served = Served::start().await;
-    let limit = std::time::Duration::from_secs(10);
-    let block = served.api().block(40, 0, limit).await.expect("it is there");
+    let block = served.api().block(40, 0, LIMIT).await.expect("it is there");
     assert_eq!(block.header.view, ViewId(served.views()));
     let founder = &served.world.genesis.founders[0];
     let member = crate::committee::MemberId::of(&founder.identity);
@@ -196,7 +192,7 @@ async fn a_client_that_asks_for_the_height_learns_the_views_as_well() {
     let rules = Rules::of(genesis).expect("a view");
     let apis = Arc::new(crate::client::Doors(vec![served.api()]));
     let options = Options {
-        limit: std::time::Duration::from_millis(500),
+        limit: Duration::from_millis(500),
         ..Options::default()
     };
     let secret = crate::crypto::SecretKey::from_seed([5; 32]);
