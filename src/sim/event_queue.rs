@@ -2,11 +2,9 @@
 
 use std::rc::Rc;
 
-use consortium_committee::Taken;
 pub(crate) use consortium_machine::simulation::Queue;
-use consortium_replica::{Command, Execution, Timer};
+use consortium_replica::{Command, Timer};
 
-use super::actors::clients::Submission;
 use super::actors::member::Leaving;
 use super::actors::state_sync::StateSyncTimer;
 use super::faults::newcomer_crashes::Step;
@@ -25,26 +23,21 @@ pub(crate) enum Happening {
     Timer(usize, u64, Timer, u64),
     /// The same as `Timer`, for a member that is fetching a checkpoint.
     StateSyncTimer(usize, u64, StateSyncTimer, u64),
-    /// A snapshot becomes durable.
-    Taken(usize, u64, Taken),
     /// A sync of the log completes. The last number is how many records are then durable.
     Synced(usize, u64, usize),
-    /// The application finishes executing a block.
-    Executed(usize, u64, Execution),
     /// A Byzantine member releases an output that it delayed.
     Leave(usize, u64, Leaving),
     /// A Byzantine member's own timer expires.
     Wake(usize, u64, u64),
-    /// A member finishes generating or erasing keys.
-    Keys(usize, u64, Command),
+    /// A member's replica receives a command, such as a submitted group of transactions, or the
+    /// result of executing a block, writing a snapshot, or generating or erasing keys.
+    Command(usize, u64, Command),
     /// A member learns that its link to another member is up or down.
     Link(usize, usize, bool),
     /// A client submits a signed group of transactions.
     Client,
     /// The operators check the ledger and continue their membership changes.
     MembershipPlan,
-    /// A member receives a signed group of transactions.
-    Submit(usize, u64, Submission),
     /// The fault schedule with this index injects its fault.
     FaultSchedule(usize),
     /// One direction of a link is cut (`true`), or both directions are restored (`false`).
@@ -75,15 +68,14 @@ impl Happening {
     /// paused.
     pub(crate) fn seen_by(&self) -> Option<usize> {
         match self {
-            Self::Frame(member, ..) | Self::Timer(member, ..) | Self::Synced(member, ..) => {
-                Some(*member)
-            }
-            Self::Executed(member, ..) | Self::Leave(member, ..) | Self::Wake(member, ..) => {
-                Some(*member)
-            }
-            Self::Link(member, ..) | Self::Keys(member, ..) => Some(*member),
-            Self::Submit(member, ..) => Some(*member),
-            Self::StateSyncTimer(member, ..) | Self::Taken(member, ..) => Some(*member),
+            Self::Frame(member, ..)
+            | Self::Timer(member, ..)
+            | Self::StateSyncTimer(member, ..)
+            | Self::Synced(member, ..)
+            | Self::Leave(member, ..)
+            | Self::Wake(member, ..)
+            | Self::Link(member, ..)
+            | Self::Command(member, ..) => Some(*member),
             Self::Start(_)
             | Self::Client
             | Self::Abuse

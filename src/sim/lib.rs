@@ -35,8 +35,8 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use consortium_machine::mutants::{self, Mutant};
@@ -314,6 +314,29 @@ pub fn run(options: &Options) -> Report {
     report
 }
 
+/// Runs `job` for every number below `count` on `threads` threads (at least one). Passes each
+/// result to `collect` as soon as it is ready, so the results arrive in any order.
+fn in_parallel<T>(
+    count: u64,
+    threads: usize,
+    job: impl Fn(u64) -> T + Sync,
+    collect: impl FnMut(T) + Send,
+) {
+    let next = AtomicU64::new(0);
+    let take = || Some(next.fetch_add(1, Ordering::Relaxed)).filter(|number| *number < count);
+    let collect = Mutex::new(collect);
+    std::thread::scope(|scope| {
+        for _ in 0..threads.max(1) {
+            scope.spawn(|| {
+                while let Some(number) = take() {
+                    let result = job(number);
+                    collect.lock().unwrap_or_else(PoisonError::into_inner)(result);
+                }
+            });
+        }
+    });
+}
+
 /// Performs `count` simulation runs with consecutive seeds from `options.seed`, on `threads`
 /// threads. Calls `progress` after each run.
 pub fn run_many(
@@ -323,31 +346,17 @@ pub fn run_many(
     progress: &(dyn Fn(&Report) + Sync),
 ) -> Summary {
     let start = Instant::now();
-    let next = AtomicU64::new(0);
-    let reports = Mutex::new(Vec::new());
     let cores = threads.max(1);
-    std::thread::scope(|scope| {
-        for _ in 0..cores {
-            scope.spawn(|| {
-                loop {
-                    let turn = next.fetch_add(1, Ordering::Relaxed);
-                    if turn >= count {
-                        return;
-                    }
-                    let report = run(&Options {
-                        seed: options.seed.wrapping_add(turn),
-                        ..options.clone()
-                    });
-                    progress(&report);
-                    let held = reports.lock();
-                    held.unwrap_or_else(std::sync::PoisonError::into_inner)
-                        .push(report);
-                }
-            });
-        }
-    });
-    let reports = reports.into_inner();
-    let mut reports = reports.unwrap_or_else(std::sync::PoisonError::into_inner);
+    let run_one = |turn| {
+        let report = run(&Options {
+            seed: options.seed.wrapping_add(turn),
+            ..options.clone()
+        });
+        progress(&report);
+        report
+    };
+    let mut reports = Vec::new();
+    in_parallel(count, cores, run_one, |report| reports.push(report));
     reports.sort_by_key(|report| report.seed);
     let mut faults = BTreeMap::new();
     for (kind, times) in reports.iter().flat_map(|report| &report.faults) {

@@ -164,12 +164,12 @@ impl Net {
         lane: Lane,
         bytes: usize,
     ) -> [Option<u64>; 2] {
-        if !self.is_up(from, to) || self.rng.chance(self.weather.loss) {
+        if !self.is_up(from, to) || self.rng.per_mille(self.weather.loss) {
             self.lost += 1;
             return [None, None];
         }
         let first = self.arrival(now, from, to, lane, bytes);
-        if !self.rng.chance(self.weather.duplicate) {
+        if !self.rng.per_mille(self.weather.duplicate) {
             return [Some(first), None];
         }
         self.duplicated += 1;

@@ -4,14 +4,12 @@
 //! The bugs are declared in `mutants`. A seed counts as detecting a bug only if the same seed
 //! passes without the bug.
 
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use consortium_machine::mutants::Mutant;
 use serde::Serialize;
 
-use super::{Options, run};
+use super::{Options, in_parallel, run};
 
 /// Bugs that are found quickly only if a member uses a particular Byzantine strategy.
 const VILLAINS: &[(Mutant, &str)] = &[
@@ -84,31 +82,23 @@ pub struct Hunt {
 }
 
 /// Searches for each bug in `plants` in at most `count` runs, starting at `options.seed`. Uses
-/// `threads` threads, and calls `told` with each result.
+/// `threads` threads, and calls `progress` with each result.
 pub fn hunt(
     options: &Options,
     plants: &[Mutant],
     count: u64,
     threads: usize,
-    told: &(dyn Fn(&Prey) + Sync),
+    progress: &(dyn Fn(&Prey) + Sync),
 ) -> Hunt {
-    let next = AtomicUsize::new(0);
-    let done = Mutex::new(Vec::new());
-    std::thread::scope(|scope| {
-        for _ in 0..threads.max(1) {
-            scope.spawn(|| {
-                while let Some(plant) = plants.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    let prey = hunt_one(options, *plant, count);
-                    told(&prey);
-                    let held = done.lock();
-                    held.unwrap_or_else(std::sync::PoisonError::into_inner)
-                        .push(prey);
-                }
-            });
-        }
+    let search = |number| {
+        let prey = hunt_one(options, plants[number as usize], count);
+        progress(&prey);
+        prey
+    };
+    let mut found = Vec::new();
+    in_parallel(plants.len() as u64, threads, search, |prey| {
+        found.push(prey)
     });
-    let done = done.into_inner();
-    let mut found = done.unwrap_or_else(std::sync::PoisonError::into_inner);
     let place = |prey: &Prey| plants.iter().position(|plant| plant.name() == prey.plant);
     found.sort_by_key(place);
     Hunt { plants: found }

@@ -37,9 +37,9 @@ impl Rng {
         low + self.below(high - low + 1)
     }
 
-    /// Returns `true` with a probability of `per_mille` thousandths.
-    pub(crate) fn chance(&mut self, per_mille: u64) -> bool {
-        self.below(1000) < per_mille
+    /// Returns `true` with the given probability, in thousandths.
+    pub(crate) fn per_mille(&mut self, probability: u64) -> bool {
+        self.below(1000) < probability
     }
 
     /// Returns an index below `len`, which must not be 0.
@@ -51,7 +51,7 @@ impl Rng {
     /// of up to ten times `base`.
     pub(crate) fn delay(&mut self, base: u64) -> u64 {
         let spread = self.within(base / 10, base + base / 2);
-        if self.chance(20) {
+        if self.per_mille(20) {
             spread + self.below(base * 10 + 1)
         } else {
             spread.max(1)

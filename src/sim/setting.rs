@@ -82,7 +82,7 @@ impl Setting {
         // Each seed has its own intensity of each fault, which is often zero.
         let spread = Spread::ALL[rng.index(4)];
         let mut strength = |fault: Fault, most: u64| {
-            let (is_on, drawn) = (rng.chance(600), rng.within(1, most));
+            let (is_on, drawn) = (rng.per_mille(600), rng.within(1, most));
             let is_on = is_on && options.faults.has(fault);
             if is_on {
                 drawn * options.strength / 100

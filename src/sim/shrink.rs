@@ -9,12 +9,12 @@ use super::{Options, Report, run};
 const STRENGTHS: [u64; 4] = [10, 25, 50, 75];
 
 /// Returns the smallest options found that still violate `oracle`. It tries fewer kinds of fault,
-/// then weaker faults, then fewer steps, and calls `told` after every attempt.
-pub fn shrink(options: &Options, oracle: &str, told: &mut dyn FnMut(&Report)) -> Options {
+/// then weaker faults, then fewer steps, and calls `progress` after every attempt.
+pub fn shrink(options: &Options, oracle: &str, progress: &mut dyn FnMut(&Report)) -> Options {
     let mut least = options.clone();
     let mut breaks = |options: &Options| {
         let report = run(options);
-        told(&report);
+        progress(&report);
         let found = report
             .violations
             .first()

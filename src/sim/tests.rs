@@ -22,7 +22,7 @@ use super::rng::Rng;
 use super::setting::Setting;
 use super::*;
 
-fn world(seed: u64, faults: &str) -> Options {
+pub(crate) fn world(seed: u64, faults: &str) -> Options {
     Options {
         seed,
         members: 4,
@@ -33,11 +33,28 @@ fn world(seed: u64, faults: &str) -> Options {
     }
 }
 
-fn assert_clean(options: &Options) -> Report {
+pub(crate) fn assert_clean(options: &Options) -> Report {
     let report = run(options);
     assert!(report.violations.is_empty(), "{:#?}", report.violations);
     assert!(report.blocks > 0, "no chain: {report:?}");
     report
+}
+
+/// Asserts that each of the planted bugs breaks a rule within `seeds` runs.
+fn assert_all_found(options: &Options, plants: &[Mutant], seeds: u64) {
+    let hunt = hunt(options, plants, seeds, 2, &|prey| println!("{prey:?}"));
+    let missed: Vec<_> = hunt.plants.iter().filter(|prey| !prey.found).collect();
+    assert!(missed.is_empty(), "{missed:#?}");
+}
+
+/// Returns how often a run counted the event `name`.
+fn times(report: &Report, name: &str) -> u64 {
+    report.faults.get(name).copied().unwrap_or(0)
+}
+
+/// Returns the names of the oracles that found a violation.
+fn broken(world: &World) -> Vec<&'static str> {
+    world.oracle.broken.iter().map(|it| it.oracle).collect()
 }
 
 /// A world whose members are up and order, without clients of its own any more.
@@ -87,9 +104,19 @@ fn two_dozen_short_worlds_of_every_kind_break_no_rule() {
 }
 
 #[test]
-fn worlds_with_bad_links_order_and_settle() {
-    for seed in 10..16 {
-        assert_clean(&world(seed, "loss,duplicate,reorder"));
+fn worlds_with_each_family_of_faults_order_and_settle() {
+    let links = "loss,duplicate,reorder";
+    let partitions = "partition,one-way,isolate,flap,slow-link,clog";
+    let crashes = "restart,crash,pause,crash-loop,all-down,torn";
+    for (seeds, faults) in [
+        (10..16, links),
+        (20..26, partitions),
+        (30..36, crashes),
+        (40..46, "all"),
+    ] {
+        for seed in seeds {
+            assert_clean(&world(seed, faults));
+        }
     }
 }
 
@@ -98,16 +125,6 @@ fn worlds_with_bad_disks_and_clocks_order_and_settle() {
     for seed in [61, 62, 63, 69] {
         let disks = "crash,torn,sync-fails,bit-flip,full,slow-disk,jump,drift";
         assert_clean(&world(seed, disks));
-    }
-}
-
-#[test]
-fn worlds_with_partitions_order_and_settle() {
-    for seed in 20..26 {
-        assert_clean(&world(
-            seed,
-            "partition,one-way,isolate,flap,slow-link,clog",
-        ));
     }
 }
 
@@ -125,23 +142,9 @@ fn worlds_with_ambushes_order_and_settle_beside_a_schemer_and_without() {
             villain: villain.map(|name| name.parse().expect("a villain")),
             ..world(seed, "ambush")
         });
-        sprung += report.faults.get("sprung ambushes").copied().unwrap_or(0);
+        sprung += times(&report, "sprung ambushes");
     }
     assert!(sprung > 4, "{sprung} members were cut off");
-}
-
-#[test]
-fn worlds_with_restarts_and_crashes_order_and_settle() {
-    for seed in 30..36 {
-        assert_clean(&world(seed, "restart,crash,pause,crash-loop,all-down,torn"));
-    }
-}
-
-#[test]
-fn worlds_with_everything_order_and_settle() {
-    for seed in 40..46 {
-        assert_clean(&world(seed, "all"));
-    }
 }
 
 #[test]
@@ -194,11 +197,8 @@ fn one_seed_is_one_history() {
 fn a_leader_that_is_cut_off_is_replaced_and_follows_when_it_returns() {
     let mut world = warmed(3);
     let leader = world.leader().expect("somebody leads");
-    let side: Vec<bool> = (0..world.members.len())
-        .map(|member| member == leader)
-        .collect();
     let before = world.oracle.height();
-    world.cut(&side, false, true);
+    isolate(&mut world, leader, false, true);
     world.run_for(20_000_000);
     // On links as slow as these a regency may end early, and its turn may come to the absent one.
     for _ in 0..40 {
@@ -207,22 +207,10 @@ fn a_leader_that_is_cut_off_is_replaced_and_follows_when_it_returns() {
         }
         world.run_for(500_000);
     }
-    let stand: Vec<_> = world
-        .overviews()
-        .map(|at| {
-            (
-                at.role,
-                at.state,
-                at.regency_state,
-                at.regency,
-                at.height,
-                at.pool.has_work,
-            )
-        })
-        .collect();
-    assert_ne!(world.leader(), Some(leader), "{stand:?}");
+    let overviews: Vec<_> = world.overviews().collect();
+    assert_ne!(world.leader(), Some(leader), "{overviews:#?}");
     assert!(world.oracle.height() > before.plus(3), "the others go on");
-    world.cut(&side, false, false);
+    isolate(&mut world, leader, false, false);
     assert_settles(&mut world);
     let regencies: Vec<_> = world.overviews().map(|at| at.regency).collect();
     let seats = &regencies[..4];
@@ -353,15 +341,14 @@ fn each_member_cut_off_in_turn_stops_nobody_else() {
     let mut world = warmed(3);
     for alone in 0..4 {
         let before = world.oracle.height();
-        let side: Vec<bool> = (0..world.members.len()).map(|m| m == alone).collect();
-        world.cut(&side, false, true);
+        isolate(&mut world, alone, false, true);
         world.run_for(60_000_000);
         let height = world.oracle.height();
         assert!(
             height > before.plus(3),
             "{before} to {height} without {alone}"
         );
-        world.cut(&side, false, false);
+        isolate(&mut world, alone, false, false);
         world.run_for(2_000_000);
     }
     assert_settles(&mut world);
@@ -409,9 +396,7 @@ fn ten_of_the_planted_bugs_break_a_rule_within_five_short_worlds() {
         steps: 80_000,
         ..Options::default()
     };
-    let hunt = hunt(&options, &quick, 5, 2, &|_| {});
-    let missed: Vec<_> = hunt.plants.iter().filter(|prey| !prey.found).collect();
-    assert!(missed.is_empty(), "{missed:#?}");
+    assert_all_found(&options, &quick, 5);
 }
 
 #[test]
@@ -426,12 +411,10 @@ fn planted_bugs_in_the_code_shared_with_real_members_are_found() {
         steps: 10_000,
         ..Options::default()
     };
-    let hunt = hunt(&options, &plants, 60, 2, &|prey| println!("{prey:?}"));
-    let missed: Vec<_> = hunt.plants.iter().filter(|prey| !prey.found).collect();
-    assert!(missed.is_empty(), "{missed:#?}");
+    assert_all_found(&options, &plants, 60);
 }
 
-/// Cuts every link of `alone`, or mends them; where it happens in silence nobody learns of it.
+/// Cuts or restores every link of `alone`. If `in_silence` is set, no member is notified.
 fn isolate(world: &mut World, alone: usize, in_silence: bool, is_cut: bool) {
     for other in (0..world.members.len()).filter(|other| *other != alone) {
         for (from, to) in [(alone, other), (other, alone)] {
@@ -538,9 +521,7 @@ fn planted_bugs_that_need_the_network_are_found_where_it_does_nothing_else() {
         ..Options::default()
     };
     // The rarest shows in one of these worlds of fifty or so.
-    let hunt = hunt(&options, &subtle, 400, 2, &|_| {});
-    let missed: Vec<_> = hunt.plants.iter().filter(|prey| !prey.found).collect();
-    assert!(missed.is_empty(), "{missed:#?}");
+    assert_all_found(&options, &subtle, 400);
 }
 
 #[test]

@@ -41,6 +41,15 @@ enum Content {
 }
 
 impl Frame {
+    fn shared(from: usize, length: usize, content: Content) -> Rc<Self> {
+        Rc::new(Self {
+            from,
+            content,
+            length,
+            heard: OnceCell::new(),
+        })
+    }
+
     /// Checks and decodes the frame. As in a real member, signatures in `known` are not verified
     /// again.
     fn check(
@@ -116,7 +125,7 @@ impl World {
                 "member {from} signed PERSIST before block {} was durable",
                 ballot.height
             );
-            self.oracle.breaks("durability", what);
+            self.breaks("durability", what);
         }
         if let Message::Order(fsm::Message::Vote(Vote { ballot, .. })) = &message
             && ballot.kind == Kind::Accept
@@ -146,14 +155,7 @@ impl World {
     }
 
     fn post(&mut self, from: usize, to: To<MemberId>, lane: Lane, length: usize, content: Content) {
-        let heard = OnceCell::new();
-        let frame = Frame {
-            from,
-            content,
-            length,
-            heard,
-        };
-        let frame = Rc::new(frame);
+        let frame = Frame::shared(from, length, content);
         let by_id = |member: &MemberId| self.ground.by_id.get(member).copied();
         let receivers: Vec<usize> = match to {
             To::One(member) => by_id(&member).into_iter().collect(),
@@ -175,16 +177,11 @@ impl World {
 
     /// Delivers a frame to member `to` a second time. The member first received it while
     /// bootstrapping, and stored it for later.
-    pub(crate) fn hear_again(&mut self, to: usize, from: MemberId, frame: Bytes) {
+    pub(crate) fn redeliver(&mut self, to: usize, from: MemberId, frame: Bytes) {
         let Some(from) = self.ground.by_id.get(&from).copied() else {
             return;
         };
-        let frame = Rc::new(Frame {
-            from,
-            length: frame.len(),
-            content: Content::Bytes(frame),
-            heard: OnceCell::new(),
-        });
+        let frame = Frame::shared(from, frame.len(), Content::Bytes(frame));
         let life = self.members[to].life;
         self.later(1, Happening::Frame(to, life, frame));
     }
@@ -195,7 +192,7 @@ impl World {
         if member.state_sync.is_some() && member.life == life {
             let from = self.members[frame.from].id;
             if let Some(message) = frame.message() {
-                self.state_sync_hear(to, from, message);
+                self.on_state_sync_message(to, from, message);
             }
             return;
         }
@@ -204,9 +201,7 @@ impl World {
         }
         let sender = frame.from;
         let from = self.members[sender].id;
-        let running = self.members[to].running.as_ref();
-        let view = running.map_or(ViewId(0), |running| running.replica.view().id());
-        let checker = &self.ground.frame_checkers[&view];
+        let checker = &self.ground.frame_checkers[&self.view_at(to).id()];
         match frame.check(checker, &from, &mut self.known) {
             Ok(message) if self.is_ambushed(sender, to, &message) => self.net.lost += 1,
             Ok(message) => {
@@ -214,7 +209,7 @@ impl World {
                 self.witness(sender, to, &message);
                 self.count_pulls(sender, to, &message);
                 if let Heard::Shorter(height) = message {
-                    self.hear_hint(sender, to, height);
+                    self.on_hint(sender, to, height);
                 }
                 self.input(to, Input::Message { from, message });
             }
@@ -231,7 +226,7 @@ impl World {
             }
             Err(error) => {
                 let what = format!("correct member {sender} sent an invalid frame: {error}");
-                self.oracle.breaks("faultless", what);
+                self.breaks("faultless", what);
             }
         }
     }

@@ -109,7 +109,7 @@ pub(crate) struct World {
     /// affect the history.
     pub(crate) known: HashSet<Digest>,
     pub(crate) rng: Rng,
-    pub(crate) fault_schedules: Vec<(Fault, FaultSchedule)>,
+    pub(crate) fault_schedules: Vec<FaultSchedule>,
     pub(crate) ambushes: Ambushes,
     pub(crate) newcomer_crashes: NewcomerCrashes,
     pub(crate) liars: Liars,
@@ -189,11 +189,9 @@ impl World {
     /// commit a newly submitted transaction.
     pub(crate) fn run(&mut self) {
         self.begin();
-        let (steps, end) = (
-            self.ground.options.steps,
-            self.now + self.ground.setting.lasts_us,
-        );
-        while self.counts.steps < steps && self.now < end && self.goes_on() && self.step() {}
+        let steps = self.ground.options.steps;
+        let end = self.now + self.ground.setting.lasts_us;
+        self.run_until(end, |world| world.counts.steps >= steps);
         self.calm();
         self.settle();
         self.probe();
@@ -224,7 +222,7 @@ impl World {
     }
 
     /// Returns whether no oracle has found a violation yet.
-    pub(crate) fn goes_on(&self) -> bool {
+    pub(crate) fn is_sound(&self) -> bool {
         self.oracle.broken.is_empty()
     }
 
@@ -233,7 +231,7 @@ impl World {
     pub(crate) fn settle(&mut self) {
         let deadline = self.now + CALM_US;
         let mut look = self.now;
-        while self.now < deadline && self.goes_on() {
+        while self.now < deadline && self.is_sound() {
             if self.now >= look {
                 look = self.now + LOOK_US;
                 if self.unsettled().is_none() {
@@ -244,15 +242,15 @@ impl World {
                 break;
             }
         }
-        if let Some(why) = self.unsettled().filter(|_| self.goes_on()) {
-            self.oracle.breaks("liveness", why);
+        if let Some(why) = self.unsettled().filter(|_| self.is_sound()) {
+            self.breaks("liveness", why);
         }
     }
 
     /// Submits new transactions to every healthy founding member.
     fn probe(&mut self) {
         for index in 0..self.ground.options.members {
-            if self.members[index].fate == Fate::Healthy && self.goes_on() {
+            if self.members[index].fate == Fate::Healthy && self.is_sound() {
                 let probe = self.clients.probe(self.oracle.height());
                 self.input(index, Input::Command(Command::Submit(probe)));
             }
@@ -276,15 +274,19 @@ impl World {
             .unwrap_or_default();
         if changes > bound {
             let what = format!("{changes} leader changes after the last fault (limit {bound})");
-            self.oracle.breaks("regencies", what);
+            self.breaks("regencies", what);
         }
+    }
+
+    /// Runs until `is_done` returns `true`, the `deadline` passes or an oracle is violated.
+    pub(crate) fn run_until(&mut self, deadline: u64, is_done: impl Fn(&Self) -> bool) {
+        while self.now < deadline && !is_done(self) && self.is_sound() && self.step() {}
     }
 
     /// Runs for `us` microseconds of virtual time.
     #[cfg(test)]
     pub(crate) fn run_for(&mut self, us: u64) {
-        let until = self.now + us;
-        while self.now < until && self.oracle.broken.is_empty() && self.step() {}
+        self.run_until(self.now + us, |_| false);
     }
 
     #[cfg(test)]
@@ -326,21 +328,11 @@ impl World {
             Happening::StateSyncTimer(member, life, timer, number) => {
                 self.state_sync_timer(member, life, timer, number);
             }
-            Happening::Taken(member, life, taken) => {
-                if self.alive(member, life).is_some() {
-                    self.input(member, Input::Command(Command::Taken(taken)));
-                }
-            }
             Happening::Synced(member, life, upto) => self.synced(member, life, upto),
-            Happening::Executed(member, life, execution) => {
-                if self.alive(member, life).is_some() {
-                    self.input(member, Input::Command(Command::Executed(execution)));
-                }
-            }
             Happening::Leave(member, life, what) => self.leave_late(member, life, what),
             Happening::Wake(member, life, number) => self.wake(member, life, number),
             Happening::Link(one, other, is_up) => self.link(one, other, is_up),
-            Happening::Keys(member, life, command) => {
+            Happening::Command(member, life, command) => {
                 if self.alive(member, life).is_some() {
                     let enters = matches!(command, Command::Enter(..));
                     self.members[member].forgot += u64::from(enters);
@@ -348,12 +340,7 @@ impl World {
                 }
             }
             Happening::Client => self.submit(),
-            Happening::MembershipPlan => self.look_round(),
-            Happening::Submit(member, life, submission) => {
-                if self.alive(member, life).is_some() {
-                    self.input(member, Input::Command(Command::Submit(submission)));
-                }
-            }
+            Happening::MembershipPlan => self.advance_membership_plan(),
             Happening::FaultSchedule(index) => self.fault_schedule(index),
             Happening::Cut(from, to, is_cut) if !self.is_calm => self.cut_link(from, to, is_cut),
             Happening::Return(member) => self.return_outcast(member),
@@ -365,7 +352,7 @@ impl World {
             Happening::NewcomerCrash(member, life, step) => {
                 self.late_newcomer_crash(member, life, step)
             }
-            Happening::NewcomerGroup => self.come(),
+            Happening::NewcomerGroup => self.start_newcomer_group(),
             Happening::Abuse => self.abuse(),
             Happening::Read => self.read_and_follow(),
         }
@@ -375,6 +362,12 @@ impl World {
     /// Schedules an event `after` microseconds from now.
     pub(crate) fn later(&mut self, after: u64, what: Happening) {
         self.queue.push(self.now + after, what);
+    }
+
+    /// Schedules a command for a member. It is discarded if the member restarts in the meantime.
+    pub(crate) fn command_later(&mut self, after: u64, member: usize, command: Command) {
+        let life = self.members[member].life;
+        self.later(after, Happening::Command(member, life, command));
     }
 
     /// Returns the member's running process. Returns `None` if it is down, or if it has restarted

@@ -75,7 +75,7 @@ impl Abuser {
     /// determines which parser receives them: the ledger's (0), the `kv` application's (1 to 5) or
     /// the `records` application's (0x10 and above).
     fn malformed(&mut self) -> Bytes {
-        if self.rng.chance(300) {
+        if self.rng.per_mille(300) {
             let whole = put(b"hot", b"value");
             return whole.slice(..=self.rng.index(whole.len() - 1));
         }
@@ -174,7 +174,7 @@ impl World {
             let what = format!(
                 "the results of block {height} take {used} bytes at member {member} (limit {limit})"
             );
-            self.oracle.breaks("amplification", what);
+            self.breaks("amplification", what);
         }
     }
 }

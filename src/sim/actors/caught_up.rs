@@ -4,9 +4,8 @@
 use consortium_committee::MemberId;
 use consortium_crypto::{Digest, PublicKey};
 use consortium_host::caught_up::{Attempts, CaughtUpNotice};
-use consortium_replica::Applied;
+use consortium_replica::{Applied, Command};
 
-use crate::event_queue::Happening;
 use crate::world::{Ground, World};
 
 /// A running member's attempts to announce that it has caught up.
@@ -74,7 +73,6 @@ impl World {
             client: submission.1.client,
             sequence,
         });
-        let life = member.life;
-        self.later(1, Happening::Submit(index, life, submission));
+        self.command_later(1, index, Command::Submit(submission));
     }
 }

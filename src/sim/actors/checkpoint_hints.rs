@@ -47,7 +47,7 @@ impl HistorySettings {
     /// members are forced to fetch a snapshot.
     pub(crate) fn draw(options: &Options) -> Option<Self> {
         let mut rng = Rng::new(options.seed, 19);
-        let (is_keeping, file, kept) = (rng.chance(KEEPING), rng.index(3), rng.index(3));
+        let (is_keeping, file, kept) = (rng.per_mille(KEEPING), rng.index(3), rng.index(3));
         let is_crowded = options.joiners.is_some_and(|joiners| joiners > 0);
         let is_keeping = is_keeping && options.checkpoint_blocks > 0 && !is_crowded;
         is_keeping.then_some(Self {
@@ -59,7 +59,7 @@ impl HistorySettings {
 
     /// Returns the retention of member `n`.
     pub(crate) fn of(&self, n: usize) -> History {
-        let keeps_all = Rng::new(self.seed, 10_000 + n as u64).chance(KEEPERS);
+        let keeps_all = Rng::new(self.seed, 10_000 + n as u64).per_mille(KEEPERS);
         History {
             file_bytes: self.file_bytes,
             retention: Retention {
@@ -145,12 +145,12 @@ impl World {
     /// are up to date.
     pub(crate) fn send_false_hint(&mut self, index: usize) {
         let is_villain = self.ground.setting.history.is_some() && self.oracle.is_faulty(index);
-        if !is_villain || !self.hints.rng.chance(FALSE_HINTS) {
+        if !is_villain || !self.hints.rng.per_mille(FALSE_HINTS) {
             return;
         }
         let present = self.newcomer_group.present;
         let one = self.hints.rng.index(present);
-        let to = if self.hints.rng.chance(500) {
+        let to = if self.hints.rng.per_mille(500) {
             0..present
         } else {
             one..one + 1
@@ -186,7 +186,7 @@ impl World {
     }
 
     /// Records a hint if it comes from a correct member.
-    pub(crate) fn hear_hint(&mut self, from: usize, to: usize, height: Height) {
+    pub(crate) fn on_hint(&mut self, from: usize, to: usize, height: Height) {
         if self.oracle.is_faulty(from) {
             return;
         }
@@ -215,7 +215,7 @@ impl World {
                 "member {index} at height {at} followed a checkpoint hint that no correct \
                      member had sent"
             );
-            return self.oracle.breaks("hint", what);
+            return self.breaks("hint", what);
         }
         if !running.anchor.allows_skipping(member.disk.retention()) {
             return self.count("checkpoint hints not followed");

@@ -5,11 +5,10 @@ use consortium_committee::{Height, MemberId};
 use consortium_host::snapshots::{self, Retained, Server};
 use consortium_machine::{Time, To};
 use consortium_replica::ledger::Base;
-use consortium_replica::{Message, Standing, Wanted, serve};
+use consortium_replica::{Command, Message, Standing, Wanted, serve};
 
 use super::member::{Leaving, Member};
 use crate::disks::log::Disk;
-use crate::event_queue::Happening;
 use crate::world::World;
 
 /// The typical time until a snapshot is durable.
@@ -29,18 +28,14 @@ impl World {
             // more blocks while the request waited for a log sync.
             return;
         }
-        let taken = member.disk.snapshot_store.take(base, ledger, &*running.app);
-        if member
-            .disk
-            .snapshot_store
-            .catalog()
-            .has_too_many_uncertified()
-        {
+        let store = &mut member.disk.snapshot_store;
+        let taken = store.take(base, ledger, &*running.app);
+        if store.catalog().has_too_many_uncertified() {
             let retained = member.retained(Time(self.now));
             member.disk.snapshot_store.retain(&retained.snapshots);
         }
-        let (life, after) = (member.life, self.rng.delay(TAKE_US));
-        self.later(after, Happening::Taken(index, life, taken));
+        let after = self.rng.delay(TAKE_US);
+        self.command_later(after, index, Command::Taken(taken));
     }
 
     /// Stores new proofs and prunes, if a certificate has made that due. As in a real member,
@@ -157,10 +152,8 @@ impl World {
 impl Member {
     fn retained(&self, now: Time) -> Retained {
         let leased = self.running.as_ref().and_then(|one| one.leases.floor(now));
-        let (catalog, certified) = (
-            self.disk.snapshot_store.catalog(),
-            self.disk.certified_header(),
-        );
+        let catalog = self.disk.snapshot_store.catalog();
+        let certified = self.disk.certified_header();
         self.disk
             .retention()
             .apply(catalog, certified.as_ref(), leased)

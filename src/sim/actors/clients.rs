@@ -178,7 +178,7 @@ impl Clients {
     }
 
     fn fresh(&mut self, who: usize, height: Height) -> Vec<Transaction> {
-        let count = if self.rng.chance(700) {
+        let count = if self.rng.per_mille(700) {
             1
         } else {
             self.rng.within(2, 12)
@@ -205,7 +205,7 @@ impl Clients {
             return operation;
         }
         let key = &key(&mut self.rng)[..];
-        let length = if self.rng.chance(self.large) {
+        let length = if self.rng.per_mille(self.large) {
             self.rng.within(LARGE_BYTES, LARGE_BYTES + 4_000)
         } else {
             self.rng.within(0, 40)

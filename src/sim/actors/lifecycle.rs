@@ -105,11 +105,8 @@ impl World {
         let booted = self
             .ground
             .boot(&member.identity, &member.keys, &mut member.disk, now);
-        let Booted {
-            mut running,
-            replayed,
-        } = match booted {
-            Ok(booted) => booted,
+        let (mut running, replayed) = match booted {
+            Ok(booted) => (booted.running, booted.replayed),
             Err(why) => return self.breaks("recovery", format!("member {index}: {why}")),
         };
         running.anchor = Anchor::new(member.disk.snapshot_store.anchor);
@@ -129,7 +126,7 @@ impl World {
                 "member {index} lost its consensus key for view {}",
                 view.id()
             );
-            self.oracle.breaks("keys", what);
+            self.breaks("keys", what);
         }
         self.known_view(index, &view);
         // The member may also have saved a new leader term, and lost power before it reported the
@@ -138,9 +135,9 @@ impl World {
         self.oracle
             .started(index, height.minus(replayed.len() as u64), &replayed);
         if !self.oracle.is_faulty(index) {
-            replayed
-                .iter()
-                .for_each(|block| self.membership_plan.follow(block));
+            for block in &replayed {
+                self.membership_plan.follow(block);
+            }
         }
         replayed.iter().for_each(|block| self.record(index, block));
         if let Some(block) = anchored {
@@ -177,7 +174,7 @@ impl World {
             Unreadable::Damaged(_) => self.count("damage found"),
             Unreadable::Deceived(what) => {
                 let what = format!("the disk of member {index}: {what}");
-                self.oracle.breaks("storage", what);
+                self.breaks("storage", what);
             }
         }
     }
@@ -234,7 +231,7 @@ impl World {
         let most = MemoryUse::most(&self.ground.genesis.parameters);
         if let Some(part) = running.replica.memory_use().excess(&most) {
             let what = format!("member {index} retains too many {part}");
-            self.oracle.breaks("bound", what);
+            self.breaks("bound", what);
         }
         self.sync(index);
         self.leave(index, leaving);
@@ -324,7 +321,7 @@ impl World {
         if let Some(running) = &mut member.running {
             running.release(&mut leaving);
             if running.barrier.held() > WAITING_MAX {
-                self.oracle.breaks(
+                self.breaks(
                     "bound",
                     format!("member {index} has too many outputs waiting for a disk sync"),
                 );
@@ -417,7 +414,7 @@ impl World {
             Event::View(view) => {
                 let ended = &mut self.members[index].ended;
                 *ended = (*ended).max(view.id());
-                self.step_over(index, &view);
+                self.enter_view(index, &view);
             }
         }
     }
@@ -468,33 +465,31 @@ impl World {
                         "member {index} accused correct member {who:?} of {:?}",
                         fault.kind
                     );
-                    self.oracle.breaks("faultless", what);
+                    self.breaks("faultless", what);
                 }
             },
             Change::Lapsed(..) if self.oracle.may_lapse(index) => self.count("lapses"),
             Change::Lapsed(_, promise) => {
                 let what = format!("member {index} has an intact disk, but forgot {promise}");
-                self.oracle.breaks("memory", what);
+                self.breaks("memory", what);
             }
             Change::Halted { .. } | Change::Diverged { .. } if self.oracle.is_faulty(index) => {}
             Change::Forked { height, .. } => {
                 let what = format!("member {index} has two certified blocks at height {height}");
-                self.oracle.breaks("agreement", what);
+                self.breaks("agreement", what);
             }
             Change::EngineRefused(why) => {
-                self.oracle
-                    .breaks("engine", format!("member {index}: {why}"));
+                self.breaks("engine", format!("member {index}: {why}"));
             }
             Change::Diverged { ours, .. } => {
                 let what = format!(
                     "member {index} and other members have different snapshots at height {}",
                     ours.height
                 );
-                self.oracle.breaks("agreement", what);
+                self.breaks("agreement", what);
             }
             Change::Halted { height, .. } => {
-                self.oracle
-                    .breaks("agreement", format!("member {index} halted at {height}"));
+                self.breaks("agreement", format!("member {index} halted at {height}"));
             }
         }
     }
@@ -512,7 +507,7 @@ impl World {
         if regency > highest + 1 {
             let what =
                 format!("member {index} skipped from regency (leader term) {highest} to {regency}");
-            self.oracle.breaks("regencies", what);
+            self.breaks("regencies", what);
         }
         if regency > highest {
             self.counts.regencies = regency;
@@ -522,9 +517,7 @@ impl World {
 
     fn execute(&mut self, index: usize, block: &Execute) {
         let planted = mutants::is(Mutant::OwnResults) && index == 1 && block.height.0 > 20;
-        let member = &mut self.members[index];
-        let life = member.life;
-        let Some(running) = &mut member.running else {
+        let Some(running) = &mut self.members[index].running else {
             return;
         };
         let mut execution = consortium_host::execute(&mut *running.app, block);
@@ -534,6 +527,6 @@ impl World {
         self.judge_results(index, block, &execution);
         let each = self.ground.setting.execute_each_us * block.operations.len() as u64;
         let after = self.rng.delay(self.ground.setting.execute_us) + each;
-        self.later(after, Happening::Executed(index, life, execution));
+        self.command_later(after, index, Command::Executed(execution));
     }
 }

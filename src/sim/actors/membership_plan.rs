@@ -136,7 +136,7 @@ pub(crate) struct MembershipPlan {
 /// Draws the number of membership changes, and the number of machines that may become members.
 pub(crate) fn draw(options: &Options) -> (u64, usize) {
     let mut rng = Rng::new(options.seed, 12);
-    let is_drawn = rng.chance(DRAWN) && options.faults == Faults::all();
+    let is_drawn = rng.per_mille(DRAWN) && options.faults == Faults::all();
     let drawn = rng.within(1, ACTS_MAX);
     let acts = match options.membership {
         _ if options.sample => 0,

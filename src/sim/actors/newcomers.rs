@@ -35,7 +35,7 @@ const ANCHOR_DELAYS_MAX: u64 = 400;
 /// the run.
 pub(crate) fn draw(options: &Options) -> (usize, bool) {
     let mut rng = Rng::new(options.seed, 16);
-    let is_drawn = rng.chance(DRAWN) && options.faults == Faults::all();
+    let is_drawn = rng.per_mille(DRAWN) && options.faults == Faults::all();
     let drawn = rng.within(2, CROWD_MAX.into());
     let count = match options.joiners {
         _ if options.checkpoint_blocks == 0 => 0,
@@ -87,7 +87,7 @@ impl World {
     }
 
     /// Starts all the new machines that arrive together.
-    pub(crate) fn come(&mut self) {
+    pub(crate) fn start_newcomer_group(&mut self) {
         let first = self.newcomer_group.present;
         let count = std::mem::take(&mut self.newcomer_group.to_come);
         self.newcomer_group.present += count;
@@ -101,7 +101,7 @@ impl World {
     /// Checks that a machine that arrives at an idle ledger obtains a recent certified block.
     pub(crate) fn judge_idle(&mut self) {
         let index = self.newcomer_group.present;
-        if index == self.members.len() || !self.goes_on() {
+        if index == self.members.len() || !self.is_sound() {
             return;
         }
         self.run_until(self.now + IDLE_US, |_| false);
@@ -114,10 +114,10 @@ impl World {
         let delays = self.ground.setting.weather.delay_us * ANCHOR_DELAYS_MAX;
         let bound = ANCHOR_US_MAX + delays;
         self.run_until(self.now + bound, |world| world.newcomer_group.is_anchored);
-        if !self.newcomer_group.is_anchored && self.goes_on() {
+        if !self.newcomer_group.is_anchored && self.is_sound() {
             let what =
                 format!("a newcomer got no recent block from an idle ledger within {bound} us");
-            self.oracle.breaks("anchor", what);
+            self.breaks("anchor", what);
         }
     }
 
@@ -136,15 +136,10 @@ impl World {
                 "newcomer {index} accepted block {height} as recent, but the chain had \
                      already reached block {least}"
             );
-            self.oracle.breaks("anchor", what);
+            self.breaks("anchor", what);
         }
         if !std::mem::replace(&mut self.newcomer_group.is_anchored, true) {
             self.count("anchors of idle chains");
         }
-    }
-
-    /// Runs until `is_done` returns `true`, the `deadline` passes or an oracle is violated.
-    pub(crate) fn run_until(&mut self, deadline: u64, is_done: impl Fn(&Self) -> bool) {
-        while self.now < deadline && !is_done(self) && self.goes_on() && self.step() {}
     }
 }

@@ -7,6 +7,7 @@ use consortium_blocks::{Transaction, ViewRules};
 use consortium_committee::{KeyProof, MemberId, ViewId};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_membership::register::{Motion, Operation, Request, Status};
+use consortium_replica::Command;
 
 use super::clients;
 use super::member::Fate;
@@ -64,7 +65,7 @@ impl World {
 
     /// Runs one turn of the operators, and schedules the next. They remove completed membership
     /// changes, start new ones, and resubmit the operations of pending ones.
-    pub(crate) fn look_round(&mut self) {
+    pub(crate) fn advance_membership_plan(&mut self) {
         if self.is_calm {
             return;
         }
@@ -161,7 +162,7 @@ impl World {
         let admitted = |index: &usize| !self.members[*index].is_wiped;
         let (member, machine) = (one_of(listed, rng), one_of(outside, rng).filter(admitted));
         match rng.below(16) {
-            0..=3 => Some(Act::Join(machine?, rng.chance(500))),
+            0..=3 => Some(Act::Join(machine?, rng.per_mille(500))),
             4 => Some(Act::Leave(member?)),
             5 => Some(Act::Exclude(member?)),
             6 | 7 => Some(Act::Replace(member?, machine?)),
@@ -329,7 +330,7 @@ impl World {
         };
         let operation = Operation::Move(motion.clone());
         for index in (0..self.members.len()).filter(|index| voters & bit(*index) != 0) {
-            let refuses = self.oracle.is_faulty(index) && rng.chance(500);
+            let refuses = self.oracle.is_faulty(index) && rng.per_mille(500);
             if !refuses && !approvals.contains(&self.members[index].id) {
                 self.act(index, &operation, rng);
             }
@@ -348,14 +349,15 @@ impl World {
         let chain = self.ground.genesis.chain();
         let identity = &self.members[index].identity;
         let submission = clients::signed(&chain, identity, vec![transaction]);
-        let is_up = |door: &usize| self.members[*door].running.is_some();
-        let others = (0..self.members.len()).filter(|door| !self.oracle.is_faulty(*door));
-        let others = others.filter(is_up).fold(0, |set, door| set | bit(door));
-        let door = Some(index).filter(is_up).or_else(|| one_of(others, rng));
-        if let Some(door) = door {
-            let life = self.members[door].life;
+        let is_up = |receiver: &usize| self.members[*receiver].running.is_some();
+        let others = (0..self.members.len()).filter(|receiver| !self.oracle.is_faulty(*receiver));
+        let others = others
+            .filter(is_up)
+            .fold(0, |set, receiver| set | bit(receiver));
+        let receiver = Some(index).filter(is_up).or_else(|| one_of(others, rng));
+        if let Some(receiver) = receiver {
             let after = rng.within(1, 200_000);
-            self.later(after, Happening::Submit(door, life, submission));
+            self.command_later(after, receiver, Command::Submit(submission));
         }
     }
 }

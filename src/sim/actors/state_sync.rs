@@ -16,7 +16,7 @@ use consortium_replica::{Message, PREFETCHED_BYTES_MAX, PrefetchedBlocks};
 
 use super::member::Fate;
 use crate::event_queue::Happening;
-use crate::faults::newcomer_crashes::{self, NewcomerCrash, Regained};
+use crate::faults::newcomer_crashes::{NewcomerCrash, Regained, Step};
 use crate::world::World;
 
 /// The state of a member that is fetching a checkpoint.
@@ -26,7 +26,7 @@ pub(crate) struct StateSync {
     armed: u64,
     /// The current phase of the bootstrap. It is tracked because each injected crash targets one
     /// phase.
-    step: newcomer_crashes::Step,
+    step: Step,
     newcomer_crash: Option<NewcomerCrash>,
     regained: Regained,
 }
@@ -37,12 +37,12 @@ impl StateSync {
         let gathering = self.host.machine().gathering();
         let has_manifest = gathering.is_none_or(|gathering| gathering.manifest().is_some());
         self.step = match stage {
-            Stage::Idle | Stage::Walk => newcomer_crashes::Step::Walk,
-            Stage::Anchor => newcomer_crashes::Step::Anchor,
-            Stage::Checkpoint => newcomer_crashes::Step::Checkpoint,
-            Stage::Gather if !has_manifest => newcomer_crashes::Step::Page,
-            Stage::Gather => newcomer_crashes::Step::Segments,
-            Stage::Done | Stage::Stuck => newcomer_crashes::Step::Listing,
+            Stage::Idle | Stage::Walk => Step::Walk,
+            Stage::Anchor => Step::Anchor,
+            Stage::Checkpoint => Step::Checkpoint,
+            Stage::Gather if !has_manifest => Step::Page,
+            Stage::Gather => Step::Segments,
+            Stage::Done | Stage::Stuck => Step::Listing,
         };
     }
 }
@@ -77,9 +77,7 @@ impl World {
             own: member.keys.publics(),
         };
         if let Err(what) = member.disk.snapshot_store.packs.open() {
-            self.oracle
-                .breaks("storage", format!("newcomer {index}: {what}"));
-            return;
+            return self.breaks("storage", format!("newcomer {index}: {what}"));
         }
         let held = member.disk.snapshot_store.progress();
         let regained = Regained::of(&held);
@@ -93,7 +91,7 @@ impl World {
             host: state_sync::StateSync::new(machine, overlay, local, self.ground.verifier),
             timers: BTreeMap::new(),
             armed: 0,
-            step: newcomer_crashes::Step::Walk,
+            step: Step::Walk,
             newcomer_crash,
             regained,
         });
@@ -101,7 +99,7 @@ impl World {
         self.connect(index);
     }
 
-    pub(crate) fn state_sync_hear(&mut self, index: usize, from: MemberId, message: Message) {
+    pub(crate) fn on_state_sync_message(&mut self, index: usize, from: MemberId, message: Message) {
         self.drive_state_sync(index, |host, now| host.on_message(now, from, message));
     }
 
@@ -137,7 +135,7 @@ impl World {
         {
             let what =
                 format!("newcomer {index} keeps more data for state sync than the limit allows");
-            self.oracle.breaks("bound", what);
+            self.breaks("bound", what);
         }
         loop {
             let member = &mut self.members[index];
@@ -160,7 +158,7 @@ impl World {
                 let what = format!(
                     "newcomer {index} fetched {what} again, although it was already on disk"
                 );
-                self.oracle.breaks("resumption", what);
+                self.breaks("resumption", what);
             }
             self.carry_out_state_sync(index, action);
         }
@@ -187,7 +185,7 @@ impl World {
                 Some(from) if self.oracle.is_faulty(*from) => self.count("invented blocks refused"),
                 _ => {
                     let what = format!("newcomer {index} rejected blocks from {from}: {error}");
-                    self.oracle.breaks("faultless", what);
+                    self.breaks("faultless", what);
                 }
             },
         }
@@ -197,10 +195,8 @@ impl World {
         if let Write::Target(target) = &write {
             self.judge_fresh(index, &target.anchor);
         }
-        let (is_page, is_last) = (
-            matches!(write, Write::Page(_)),
-            matches!(write, Write::Finish),
-        );
+        let is_page = matches!(write, Write::Page(_));
+        let is_last = matches!(write, Write::Finish);
         let member = &mut self.members[index];
         let log_records = member.disk.written();
         if let Err(why) = member.disk.snapshot_store.write(write, log_records) {
@@ -227,14 +223,14 @@ impl World {
                 let packs = &mut self.members[index].disk.snapshot_store.packs;
                 if !leaf.is_of(&bytes) || !packs.add(&leaf.digest, &bytes) {
                     let what = format!("newcomer {index} accepted an invalid or duplicate segment");
-                    self.oracle.breaks("segments", what);
+                    self.breaks("segments", what);
                 }
             }
             Event::Banned(who, misdeed) => match self.ground.by_id.get(&who) {
                 Some(who) if self.oracle.is_faulty(*who) => self.count("banned servers"),
                 who => {
                     let what = format!("newcomer {index} banned correct member {who:?}: {misdeed}");
-                    self.oracle.breaks("faultless", what);
+                    self.breaks("faultless", what);
                 }
             },
             Event::Serve(who, ask) => self.answer_newcomer(index, who, &ask),
@@ -243,15 +239,14 @@ impl World {
             }
             Event::Gone(_) => self.count("snapshots that were gone"),
             Event::Forked { view, .. } => {
-                self.oracle
-                    .breaks("views", format!("a newcomer found a fork at view {view}"));
+                self.breaks("views", format!("a newcomer found a fork at view {view}"));
             }
             Event::Void(taken, error) => {
                 let what = format!(
                     "the checkpoint at height {} is invalid: {error}",
                     taken.height
                 );
-                self.oracle.breaks("agreement", what);
+                self.breaks("agreement", what);
             }
             Event::Replay(fresh) => self.judge_fresh(index, &fresh),
             Event::Assembled(assembled) => self.judge_snapshot(index, &assembled.target),
@@ -262,7 +257,7 @@ impl World {
         let (height, digest) = (fresh.header.height, fresh.header.digest());
         if height > Height(0) && !self.oracle.is_block(height, &digest) {
             let what = format!("newcomer {index} accepted a wrong block at height {height}");
-            self.oracle.breaks("bootstrap", what);
+            self.breaks("bootstrap", what);
         }
         if let Some(least) = self.idle_since(index) {
             self.judge_idle_anchor(index, height, least);
@@ -281,8 +276,7 @@ impl World {
                 "newcomer {index} accepted a wrong snapshot at height {}",
                 taken.height
             );
-            self.oracle.breaks("bootstrap", what);
-            return;
+            return self.breaks("bootstrap", what);
         }
         self.count("snapshots fetched");
     }
@@ -314,7 +308,7 @@ impl World {
         let (found, rest) = prefetched.answer(asked);
         for (from, frame) in found {
             self.count("deferred frames heard");
-            self.hear_again(index, from, frame);
+            self.redeliver(index, from, frame);
         }
         rest
     }

@@ -7,11 +7,10 @@
 use consortium_blocks::{Call, Transaction, ViewRules};
 use consortium_committee::{Height, Risk};
 use consortium_membership::register::Stage;
-use consortium_replica::Applied;
+use consortium_replica::{Applied, Command};
 
 use super::clients;
 use crate::Options;
-use crate::event_queue::Happening;
 use crate::oracles::ledger::faulty_max;
 use crate::world::World;
 
@@ -85,7 +84,6 @@ impl World {
         };
         let chain = self.ground.genesis.chain();
         let submission = clients::signed(&chain, &member.identity, vec![transaction]);
-        let life = member.life;
-        self.later(1, Happening::Submit(index, life, submission));
+        self.command_later(1, index, Command::Submit(submission));
     }
 }

@@ -7,7 +7,6 @@ use consortium_blocks::{Call, NextKey};
 use consortium_committee::{KeyProof, View, ViewId};
 use consortium_replica::{Command, FrameChecker};
 
-use crate::event_queue::Happening;
 use crate::world::World;
 
 /// The typical time to write or erase a key file.
@@ -47,7 +46,7 @@ impl World {
     }
 
     /// Moves a member into `view`, and erases the keys that it no longer needs.
-    pub(crate) fn step_over(&mut self, index: usize, view: &View) {
+    pub(crate) fn enter_view(&mut self, index: usize, view: &View) {
         self.known_view(index, view);
         let member = &mut self.members[index];
         let (secret, is_fresh) = member.keys.enter(view, &member.id);
@@ -60,9 +59,8 @@ impl World {
     }
 
     fn keys_done(&mut self, index: usize, command: Command) {
-        let life = self.members[index].life;
         let after = self.rng.delay(KEYS_US);
-        self.later(after, Happening::Keys(index, life, command));
+        self.command_later(after, index, command);
     }
 
     /// Records that a member is in `view`, and checks that no other view has the same number.

@@ -208,7 +208,7 @@ impl Disk {
     /// Loses power. `how` decides which unsynced records survive.
     pub(crate) fn crash(&mut self, how: Crash, rng: &mut Rng) {
         self.fails = false;
-        if rng.chance(TABLES_LOST) {
+        if rng.per_mille(TABLES_LOST) {
             self.tables = None;
         }
         self.snapshot_store.packs.crash(how, rng);

@@ -93,8 +93,8 @@ impl RealPacks {
     /// Loses power. `how` decides which unsynced data survives.
     pub(crate) fn crash(&mut self, how: Crash, rng: &mut Rng) {
         if self.packs.take().is_some() {
-            let mut chance = ChaCha12Rng::seed_from_u64(rng.next());
-            self.disk.crash(how, &mut chance);
+            let mut disk_rng = ChaCha12Rng::seed_from_u64(rng.next());
+            self.disk.crash(how, &mut disk_rng);
             self.is_shaken = true;
         }
     }

@@ -111,7 +111,7 @@ impl World {
         }
         let mut anybody = || can[rng.index(can.len())];
         let (victim, deaf) = (anybody(), anybody());
-        let deaf = (rng.chance(DEAF) && deaf != victim).then_some(deaf);
+        let deaf = (rng.per_mille(DEAF) && deaf != victim).then_some(deaf);
         self.ambushes.laid = Some(Ambush {
             regency: self.counts.regencies,
             kind: [Kind::Write, Kind::Accept][rng.index(2)],

@@ -117,7 +117,7 @@ impl NewcomerCrashes {
     }
 
     fn draw(&mut self) -> Option<NewcomerCrash> {
-        let is_doomed = self.rng.chance(self.per_mille);
+        let is_doomed = self.rng.per_mille(self.per_mille);
         let step = Step::ALL[self.rng.index(Step::ALL.len())];
         let most = match step {
             Step::Segments => SEGMENT_OUTPUTS_MAX,
@@ -143,7 +143,7 @@ impl World {
         self.count(step.name());
         let mut rng = self.newcomer_crashes.rng.clone();
         let after = rng.within(10_000, DOWN_US_MAX);
-        if rng.chance(ORDERLY) {
+        if rng.per_mille(ORDERLY) {
             self.restart(index, after)
         } else {
             self.crash(index, after, &mut rng)

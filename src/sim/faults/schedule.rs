@@ -46,6 +46,7 @@ const JUMP_US_MAX: u64 = 600_000_000;
 
 /// The schedule of one kind of fault.
 pub(crate) struct FaultSchedule {
+    fault: Fault,
     rng: Rng,
     /// The mean time between two faults, or `None` if this run never has them.
     every_us: Option<u64>,
@@ -53,20 +54,18 @@ pub(crate) struct FaultSchedule {
 
 impl FaultSchedule {
     /// Draws a schedule for each kind of fault. `strength` scales their frequency, in percent.
-    pub(crate) fn draw(seed: u64, strength: u64) -> Vec<(Fault, Self)> {
-        let of = |fault: Fault| {
+    pub(crate) fn draw(seed: u64, strength: u64) -> Vec<Self> {
+        let of = |&fault: &Fault| {
             let mut rng = Rng::new(seed, 1_000 + fault as u64);
-            let is_on = rng.chance(500);
+            let is_on = rng.per_mille(500);
             let every_us = rng.within(10_000_000, 60_000_000) * 100 / strength.max(1);
-            (
+            Self {
                 fault,
-                Self {
-                    rng,
-                    every_us: is_on.then_some(every_us),
-                },
-            )
+                rng,
+                every_us: is_on.then_some(every_us),
+            }
         };
-        STRIKES.iter().map(|fault| of(*fault)).collect()
+        STRIKES.iter().map(of).collect()
     }
 }
 
@@ -74,19 +73,15 @@ impl World {
     /// Schedules the first fault of each enabled kind.
     pub(crate) fn begin_faults(&mut self) {
         for index in 0..self.fault_schedules.len() {
-            if self
-                .ground
-                .options
-                .faults
-                .has(self.fault_schedules[index].0)
-            {
+            let fault = self.fault_schedules[index].fault;
+            if self.ground.options.faults.has(fault) {
                 self.next_fault(index);
             }
         }
     }
 
     fn next_fault(&mut self, index: usize) {
-        let (_, fault_schedule) = &mut self.fault_schedules[index];
+        let fault_schedule = &mut self.fault_schedules[index];
         if let Some(every_us) = fault_schedule.every_us {
             let after = fault_schedule.rng.within(every_us / 10, every_us * 19 / 10);
             self.later(after, Happening::FaultSchedule(index));
@@ -98,13 +93,12 @@ impl World {
         if self.is_calm {
             return;
         }
-        let (fault, fault_schedule) = &mut self.fault_schedules[index];
-        let fault = *fault;
+        let fault = self.fault_schedules[index].fault;
         // The generator is copied out and back, because `strike` borrows the whole `World`.
-        let mut rng = fault_schedule.rng.clone();
+        let mut rng = self.fault_schedules[index].rng.clone();
         self.count(fault.name());
         self.strike(fault, &mut rng);
-        self.fault_schedules[index].1.rng = rng;
+        self.fault_schedules[index].rng = rng;
         self.next_fault(index);
     }
 
@@ -114,12 +108,12 @@ impl World {
         let other = (one + 1 + rng.index(count.max(2) - 1)) % count;
         match fault {
             Fault::Partition | Fault::OneWay => {
-                let side: Vec<bool> = (0..count).map(|_| rng.chance(500)).collect();
-                self.part(&side, fault == Fault::OneWay, lasts);
+                let side: Vec<bool> = (0..count).map(|_| rng.per_mille(500)).collect();
+                self.partition(&side, fault == Fault::OneWay, lasts);
             }
             Fault::Isolate => {
                 let side: Vec<bool> = (0..count).map(|member| member == one).collect();
-                self.part(&side, false, lasts);
+                self.partition(&side, false, lasts);
             }
             Fault::Flap => {
                 for turn in 0..rng.within(2, REPEATS_MAX) {
@@ -158,7 +152,7 @@ impl World {
                     i64::try_from(rng.below(JUMP_US_MAX)).expect("a clock jump must fit in i64");
                 self.members[one]
                     .clock
-                    .jump(if rng.chance(500) { by } else { -by });
+                    .jump(if rng.per_mille(500) { by } else { -by });
             }
             Fault::Loss | Fault::Duplicate | Fault::Reorder | Fault::Torn | Fault::Drift => {}
             Fault::Villains | Fault::Doom => {}
@@ -168,26 +162,21 @@ impl World {
     /// Chooses the member that a fault affects, with a bias towards the leader.
     fn victim(&self, rng: &mut Rng) -> usize {
         let anybody = rng.index(self.newcomer_group.present);
-        let leads = rng.chance(300);
+        let leads = rng.per_mille(300);
         self.leader().filter(|_| leads).unwrap_or(anybody)
     }
 
-    fn part(&mut self, side: &[bool], one_way: bool, lasts: u64) {
-        self.cut(side, one_way, true);
+    /// Partitions the network for `lasts` microseconds. `side` assigns each member to side `true`
+    /// or side `false`. If `one_way` is set, only the direction from `true` to `false` is cut.
+    fn partition(&mut self, side: &[bool], one_way: bool, lasts: u64) {
+        for (from, to) in between(side) {
+            self.cut_link(from, to, true);
+            if !one_way {
+                self.cut_link(to, from, true);
+            }
+        }
         for (from, to) in between(side) {
             self.later(lasts, Happening::Cut(from, to, false));
-        }
-    }
-
-    /// Cuts or restores the links across a network partition. `side` assigns each member to side
-    /// `true` or side `false`. If `one_way` is set, only the direction from `true` to `false` is
-    /// cut.
-    pub(crate) fn cut(&mut self, side: &[bool], one_way: bool, is_cut: bool) {
-        for (from, to) in between(side) {
-            self.cut_link(from, to, is_cut);
-            if !one_way {
-                self.cut_link(to, from, is_cut);
-            }
         }
     }
 
@@ -307,13 +296,13 @@ impl World {
     /// the members outside that quorum stay down or disconnected.
     pub(crate) fn calm(&mut self) {
         self.is_calm = true;
-        self.come();
+        self.start_newcomer_group();
         self.net.calm();
         self.end_ambushes();
         let mut rng = Rng::new(self.ground.options.seed, 7);
         let is_quiet = self.ground.options.faults == Faults::none();
-        let is_everybody = is_quiet || rng.chance(500);
-        let is_cut_off = rng.chance(500);
+        let is_everybody = is_quiet || rng.per_mille(500);
+        let is_cut_off = rng.per_mille(500);
         self.choose_healthy(is_everybody, &mut rng);
         for index in 0..self.newcomer_group.present {
             let member = &mut self.members[index];
@@ -378,9 +367,7 @@ impl World {
             }
         }
     }
-}
 
-impl World {
     /// Chooses the members that stay healthy after the faults end, in a run with membership
     /// changes. A member is left out only if every possible committee tolerates its absence.
     fn choose_bearable(&mut self, is_everybody: bool, rng: &mut Rng) {
@@ -388,7 +375,7 @@ impl World {
         let mut dead = 0;
         for turn in 0..self.newcomer_group.present {
             let index = (first + turn) % self.newcomer_group.present;
-            let spares = !is_everybody && rng.chance(500);
+            let spares = !is_everybody && rng.per_mille(500);
             if spares && self.bears(dead | bit(index), None) {
                 dead |= bit(index);
                 continue;

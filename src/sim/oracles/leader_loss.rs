@@ -40,16 +40,16 @@ impl World {
             let slowest = blocks.max().unwrap_or_default();
             let rested = self.now + REST_US;
             self.run_until(rested, |_| false);
-            let Some(leader) = self.leader().filter(|_| self.goes_on()) else {
+            let Some(leader) = self.leader().filter(|_| self.is_sound()) else {
                 return;
             };
             self.lose_power(leader, &mut rng);
             let took = self.commit_at((leader + 1 + rng.index(seats - 1)) % seats);
             let most = self.healing_us(slowest);
-            if took > most && self.goes_on() {
+            if took > most && self.is_sound() {
                 let what =
                     format!("no commit for {took} us (limit {most}) after leader {leader} crashed");
-                self.oracle.breaks("healing", what);
+                self.breaks("healing", what);
             }
             self.count("leader crashes while no other fault was active");
             self.start(leader);

@@ -103,7 +103,7 @@ impl World {
                 let earlier = slot.get();
                 if earlier.digest != ballot.digest && !earlier.may_be_forgotten(&signer) {
                     let what = format!("member {member} contradicted itself with {ballot:?}");
-                    self.oracle.breaks("contradiction", what);
+                    self.breaks("contradiction", what);
                 }
             }
         }

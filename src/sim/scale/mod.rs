@@ -32,16 +32,12 @@ pub struct Experiment {
     /// The number of members, all of which are on the committee.
     pub members: usize,
     pub load: Load,
-    #[doc(hidden)]
     pub costs: Costs,
     /// The simulated time to measure.
-    #[doc(hidden)]
     pub length: Span,
     /// See [`consortium_replica::Options::pace`].
-    #[doc(hidden)]
     pub pace: PaceOptions,
     /// See [`consortium_replica::Options::resend`].
-    #[doc(hidden)]
     pub resend: Span,
 }
 
@@ -134,7 +130,6 @@ pub struct Figures {
 #[error(
     "clients waited for {ROUND_SECONDS_MAX} simulated seconds (changes of leader: {leader_changes})"
 )]
-#[doc(hidden)]
 pub struct Stalled {
     leader_changes: u64,
 }

@@ -17,11 +17,7 @@ fn checkpoints(seed: u64, faults: &str, every: u32) -> Options {
 #[test]
 fn checkpoints_prune_where_nothing_goes_wrong() {
     for seed in 0..3 {
-        let options = Options {
-            membership: Some(0),
-            ..checkpoints(seed, "none", 20)
-        };
-        let report = assert_clean(&options);
+        let report = assert_clean(&checkpoints(seed, "none", 20));
         assert!(report.blocks > 40, "seed {seed}");
     }
 }
@@ -44,7 +40,7 @@ fn wiped_members_fetch_a_snapshot_beside_liars() {
             ..checkpoints(seed, "all", 8 + seed as u32 % 3 * 12)
         };
         let report = assert_clean(&options);
-        fetched += report.faults.get("snapshots fetched").unwrap_or(&0);
+        fetched += times(&report, "snapshots fetched");
     }
     assert!(fetched > 0, "somebody fetched one");
 }
@@ -185,10 +181,7 @@ fn a_newcomer_that_asks_for_what_its_disk_gave_back_is_found() {
 
 #[test]
 fn an_idle_chain_without_a_quorum_offers_no_fresh_block_and_that_is_found() {
-    let mut world = World::new(&Options {
-        membership: Some(0),
-        ..checkpoints(4, "none", 8)
-    });
+    let mut world = World::new(&checkpoints(4, "none", 8));
     world.begin();
     world.run_for(60_000_000);
     assert_settles(&mut world);
@@ -196,10 +189,7 @@ fn an_idle_chain_without_a_quorum_offers_no_fresh_block_and_that_is_found() {
     let mut rng = Rng::new(4, 0);
     assert!(world.lose_power(0, &mut rng) && world.lose_power(1, &mut rng));
     world.judge_idle();
-    let broken: Vec<_> = { world.oracle.broken.iter() }
-        .map(|one| one.oracle)
-        .collect();
-    assert_eq!(broken, ["anchor"]);
+    assert_eq!(broken(&world), ["anchor"]);
 }
 
 #[test]
@@ -213,7 +203,5 @@ fn planted_bugs_of_checkpoints_break_a_rule_within_a_few_worlds() {
         steps: 15_000,
         ..Options::default()
     };
-    let hunt = hunt(&options, &plants, 48, 2, &|_| {});
-    let missed: Vec<_> = hunt.plants.iter().filter(|prey| !prey.found).collect();
-    assert!(missed.is_empty(), "{missed:#?}");
+    assert_all_found(&options, &plants, 48);
 }

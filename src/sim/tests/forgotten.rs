@@ -1,10 +1,6 @@
-//! Forgotten keys: an adversary with every secret that is left, and every store, makes no fork.
-//!
-//! Source: SmartChain (Bessani et al., 2020), forgotten keys.
-//! In: worlds whose views rotated. Out: what newcomers and replicas say to the best forgery.
-//! Holds: with the secrets that were erased the same forgery would pass, so that this can fail.
-//! Elsewhere: forging (`forged_views`), what a running process has in memory and files
-//! (`tests/system/views.rs`).
+//! An adversary with every remaining secret and every store cannot fork the chain (the forgotten
+//! keys of SmartChain, Bessani et al., 2020). As a control, the same forgery must succeed with the
+//! erased secrets. `tests/system/views.rs` checks what a real process retains in memory and files.
 
 use consortium_blocks::{Body, Step, ViewChain};
 use consortium_committee::View;

@@ -24,16 +24,6 @@ fn handed_over(seed: u64) -> World {
     panic!("no hand-over: {:?}", world.oracle.broken);
 }
 
-/// The rules that were broken.
-fn broken(world: &World) -> Vec<&'static str> {
-    world
-        .oracle
-        .broken
-        .iter()
-        .map(|broken| broken.oracle)
-        .collect()
-}
-
 /// A PERSIST of a member in the view where it stands.
 fn vote(world: &World, index: usize) -> Message {
     let view = world.view_at(index).clone();
@@ -56,7 +46,7 @@ fn members_join_leave_and_come_back_where_nothing_else_goes_wrong() {
             membership: Some(12),
             ..world(seed, "none")
         });
-        acts += report.faults.get("acts of members").copied().unwrap_or(0);
+        acts += times(&report, "acts of members");
     }
     assert!(acts > 20, "{acts} acts");
 }
@@ -172,7 +162,5 @@ fn planted_bugs_of_hand_overs_break_a_rule_within_a_few_worlds() {
         steps: 20_000,
         ..Options::default()
     };
-    let hunt = hunt(&options, &plants, 400, 2, &|_| {});
-    let missed: Vec<_> = hunt.plants.iter().filter(|prey| !prey.found).collect();
-    assert!(missed.is_empty(), "{missed:#?}");
+    assert_all_found(&options, &plants, 400);
 }

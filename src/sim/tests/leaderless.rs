@@ -9,7 +9,6 @@ const ENGINE: &str = "honeybadger:coin=public";
 fn executed_under_attack(engine: &str) -> usize {
     let mut world = World::new(&Options {
         committee_engine: Some(engine.into()),
-        membership: Some(0),
         steps: 1_000_000,
         ..world(1, "none")
     });
@@ -33,7 +32,7 @@ fn executed_under_attack(engine: &str) -> usize {
             }
         }
     }
-    assert!(world.goes_on(), "no rule is broken");
+    assert!(world.is_sound(), "no rule is broken");
     names
         .iter()
         .filter(|name| world.oracle.is_answered(name))

@@ -31,7 +31,7 @@ fn steady(overlays: &[&str]) -> Options {
 fn blocks_are_pushed_where_the_overlay_reaches_observers_and_pulled_elsewhere() {
     let pulls = |overlay| {
         let report = assert_clean(&steady(&[overlay]));
-        let pulls = report.faults.get("pulls").copied().unwrap_or_default();
+        let pulls = times(&report, "pulls");
         pulls as f64 / (report.blocks * u64::from(OBSERVERS)) as f64
     };
     let (pushed, pulled) = (pulls("hyparview"), pulls("full-gossip"));

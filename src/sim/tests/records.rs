@@ -43,7 +43,7 @@ fn members_that_restart_or_fetch_a_snapshot_have_the_state_of_the_others() {
         };
         assert!(options.replay().ends_with(" --application records"));
         let report = assert_clean(&options);
-        fetched += report.faults.get("snapshots fetched").unwrap_or(&0);
+        fetched += times(&report, "snapshots fetched");
     }
     assert!(fetched > 0, "somebody fetched one");
 }

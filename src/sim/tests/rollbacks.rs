@@ -18,8 +18,7 @@ fn roll_back_without_the_leader(others_restart: bool) -> World {
         world.restart((leader + 3) % 4, 10_000);
     }
     order_some_blocks(&mut world);
-    let side: Vec<bool> = (0..world.members.len()).map(|m| m == leader).collect();
-    world.cut(&side, false, true);
+    isolate(&mut world, leader, false, true);
     world.run_for(10_000_000);
 
     assert!(world.spare(victim));
@@ -29,7 +28,7 @@ fn roll_back_without_the_leader(others_restart: bool) -> World {
     let execute_us = std::mem::replace(&mut world.ground.setting.execute_us, 2_000_000);
     world.run_for(5_000_000);
     world.ground.setting.execute_us = execute_us;
-    world.cut(&side, false, false);
+    isolate(&mut world, leader, false, false);
     world.run_for(3_000_000);
     world
 }
@@ -63,6 +62,5 @@ fn the_accusation_breaks_a_rule_if_the_member_skipped_a_check_that_would_have_wo
     mutants::plant(Some(Mutant::NoQuestion));
     let world = roll_back_without_the_leader(false);
     mutants::plant(None);
-    let broken = world.oracle.broken.iter().map(|broken| broken.oracle);
-    assert_eq!(broken.take(1).collect::<Vec<_>>(), ["faultless"]);
+    assert_eq!(broken(&world).first(), Some(&"faultless"));
 }

@@ -13,8 +13,6 @@
 mod stage;
 
 use std::fmt;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use consortium_machine::mutants::{self, Mutant};
@@ -176,30 +174,17 @@ impl Space {
 pub fn run_twins(rounds: u32, threads: usize, planted: Option<Mutant>) -> TwinsReport {
     let start = Instant::now();
     let space = Space::new(rounds.min(TWINS_ROUNDS_MAX));
-    let next = AtomicU64::new(0);
-    let total = Mutex::new((0, Vec::new()));
-    std::thread::scope(|scope| {
-        for _ in 0..threads.max(1) {
-            scope.spawn(|| {
-                mutants::plant(planted);
-                loop {
-                    let first = next.fetch_add(CHUNK, Ordering::Relaxed);
-                    if first >= space.len() {
-                        return;
-                    }
-                    let (count, broken) = run_chunk(&space, first);
-                    let total = total.lock();
-                    let mut total = total.unwrap_or_else(std::sync::PoisonError::into_inner);
-                    let (scenarios, violations) = &mut *total;
-                    *scenarios += count;
-                    let room = VIOLATIONS_MAX.saturating_sub(violations.len());
-                    violations.extend(broken.into_iter().take(room));
-                }
-            });
-        }
+    let run = |chunk| {
+        mutants::plant(planted);
+        run_chunk(&space, chunk * CHUNK)
+    };
+    let (mut scenarios, mut violations) = (0, Vec::new());
+    let chunks = space.len().div_ceil(CHUNK);
+    crate::in_parallel(chunks, threads, run, |(count, broken)| {
+        scenarios += count;
+        violations.extend(broken);
+        violations.truncate(VIOLATIONS_MAX);
     });
-    let total = total.into_inner();
-    let (scenarios, violations) = total.unwrap_or_else(std::sync::PoisonError::into_inner);
     TwinsReport {
         scenarios,
         rounds: space.rounds,

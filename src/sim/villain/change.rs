@@ -34,7 +34,7 @@ impl StopLiar {
             }
             2 => vec![Claim {
                 height: data.base.plus(tools.rng.within(1, 20)),
-                is_decided: tools.rng.chance(500),
+                is_decided: tools.rng.per_mille(500),
                 lock: lock(tools),
             }],
             _ => data.claims.clone(),
@@ -60,7 +60,7 @@ impl Misbehaviour for StopLiar {
         };
         let lied = tools.stop_data(data.regency, base, timeout_us, claims);
         let lied = lied.unwrap_or_else(|| data.clone());
-        let proofs = if tools.rng.chance(300) {
+        let proofs = if tools.rng.per_mille(300) {
             Vec::new()
         } else {
             proofs.clone()
@@ -81,7 +81,7 @@ pub(super) struct SyncHider {
 impl SyncHider {
     pub(super) fn new(rng: &mut Rng) -> Self {
         let half = Half::new(rng);
-        let shows = rng.chance(500).then_some(half);
+        let shows = rng.per_mille(500).then_some(half);
         Self { shows }
     }
 }
@@ -129,7 +129,7 @@ impl TwoFacedSync {
         let forgotten = tools.stop_data(sync.regency, none, timeout_us, Vec::new());
         set.extend(forgotten.map(|data| (data.seat, data)));
         let is_whole = set.len() == sync.set.len();
-        if tools.rng.chance(100) {
+        if tools.rng.per_mille(100) {
             proofs.clear();
         }
         fsm::Sync {
@@ -155,7 +155,7 @@ impl Misbehaviour for TwoFacedSync {
         }
     }
 
-    fn overhear(&mut self, _: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
+    fn on_message(&mut self, _: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
         if let Message::Order(fsm::Message::StopData(data, proofs)) = message {
             let claims = (data.clone(), proofs.clone());
             self.claims.insert(data.seat, claims);

@@ -80,7 +80,7 @@ impl KeyHolder {
                         _ => (second, *key),
                     };
                     said.push(say(other, Message::Key(Box::new(first))));
-                    if self.rng.chance(300) {
+                    if self.rng.per_mille(300) {
                         said.push(say(other, Message::Key(Box::new(last))));
                     }
                 }
@@ -135,7 +135,9 @@ impl Exhumer {
             return None;
         }
         let message = old[tools.rng.index(old.len())].clone();
-        let renamed = vote_of(&message).cloned().filter(|_| tools.rng.chance(500));
+        let renamed = vote_of(&message)
+            .cloned()
+            .filter(|_| tools.rng.per_mille(500));
         match renamed {
             Some(mut vote) => {
                 vote.ballot.view = present;
@@ -161,16 +163,16 @@ impl Misbehaviour for Exhumer {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
         self.remember(tools.view.id(), message);
         let mut said = vec![say(to, message.clone())];
-        if tools.rng.chance(200) {
+        if tools.rng.per_mille(200) {
             said.extend(self.old(tools).map(|message| say(to, message)));
         }
-        if tools.rng.chance(200) {
+        if tools.rng.per_mille(200) {
             said.extend(Self::foreign(tools, message).map(|message| say(to, message)));
         }
         said
     }
 
-    fn overhear(&mut self, tools: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
+    fn on_message(&mut self, tools: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
         self.remember(tools.view.id(), message);
         Vec::new()
     }
@@ -216,7 +218,7 @@ impl Usurper {
             if let Some(stale) = self.stale(body) {
                 return Some(Body::Reconfiguration(stale));
             }
-            if tools.rng.chance(700) {
+            if tools.rng.per_mille(700) {
                 // Propose empty blocks until this attempt to form the view is replaced by a new
                 // one.
                 return Some(Body::Transactions(Vec::new()));
@@ -224,14 +226,14 @@ impl Usurper {
         }
         let last = self.last.clone();
         let last = last.filter(|last| last.next == tools.view.id().next());
-        if let Some(mut other) = last.filter(|_| tools.rng.chance(500)) {
+        if let Some(mut other) = last.filter(|_| tools.rng.per_mille(500)) {
             // Change a member's weight in the member list. This makes the block invalid, because
             // the list must not change after the next committee has been selected.
             let index = tools.rng.index(other.members.len());
             other.members[index].weight += 1;
             return Some(Body::Reconfiguration(other));
         }
-        if !tools.rng.chance(150) {
+        if !tools.rng.per_mille(150) {
             return None;
         }
         let mut committee = tools.others();
@@ -265,7 +267,7 @@ impl Usurper {
 
 impl Misbehaviour for Usurper {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
-        self.overhear(tools, message);
+        self.on_message(tools, message);
         let Message::Order(fsm::Message::Propose(vote, payload)) = message else {
             return vec![say(to, message.clone())];
         };
@@ -282,7 +284,7 @@ impl Misbehaviour for Usurper {
         vec![say(to, made.unwrap_or_else(|| message.clone()))]
     }
 
-    fn overhear(&mut self, _: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
+    fn on_message(&mut self, _: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
         if let Message::Key(key) = message {
             let keys = self.keys.entry(key.call).or_default();
             keys.insert(key.member(), key.proof);

@@ -68,7 +68,7 @@ pub(super) struct Replayer {
 
 impl Replayer {
     fn remember(&mut self, tools: &mut Toolbox<'_>, message: &Message) {
-        if tools.rng.chance(200) {
+        if tools.rng.per_mille(200) {
             if self.past.len() == REMEMBERED_MAX {
                 let index = tools.rng.index(REMEMBERED_MAX);
                 self.past.swap_remove_back(index);
@@ -82,7 +82,7 @@ impl Misbehaviour for Replayer {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
         self.remember(tools, message);
         let mut said = vec![say(to, message.clone())];
-        if tools.rng.chance(300) && !self.past.is_empty() {
+        if tools.rng.per_mille(300) && !self.past.is_empty() {
             let old = self.past[tools.rng.index(self.past.len())].clone();
             let to = tools.other();
             said.push(say(to, old));
@@ -90,7 +90,7 @@ impl Misbehaviour for Replayer {
         said
     }
 
-    fn overhear(&mut self, tools: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
+    fn on_message(&mut self, tools: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
         self.remember(tools, message);
         Vec::new()
     }

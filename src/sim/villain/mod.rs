@@ -169,15 +169,13 @@ const VIEW_KINDS_PER_MILLE: u64 = 400;
 pub struct VillainKind(&'static str);
 
 impl VillainKind {
+    pub(crate) const ABUSER: Self = Self("abuser");
+    pub(crate) const LIAR: Self = Self("liar");
+
     /// Iterates over every kind.
     pub fn all() -> impl Iterator<Item = Self> {
         every_kind().map(|(name, _)| Self(name))
     }
-}
-
-impl VillainKind {
-    pub(crate) const ABUSER: Self = Self("abuser");
-    pub(crate) const LIAR: Self = Self("liar");
 
     /// Returns whether this strategy never proposes control blocks, such as reconfigurations.
     pub(crate) fn dodges(self) -> bool {
@@ -218,7 +216,7 @@ pub(crate) fn draw(options: &Options) -> BTreeMap<usize, VillainKind> {
     let count = match options.villain {
         _ if f == 0 => 0,
         Some(_) => 1,
-        None if options.faults.has(Fault::Villains) && rng.chance(VILLAINS_PER_MILLE) => {
+        None if options.faults.has(Fault::Villains) && rng.per_mille(VILLAINS_PER_MILLE) => {
             1 + rng.index(f)
         }
         None => 0,
@@ -237,7 +235,7 @@ pub(crate) fn draw(options: &Options) -> BTreeMap<usize, VillainKind> {
         .values_mut()
         .filter(|_| options.villain.is_none() && have_views)
     {
-        if rng.chance(VIEW_KINDS_PER_MILLE) {
+        if rng.per_mille(VIEW_KINDS_PER_MILLE) {
             *kind = VillainKind(VIEW_KINDS[rng.index(VIEW_KINDS.len())].0);
         }
     }
@@ -249,7 +247,7 @@ pub(crate) fn draw_newcomers(options: &Options, count: usize) -> BTreeMap<usize,
     let mut rng = Rng::new(options.seed, 15);
     let mut drawn = BTreeMap::new();
     for index in options.members..options.members + count {
-        let (is_villain, kind) = (rng.chance(250), rng.index(VIEW_KINDS.len()));
+        let (is_villain, kind) = (rng.per_mille(250), rng.index(VIEW_KINDS.len()));
         if is_villain && options.faults.has(Fault::Villains) {
             drawn.insert(index, VillainKind(VIEW_KINDS[kind].0));
         }
@@ -286,9 +284,9 @@ impl Villain for Cloak {
         };
         let mut tools = Toolbox::new(stage, view, secret, &mut self.rng);
         match input {
-            Input::Message { message, .. } => {
-                self.misbehaviour.overhear(&mut tools, &as_message(message))
-            }
+            Input::Message { message, .. } => self
+                .misbehaviour
+                .on_message(&mut tools, &as_message(message)),
             Input::Command(Command::Start) => self.misbehaviour.wake(&mut tools),
             Input::Command(_) | Input::Timer(_) => Vec::new(),
         }

@@ -43,7 +43,7 @@ impl Garbler {
             view: tools.view.id(),
             height,
             timestamp_us: [0, 1, u64::MAX][tools.rng.index(3)],
-            is_sealed: tools.rng.chance(500),
+            is_sealed: tools.rng.per_mille(500),
             body: Body::Transactions(batches),
             carried: None,
         };
@@ -129,10 +129,10 @@ impl Flooder {
         let status = fsm::Status {
             view,
             regency: later,
-            is_synchronised: tools.rng.chance(500),
+            is_synchronised: tools.rng.per_mille(500),
             decided: above,
             certified: Height(u64::MAX),
-            is_question: tools.rng.chance(500),
+            is_question: tools.rng.per_mille(500),
         };
         let none = (Height(0), digest);
         let data = tools.stop_data(later, none, u64::MAX, Vec::new());
@@ -176,7 +176,7 @@ impl Mutator {
         let mut bytes = message.to_bytes().to_vec();
         for _ in 0..tools.rng.within(1, 3) {
             // Prefer to change bytes near the start of the message, where its numeric fields are.
-            let reach = if tools.rng.chance(700) {
+            let reach = if tools.rng.per_mille(700) {
                 bytes.len().min(120)
             } else {
                 bytes.len()
@@ -196,7 +196,7 @@ impl Mutator {
 impl Misbehaviour for Mutator {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
         let mut said = Vec::new();
-        let is_mutated = tools.rng.chance(400);
+        let is_mutated = tools.rng.per_mille(400);
         if is_mutated {
             let bytes = Self::mutated(tools, message);
             said.push(match codec::decode(&bytes, ENCODED_BYTES_MAX) {
@@ -204,7 +204,7 @@ impl Misbehaviour for Mutator {
                 Err(_) => Leaving::Bytes(To::One(to), message.lane(), bytes.into()),
             });
         }
-        if !is_mutated || tools.rng.chance(500) {
+        if !is_mutated || tools.rng.per_mille(500) {
             said.push(say(to, message.clone()));
         }
         said

@@ -181,14 +181,14 @@ impl Misbehaviour for Schemer {
         if let Message::Order(fsm::Message::Vote(vote)) = message
             && self.lies(tools, vote.ballot.regency)
         {
-            // Drop the replica's vote, because `overhear` sends this member's votes instead.
+            // Drop the replica's vote, because `on_message` sends this member's votes instead.
             return Vec::new();
         }
         let falsified = self.falsify(tools, message).map(Message::Order);
         vec![say(to, falsified.unwrap_or_else(|| message.clone()))]
     }
 
-    fn overhear(&mut self, tools: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
+    fn on_message(&mut self, tools: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
         match message {
             Message::Order(fsm::Message::Propose(vote, payload)) => {
                 self.second(vote.ballot.height, payload);

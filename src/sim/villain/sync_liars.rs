@@ -206,12 +206,7 @@ impl World {
                 let first = self.liars.anchors.entry(index);
                 first.or_insert_with(|| (**anchor).clone());
             }
-            let lie = match habit {
-                Habit::Answer(_) => Some(answer.clone()),
-                Habit::Segment(_) | Habit::Page(_) | Habit::Holding(_) => None,
-                Habit::Checkpoint(_) | Habit::Anchor(_) | Habit::Steps(_) => None,
-            };
-            let lie = lie.or_else(|| self.twist(index, habit, &answer));
+            let lie = self.twist(index, habit, &answer);
             if lie.is_some() {
                 self.count(name);
             }
@@ -227,8 +222,7 @@ impl World {
                     let after = Span(self.liars.rng.within(DRIP_US.0, DRIP_US.1));
                     leaving.push(Leaving::Later(after, Box::new(said())));
                 }
-                Habit::Segment(_) | Habit::Page(_) | Habit::Holding(_) => leaving.push(said()),
-                Habit::Checkpoint(_) | Habit::Anchor(_) | Habit::Steps(_) => leaving.push(said()),
+                _ => leaving.push(said()),
             }
         }
         leaving
@@ -288,8 +282,9 @@ impl World {
                 let reversed = steps.iter().rev().cloned().collect();
                 (steps.len() > 1).then_some(Answer::Steps(reversed))
             }
-            (Habit::Answer(_) | Habit::Segment(_) | Habit::Page(_) | Habit::Holding(_), _) => None,
-            (Habit::Checkpoint(_) | Habit::Anchor(_) | Habit::Steps(_), _) => None,
+            // These lies are in the timing or number of responses, so the contents stay the same.
+            (Habit::Answer(_), _) => Some(answer.clone()),
+            _ => None,
         }
     }
 

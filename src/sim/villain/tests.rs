@@ -7,7 +7,7 @@ use consortium_replica::FaultKind;
 use super::toolbox::{as_message, say, vote_of};
 use super::votes::Equivocator;
 use super::*;
-use crate::tests::assert_settles;
+use crate::tests::{assert_clean, assert_settles};
 use crate::world::World;
 use crate::{Options, run};
 
@@ -51,10 +51,8 @@ fn accusations(world: &World, villain: usize) -> Vec<u64> {
 fn no_villain_breaks_a_rule_or_stops_the_others() {
     for (index, kind) in VillainKind::all().enumerate() {
         for seed in [0, 1] {
-            let report = run(&options(seed * 100 + index as u64, kind.0));
-            let broken = &report.violations;
-            assert!(broken.is_empty(), "{broken:#?}");
-            assert!(report.blocks > 0, "{kind}: {report:?}");
+            println!("{kind}");
+            assert_clean(&options(seed * 100 + index as u64, kind.0));
         }
     }
 }

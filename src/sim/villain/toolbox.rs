@@ -39,7 +39,7 @@ pub(super) trait Misbehaviour {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving>;
 
     /// Returns what to send when the replica receives a message.
-    fn overhear(&mut self, _: &mut Toolbox<'_>, _: &Message) -> Vec<Leaving> {
+    fn on_message(&mut self, _: &mut Toolbox<'_>, _: &Message) -> Vec<Leaving> {
         Vec::new()
     }
 

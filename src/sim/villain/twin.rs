@@ -93,7 +93,7 @@ impl Villain for Twin {
             }
             Input::Command(Command::Connected(other) | Command::Disconnected(other))
             | Input::Message { from: other, .. } => self.half.has(&stage.ground.view, *other),
-            Input::Command(Command::Submit(_)) => self.rng.chance(500),
+            Input::Command(Command::Submit(_)) => self.rng.per_mille(500),
             Input::Command(Command::Executed(_) | Command::Accuse(_)) | Input::Timer(_) => false,
             Input::Command(Command::Key(_) | Command::Enter(..) | Command::Elsewhere(..)) => false,
             Input::Command(Command::Taken(_)) => false,

@@ -29,7 +29,7 @@ impl Equivocator {
     pub(super) fn new(rng: &mut Rng) -> Self {
         Self {
             half: Half::new(rng),
-            is_open: rng.chance(500),
+            is_open: rng.per_mille(500),
             seconds: BTreeMap::new(),
         }
     }
@@ -84,7 +84,7 @@ impl Misbehaviour for Equivocator {
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving> {
         let is_other = self.half.has(tools.view, to);
         let other = self.other_face(tools, message).filter(|_| is_other);
-        let tells_both = self.is_open && tools.rng.chance(500);
+        let tells_both = self.is_open && tools.rng.per_mille(500);
         let first = (other.is_none() || tells_both).then(|| message.clone());
         let said = other.into_iter().chain(first);
         said.map(|message| say(to, message)).collect()
@@ -102,7 +102,7 @@ impl DoubleVoter {
     pub(super) fn new(rng: &mut Rng) -> Self {
         Self {
             half: Half::new(rng),
-            tells_both: rng.chance(500),
+            tells_both: rng.per_mille(500),
         }
     }
 }
@@ -195,10 +195,8 @@ pub(super) struct Forger {
 
 impl Forger {
     fn forged(&self, tools: &mut Toolbox<'_>, vote: &Vote) -> Vec<Message> {
-        let seats =
-            u64::try_from(tools.view.seats().len()).expect("the committee size must fit in u64");
-        let seat =
-            Seat(u16::try_from(tools.rng.below(seats)).expect("a committee index must fit in u16"));
+        let seat = tools.rng.index(tools.view.seats().len());
+        let seat = Seat(u16::try_from(seat).expect("a committee index must fit in u16"));
         let in_name = Vote { seat, ..*vote };
         // Forge two votes. One has the contents of our vote with another member's signature. The
         // other has the contents of that member's vote with our signature.
@@ -243,7 +241,7 @@ impl Misbehaviour for Forger {
         said
     }
 
-    fn overhear(&mut self, tools: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
+    fn on_message(&mut self, tools: &mut Toolbox<'_>, message: &Message) -> Vec<Leaving> {
         let own = tools.seat();
         let vote = vote_of(message).filter(|vote| vote.seat != own);
         self.heard = vote.copied().or(self.heard);

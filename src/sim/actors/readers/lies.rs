@@ -156,7 +156,7 @@ impl Readers {
         certificate: &Certificate,
     ) -> Option<Batch> {
         let mut batch = self.batch(sequences, certificate);
-        let (index, is_consistent) = (self.rng.index(sequences.len()), self.rng.chance(500));
+        let (index, is_consistent) = (self.rng.index(sequences.len()), self.rng.per_mille(500));
         let (claim, evidence) = (&mut batch.claims[index], &mut batch.evidence);
         let (receipt, operation) = (&mut evidence.receipts[index], invented_put(INVENTED));
         match lie {

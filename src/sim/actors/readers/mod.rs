@@ -87,7 +87,7 @@ impl World {
         };
         let key = super::clients::key(&mut readers.rng);
         readers.read(self, &key);
-        let is_liar = readers.rng.chance(500);
+        let is_liar = readers.rng.per_mille(500);
         let any = readers.rng.index(self.ground.options.members);
         readers.follow(self, if is_liar { readers.liar.member } else { any });
         if !self.is_calm {
@@ -106,9 +106,9 @@ impl World {
             while !self.oracle.is_faulty(member) && readers.follow(self, member) {}
         }
         let (delivered, total) = (readers.delivered, readers.history.events.len());
-        if delivered != total && self.goes_on() {
+        if delivered != total && self.is_sound() {
             let what = format!("the event subscriber received only {delivered} of {total} events");
-            self.oracle.breaks("events", what);
+            self.breaks("events", what);
         }
         self.readers = Some(readers);
     }

@@ -6,12 +6,8 @@ use crate::{Options, VillainKind, run};
 
 fn options(faults: &str) -> Options {
     Options {
-        seed: 1,
-        steps: 4_000,
-        membership: Some(0),
-        faults: faults.parse().expect("known faults"),
         villain: Some(VillainKind::LIAR),
-        ..Options::default()
+        ..crate::tests::world(1, faults)
     }
 }
 
