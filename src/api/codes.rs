@@ -50,7 +50,15 @@ impl Serialize for Outcome {
 
 #[cfg(test)]
 mod tests {
+    use application::{Plugin, Registration, kv};
+
     use super::*;
+
+    static OTHER: Plugin = Plugin {
+        name: "other",
+        ..kv::PLUGIN
+    };
+    inventory::submit!(Registration(&OTHER));
 
     #[test]
     fn a_known_code_is_written_with_its_name() {
