@@ -118,8 +118,9 @@ pub(crate) fn transaction(
         .map_err(|error| LookError::absent(format!("its path: {error}")))?;
     let block = index.block_at(executed.height)?;
     let block = block.ok_or_else(|| LookError::absent("its block"))?;
-    let groups = groups(index, &block)?.into_iter();
-    let group = { groups }.find(|group| group.digest() == receipt.group);
+    // A group's digest does not cover its client, so two clients' groups may have the same one.
+    let mut groups = groups(index, &block)?.into_iter();
+    let group = groups.find(|group| group.client == client && group.digest() == receipt.group);
     let outcome = whole_result(index, &kept.executed)?;
     if outcome.digest() != receipt.outcome {
         return Err(LookError::absent("its whole result"));

@@ -277,6 +277,8 @@ fn a_follower_gets_identical_transactions_of_several_clients(scene: &mut Scene<'
         assert_eq!(truth[index]["code"] == 0, index == 0);
     }
     let old = without_receipts(&member);
+    scene.connect_only_to(old.url());
+    assert_eq!(scene.ok(&all), truth, "by offline proofs");
     scene.connect_first_to(old.url());
     assert_eq!(scene.ok(&all), truth, "by agreement");
 }
