@@ -5,6 +5,8 @@
 
 #![allow(missing_docs, reason = "the fixtures are not part of the API")]
 
+mod tables;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -25,9 +27,10 @@ use consortium_fsm::Payload;
 use consortium_host::execute;
 use consortium_replica::ledger::Due;
 use consortium_replica::{Block, Decided, Ledger, Record, log_records};
-use consortium_storage::{Log, Options, Position, Store, TableOptions, Tables, open_tables};
+use consortium_storage::{Log, Options, Position, Store, Tables};
 use tempfile::TempDir;
 
+pub use self::tables::{edit_tables, open_redb};
 use crate::init::{self, Cluster};
 use crate::store::index::{Index, kept};
 use crate::store::snapshot_store::SnapshotStore;
@@ -196,12 +199,7 @@ impl World {
     }
 
     fn index(&self, log: &Log) -> Arc<Index> {
-        let options = TableOptions {
-            tables: recovery::TABLES.map(str::to_owned).to_vec(),
-            cache_bytes: 1 << 20,
-        };
-        let tables = open_tables(&self.data().join("tables"), "redb", &options);
-        let tables = Arc::from(tables.expect("nobody has them open"));
+        let tables = Arc::from(open_redb(&self.data().join("tables")));
         self.index_over(log, tables)
     }
 

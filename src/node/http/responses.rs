@@ -224,7 +224,10 @@ pub(crate) fn membership(parts: &Parts, history: bool) -> Membership {
         changed: register.is_changed(),
         parameters: *register.rules(),
         clients_count: register.clients().map(|clients| count(clients.len())),
-        members: register.members().map(member_entry).collect(),
+        members: register
+            .members()
+            .map(|(id, member)| member_entry(id, member))
+            .collect(),
         ballots: register
             .ballots()
             .filter(|(_, ballot)| !ballot.is_over(height))
@@ -236,14 +239,17 @@ pub(crate) fn membership(parts: &Parts, history: bool) -> Membership {
             ))
             .collect(),
         history: if history {
-            register.audit().entries().map(history_entry).collect()
+            let entries = register.audit().entries();
+            entries
+                .map(|(place, entry)| history_entry(place, entry))
+                .collect()
         } else {
             Vec::new()
         },
     }
 }
 
-fn member_entry((id, member): (&MemberId, &Member)) -> MemberEntry {
+fn member_entry(id: &MemberId, member: &Member) -> MemberEntry {
     let addresses = Some(member.address.clone()).filter(|address| !address.is_empty());
     MemberEntry {
         id: *id,
@@ -276,7 +282,7 @@ fn ballot_entry(register: &Register, id: &Digest, ballot: &Ballot) -> BallotEntr
     }
 }
 
-fn history_entry((place, entry): (u64, &Entry)) -> HistoryEntry {
+fn history_entry(place: u64, entry: &Entry) -> HistoryEntry {
     HistoryEntry {
         place,
         height: entry.height,

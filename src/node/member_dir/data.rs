@@ -82,7 +82,7 @@ impl LockedData {
         // The rename must be durable before the key changes, because the new key does not match the
         // old data.
         if let Some(folder) = place.parent().filter(|_| aside.is_some()) {
-            File::open(folder)?.sync_all()?;
+            consortium_util::fs::sync_dir(folder)?;
         }
         Ok(aside)
     }

@@ -112,7 +112,7 @@ fn load(opening: &Opening<'_>, tables: &dyn Tables) -> Result<Result<Start, Stri
     let open = open.collect();
     let go_on = || !opening.progress.is_ended();
     let parameters = &opening.genesis.parameters;
-    let (entries, expiry) = match remembered(tables, (&tip.height, parameters), &go_on)? {
+    let (entries, expiry) = match remembered(tables, tip.height, parameters, &go_on)? {
         Ok(found) => found,
         Err(why) => return Ok(Err(why)),
     };
@@ -188,14 +188,12 @@ fn register(
 /// expiry among them. Stops if `go_on` returns false.
 pub fn remembered(
     tables: &dyn Tables,
-    (tip, parameters): (&Height, &Parameters),
+    tip: Height,
+    parameters: &Parameters,
     go_on: &dyn Fn() -> bool,
 ) -> Result<Result<(Memory, Height), String>, TableError> {
     let span = u64::from(parameters.expiry_blocks_max);
-    let mut from = remembered_from(tables, *tip, span)?
-        .0
-        .to_be_bytes()
-        .to_vec();
+    let mut from = remembered_from(tables, tip, span)?.0.to_be_bytes().to_vec();
     let (mut entries, mut until) = (Memory::default(), Height(0));
     loop {
         if !go_on() {
@@ -208,14 +206,14 @@ pub fn remembered(
         from.push(0);
         for (_, row) in rows {
             // Most rows contain only expired transactions, so skip them without decoding.
-            if expiry(&row).is_some_and(|expiry| expiry < *tip) {
+            if expiry(&row).is_some_and(|expiry| expiry < tip) {
                 continue;
             }
             let kept = match decode_results(&row) {
                 Ok(kept) => kept,
                 Err(error) => return Ok(Err(error.to_string())),
             };
-            for one in kept.into_iter().filter(|one| one.executed.expiry >= *tip) {
+            for one in kept.into_iter().filter(|one| one.executed.expiry >= tip) {
                 until = until.max(one.executed.expiry);
                 entries.put(&(one.client, one.client_sequence), &one.executed);
             }

@@ -148,18 +148,14 @@ fn height_in(row: &[u8]) -> Option<Height> {
 
 #[cfg(test)]
 mod tests {
-    use consortium_storage::{TableOptions, open_tables};
 
     use super::*;
+    use crate::testing::open_redb;
 
     #[test]
     fn a_result_is_stored_once_and_pruned_after_the_last_block_that_returned_it() {
         let dir = tempfile::tempdir().expect("a directory");
-        let options = TableOptions {
-            tables: vec![LONG_RESULTS.into()],
-            cache_bytes: 1 << 20,
-        };
-        let tables = open_tables(dir.path(), "redb", &options).expect("tables");
+        let tables = open_redb(dir.path());
         let [once, again] = [1, 2].map(|byte| Outcome {
             code: byte.into(),
             bytes: vec![byte; 1000].into(),

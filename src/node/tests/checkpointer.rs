@@ -1,9 +1,5 @@
-//! The checkpointer: what a newcomer fetches stays, and goes once nobody fetches it any more.
-//!
-//! Source: `docs/operate/checkpoints.md`, 'What a member keeps'.
-//! In: a chain with checkpoint blocks, leases. Out: snapshots in the snapshot store, orders to
-//! prune. Holds: no test waits for a lease to run out.
-//! Elsewhere: when leases end (`bootstrap::quota`), what an order to prune does (`table_writer`).
+//! The checkpointer retains a snapshot while a new member fetches it, and removes it afterwards.
+//! See 'What a member keeps' in `docs/operate/checkpoints.md`.
 
 use std::sync::Arc;
 use std::sync::mpsc::sync_channel;

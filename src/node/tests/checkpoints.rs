@@ -1,6 +1,4 @@
-//! Checkpoints of members on loopback: taken while blocks go on, pruned, started from, proved.
-//!
-//! Holds: ports are free ones, never fixed. Elsewhere: the same under faults (`sim`).
+//! Members on loopback take checkpoints while they order blocks, prune, and start from snapshots.
 
 use std::fs;
 use std::net::TcpListener;
@@ -16,17 +14,18 @@ use consortium_crypto::{Digest, Verifier};
 use consortium_membership::register;
 use consortium_offline::{SnapshotsVerdict, VerifyDir, verify_snapshots};
 use consortium_replica::Change;
-use consortium_storage::{Direction, Range, TableOptions, open_tables, write_sealed};
+use consortium_storage::{Direction, Range, write_sealed};
 use futures_util::StreamExt;
 
 use super::cluster::{
-    PATIENCE, admitted, client, executed, prepare_as, put_bytes, start, start_in, verified_in,
+    PATIENCE, admitted, client, executed, prepare_as, put_bytes, start, start_all, start_alone,
+    start_in, verified_in,
 };
 use crate::config::CONFIG_FILE;
 use crate::init::{member_dir, observer_dir};
-use crate::recovery::TABLES;
 use crate::store::receipt_tiles;
 use crate::store::snapshot_store::SnapshotStore;
+use crate::testing::open_redb;
 use crate::{Config, Handle, Node, Promise, read_genesis};
 
 /// A value of this size fills log files soon.
@@ -172,10 +171,9 @@ async fn told_of_divergence(handle: &Handle, height: Height) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_checkpoint_prunes_and_a_member_starts_behind_it() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
+    let (folder, node) = start_alone(parameters());
     let dir = member_dir(folder.path(), 0);
-    let nodes = [start(folder.path(), 0, socket).expect("it starts")];
+    let nodes = [node];
     let last = fill(&nodes, std::slice::from_ref(&dir), 1).await;
     let answer = put_bytes(&nodes[0], last, &vec![last as u8; VALUE], Promise::Durable).await;
     let answer = executed(&answer).clone();
@@ -211,10 +209,7 @@ async fn a_checkpoint_prunes_and_a_member_starts_behind_it() {
 async fn four_members_take_the_same_checkpoints_and_a_flipped_bit_in_one_is_named() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (sockets, _) = prepare_as(folder.path(), 4, 0, parameters());
-    let started = sockets.into_iter().enumerate();
-    let nodes: Vec<Node> = started
-        .map(|(number, socket)| start(folder.path(), number, Some(socket)).expect("it starts"))
-        .collect();
+    let nodes = start_all(folder.path(), sockets);
     let dirs: Vec<_> = (0..4)
         .map(|number| member_dir(folder.path(), number))
         .collect();
@@ -300,10 +295,7 @@ async fn follows(node: &Node, count: u64) {
 async fn newcomers_and_who_was_away_for_long_start_from_a_checkpoint() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (sockets, mut watching) = prepare_as(folder.path(), 4, 1, parameters());
-    let started = sockets.into_iter().enumerate();
-    let mut nodes: Vec<Node> = started
-        .map(|(number, socket)| start(folder.path(), number, Some(socket)).expect("it starts"))
-        .collect();
+    let mut nodes = start_all(folder.path(), sockets);
     let away = nodes.pop().expect("four run");
     put_bytes(&nodes[0], 1, b"early", Promise::Durable).await;
     away.shutdown().expect("a clean end");
@@ -348,10 +340,7 @@ async fn far_behind(folder: &Path, keeps: usize) -> (Vec<Node>, u64) {
         config.resources.prune = false;
         fs::write(dir.join(CONFIG_FILE), config.to_toml()).expect("written");
     }
-    let started = sockets.into_iter().enumerate();
-    let mut nodes: Vec<Node> = started
-        .map(|(number, socket)| start(folder, number, Some(socket)).expect("it starts"))
-        .collect();
+    let mut nodes = start_all(folder, sockets);
     let away = nodes.pop().expect("four run");
     put_bytes(&nodes[0], 1, b"early", Promise::Durable).await;
     away.shutdown().expect("a clean end");
@@ -481,11 +470,7 @@ async fn the_block_that_a_quorum_named_is_compared_in_a_later_life_too() {
 
 /// Hashes of leaves in the tables of a member that has ended, by tile.
 fn tiles_in(dir: &Path) -> Vec<u64> {
-    let options = TableOptions {
-        tables: TABLES.map(str::to_owned).to_vec(),
-        cache_bytes: 1 << 20,
-    };
-    let tables = open_tables(&dir.join("data/tables"), "redb", &options).expect("tables");
+    let tables = open_redb(&dir.join("data/tables"));
     let range = Range::between(&receipt_tiles::key(0, 0), &receipt_tiles::key(1, 0));
     let rows = tables.scan(receipt_tiles::TILES, &range, Direction::Forward, usize::MAX);
     let rows = rows.expect("rows").into_iter();
@@ -495,10 +480,8 @@ fn tiles_in(dir: &Path) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn receipts_below_a_checkpoint_go_and_those_above_are_proved_as_before() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
+    let (folder, node) = start_alone(parameters());
     let dir = member_dir(folder.path(), 0);
-    let node = start(folder.path(), 0, socket).expect("it starts");
     let handle = node.handle();
     super::pruned::many(&node).await;
     let mut last = 1_000;
@@ -544,11 +527,7 @@ fn first_block(handle: &Handle) -> Option<Height> {
 
 /// The lowest height of a row of `table` in the tables of a member that has ended.
 fn lowest_row(dir: &Path, table: &str) -> u64 {
-    let options = TableOptions {
-        tables: TABLES.map(str::to_owned).to_vec(),
-        cache_bytes: 1 << 20,
-    };
-    let tables = open_tables(&dir.join("data/tables"), "redb", &options).expect("tables");
+    let tables = open_redb(&dir.join("data/tables"));
     let rows = tables.scan(table, &Range::all(), Direction::Forward, 1);
     let (key, _) = rows.expect("readable").pop().expect("a row");
     u64::from_be_bytes(key[..].try_into().expect("a height"))

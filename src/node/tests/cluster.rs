@@ -1,6 +1,4 @@
-//! Members of one process on loopback: they commit, are killed, and come back.
-//!
-//! Holds: ports are free ones, never fixed. Elsewhere: processes (`cli`).
+//! Tests members that run in one process on free loopback ports: they commit, stop and restart.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -30,16 +28,7 @@ fn free() -> (SocketAddr, TcpListener) {
 
 /// Directories of `count` members, and a bound socket for each.
 fn prepare(dir: &Path, count: usize) -> Vec<TcpListener> {
-    prepare_with_observers(dir, count, 0).0
-}
-
-/// As [`prepare`], and members without a seat.
-fn prepare_with_observers(
-    dir: &Path,
-    count: usize,
-    observers: usize,
-) -> (Vec<TcpListener>, Vec<TcpListener>) {
-    prepare_as(dir, count, observers, Parameters::default())
+    prepare_as(dir, count, 0, Parameters::default()).0
 }
 
 /// Directories of so many members and observers, and a bound socket for each.
@@ -81,6 +70,20 @@ pub(super) fn start(
     socket: Option<TcpListener>,
 ) -> Result<Node, NodeError> {
     start_in(&init::member_dir(dir, number), socket)
+}
+
+/// Starts one member for each of the sockets.
+pub(super) fn start_all(dir: &Path, sockets: Vec<TcpListener>) -> Vec<Node> {
+    let start = |(number, socket)| start(dir, number, Some(socket)).expect("it starts");
+    sockets.into_iter().enumerate().map(start).collect()
+}
+
+/// Creates a ledger with a single member and starts that member.
+pub(super) fn start_alone(parameters: Parameters) -> (tempfile::TempDir, Node) {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let (mut sockets, _) = prepare_as(folder.path(), 1, 0, parameters);
+    let node = start(folder.path(), 0, sockets.pop()).expect("it starts");
+    (folder, node)
 }
 
 pub(super) fn start_in(dir: &Path, socket: Option<TcpListener>) -> Result<Node, NodeError> {
@@ -129,6 +132,13 @@ pub(super) async fn admitted(handle: &Handle, group: SignedGroup, promise: Promi
     }
 }
 
+/// Waits until `node` has executed at least `count` transactions.
+async fn wait_until_executed(node: &Node, count: u64) {
+    let mut executed = node.handle().executed();
+    let reached = tokio::time::timeout(PATIENCE, executed.wait_for(|now| *now >= count));
+    reached.await.expect("in time").expect("it runs");
+}
+
 pub(super) fn executed(settlement: &Settlement) -> &consortium_replica::Executed {
     match &settlement.transactions[..] {
         [(_, Settled::Answered(Verdict::Executed(e) | Verdict::Repeated(e), _))] => e,
@@ -161,9 +171,7 @@ pub(super) fn verdict_in(dir: PathBuf) -> Verified {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn one_member_commits_and_restarts() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare(folder.path(), 1).pop();
-    let node = start(folder.path(), 0, socket).expect("it starts");
+    let (folder, node) = start_alone(Parameters::default());
     let first = put(&node, 1, 1, Promise::Durable).await;
     let first = executed(&first).clone();
     let before = node.handle().tip();
@@ -192,10 +200,7 @@ async fn one_member_commits_and_restarts() {
 async fn four_members_commit_and_one_comes_back() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let sockets = prepare(folder.path(), 4);
-    let started = sockets.into_iter().enumerate();
-    let mut nodes: Vec<Node> = started
-        .map(|(number, socket)| start(folder.path(), number, Some(socket)).expect("it starts"))
-        .collect();
+    let mut nodes = start_all(folder.path(), sockets);
     for sequence in 1..=8 {
         let node = &nodes[usize::try_from(sequence).expect("small") % 4];
         let done = put(node, sequence, 1, Promise::Durable).await;
@@ -210,10 +215,7 @@ async fn four_members_commit_and_one_comes_back() {
         put(&nodes[0], sequence, 2, Promise::Durable).await;
     }
     nodes.push(start(folder.path(), 3, None).expect("it starts again"));
-    let mut grown = nodes[3].handle().executed();
-    let caught_up = grown.wait_for(|count| *count >= 16);
-    let caught_up = tokio::time::timeout(PATIENCE, caught_up).await;
-    caught_up.expect("in time").expect("it runs");
+    wait_until_executed(&nodes[3], 16).await;
     for node in nodes {
         node.shutdown().expect("a clean end");
     }
@@ -226,17 +228,12 @@ async fn four_members_commit_and_one_comes_back() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn an_observer_follows_serves_and_passes_submissions_on() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let (sockets, mut watching) = prepare_with_observers(folder.path(), 4, 1);
-    let started = sockets.into_iter().enumerate();
-    let nodes: Vec<Node> = started
-        .map(|(number, socket)| start(folder.path(), number, Some(socket)).expect("it starts"))
-        .collect();
+    let (sockets, mut watching) = prepare_as(folder.path(), 4, 1, Parameters::default());
+    let nodes = start_all(folder.path(), sockets);
     put(&nodes[0], 1, 1, Promise::Durable).await;
     let dir = init::observer_dir(folder.path(), 0);
     let observer = start_in(&dir, watching.pop()).expect("it starts");
-    let mut grown = observer.handle().executed();
-    let follows = tokio::time::timeout(PATIENCE, grown.wait_for(|count| *count >= 1));
-    follows.await.expect("in time").expect("it runs");
+    wait_until_executed(&observer, 1).await;
 
     let done = put(&observer, 2, 7, Promise::Durable).await;
     assert_eq!(executed(&done).sequence, 1);
@@ -254,9 +251,7 @@ async fn an_observer_follows_serves_and_passes_submissions_on() {
     // It promises nothing, so it may lose what it had.
     std::fs::remove_dir_all(dir.join("data")).expect("wiped");
     let observer = start_in(&dir, None).expect("it starts again");
-    let mut grown = observer.handle().executed();
-    let follows = tokio::time::timeout(PATIENCE, grown.wait_for(|count| *count >= 3));
-    follows.await.expect("in time").expect("it runs");
+    wait_until_executed(&observer, 3).await;
     observer.shutdown().expect("a clean end");
     for node in nodes {
         node.shutdown().expect("a clean end");
@@ -267,7 +262,7 @@ async fn an_observer_follows_serves_and_passes_submissions_on() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn who_has_a_seat_and_who_has_none_must_say_so() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    prepare_with_observers(folder.path(), 1, 1);
+    prepare_as(folder.path(), 1, 1, Parameters::default());
     let dirs = [
         init::member_dir(folder.path(), 0),
         init::observer_dir(folder.path(), 0),
@@ -289,7 +284,7 @@ async fn who_has_a_seat_and_who_has_none_must_say_so() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_timeout_that_no_batch_could_meet_is_refused_at_start_with_what_works() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    prepare_with_observers(folder.path(), 1, 0);
+    prepare_as(folder.path(), 1, 0, Parameters::default());
     let mut options = Options::load(&init::member_dir(folder.path(), 0)).expect("settings");
     options.config.timing.progress_timeout_least_ms = 15;
     options.config.timing.resend_ms = 5;
@@ -325,9 +320,7 @@ pub(super) fn copy_all(from: &Path, to: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn what_was_acknowledged_survives_a_kill_with_and_without_tables() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare(folder.path(), 1).pop();
-    let node = start(folder.path(), 0, socket).expect("it starts");
+    let (folder, node) = start_alone(Parameters::default());
     let mut before = Vec::new();
     for sequence in 1..=20 {
         let done = put(&node, sequence, 1, Promise::Durable).await;
@@ -362,10 +355,8 @@ pub(super) fn free_socket() -> Option<TcpListener> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn the_door_answers_with_proofs_and_events() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare(folder.path(), 1).pop();
-    let node = start(folder.path(), 0, socket).expect("it starts");
+async fn the_handle_answers_with_proofs_and_events() {
+    let (_folder, node) = start_alone(Parameters::default());
     for sequence in 1..=5 {
         put(&node, sequence, 1, Promise::Durable).await;
     }
@@ -468,9 +459,7 @@ async fn directories_that_do_not_fit_are_named() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_member_that_lost_its_log_does_not_vote_again() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare(folder.path(), 1).pop();
-    let node = start(folder.path(), 0, socket).expect("it starts");
+    let (folder, node) = start_alone(Parameters::default());
     node.shutdown().expect("a clean end");
     let dir = init::member_dir(folder.path(), 0);
     std::fs::remove_dir_all(dir.join("data")).expect("wiped");

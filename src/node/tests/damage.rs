@@ -12,7 +12,7 @@ use redb::{Database, ReadableTable, TableDefinition};
 
 use super::checkpoints::{fill, parameters};
 use super::cluster::{
-    PATIENCE, copy_all, free_socket, prepare_as, put, start, start_in, verified_in,
+    PATIENCE, copy_all, free_socket, prepare_as, put, start, start_alone, start_in, verified_in,
 };
 use crate::init::member_dir;
 use crate::store::index;
@@ -30,6 +30,13 @@ fn set(dir: &Path, key: &str, value: &str) {
     let of_key = |line: &&str| line.starts_with(&format!("{key} ="));
     let line = text.lines().find(of_key).expect("every key stands there");
     fs::write(&path, text.replace(line, &format!("{key} = {value}"))).expect("written");
+}
+
+/// Commits [`COUNT`] transactions.
+async fn put_all(node: &Node) {
+    for sequence in 1..=COUNT as u64 {
+        put(node, sequence, 1, Promise::Durable).await;
+    }
 }
 
 /// Every event that `node` gives.
@@ -60,9 +67,7 @@ async fn tables_with_a_changed_byte_are_made_anew_and_nothing_is_missing() {
         let dir = member_dir(folder.path(), 0);
         set(&dir, "tables", &format!("\"{engine}\""));
         let node = start(folder.path(), 0, socket).expect("it starts");
-        for sequence in 1..=COUNT as u64 {
-            put(&node, sequence, 1, Promise::Durable).await;
-        }
+        put_all(&node).await;
         let killed = folder.path().join("killed");
         copy_all(&dir, &killed);
         node.shutdown().expect("a clean end");
@@ -119,10 +124,9 @@ async fn without_pruning_damaged_tables_are_rebuilt_with_the_whole_history() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_log_that_was_once_pruned_is_rebuilt_from_the_snapshot_even_without_pruning() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
+    let (folder, node) = start_alone(parameters());
     let dir = member_dir(folder.path(), 0);
-    let nodes = [start(folder.path(), 0, socket).expect("it starts")];
+    let nodes = [node];
     let last = fill(&nodes, std::slice::from_ref(&dir), 1).await;
     let [node] = nodes;
     node.shutdown().expect("a clean end");
@@ -155,15 +159,9 @@ fn spoil(dir: &Path, table: &str, number: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn damage_that_a_read_meets_ends_this_life_and_the_next_one_is_whole() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), 1, 0, Parameters::default())
-        .0
-        .pop();
+    let (folder, node) = start_alone(Parameters::default());
     let dir = member_dir(folder.path(), 0);
-    let node = start(folder.path(), 0, socket).expect("it starts");
-    for sequence in 1..=COUNT as u64 {
-        put(&node, sequence, 1, Promise::Durable).await;
-    }
+    put_all(&node).await;
     node.shutdown().expect("a clean end");
     // It says in which block the first event is.
     spoil(&dir, index::SEQUENCES, 0);
@@ -202,15 +200,9 @@ async fn damage_that_a_read_meets_ends_this_life_and_the_next_one_is_whole() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn damage_that_a_start_meets_behind_the_opening_is_mended_by_that_start() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), 1, 0, Parameters::default())
-        .0
-        .pop();
+    let (folder, node) = start_alone(Parameters::default());
     let dir = member_dir(folder.path(), 0);
-    let node = start(folder.path(), 0, socket).expect("it starts");
-    for sequence in 1..=COUNT as u64 {
-        put(&node, sequence, 1, Promise::Durable).await;
-    }
+    put_all(&node).await;
     let tip = node.handle().tip().header.height;
     node.shutdown().expect("a clean end");
     // It says where in the log the newest block is.
@@ -223,12 +215,8 @@ async fn damage_that_a_start_meets_behind_the_opening_is_mended_by_that_start() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_program_that_runs_a_member_is_told_to_start_it_again() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), 1, 0, Parameters::default())
-        .0
-        .pop();
+    let (folder, node) = start_alone(Parameters::default());
     let dir = member_dir(folder.path(), 0);
-    let node = start(folder.path(), 0, socket).expect("it starts");
     put(&node, 1, 1, Promise::Durable).await;
     node.shutdown().expect("a clean end");
     spoil(&dir, index::SEQUENCES, 0);

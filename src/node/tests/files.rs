@@ -1,6 +1,4 @@
-//! Key files and settings.
-//!
-//! Holds: secrets stay private. Elsewhere: starts (`cluster`).
+//! Tests key files, which must stay private, and settings.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

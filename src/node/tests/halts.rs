@@ -8,7 +8,7 @@ use consortium_crypto::Digest;
 use consortium_host::snapshots::StoredSnapshot;
 use consortium_replica::Change;
 
-use super::cluster::{prepare_as, put, start};
+use super::cluster::{put, start, start_alone};
 use crate::init::member_dir;
 use crate::store::snapshot_store::{SNAPSHOTS, SnapshotStore, parse_checkpoint};
 use crate::tests::checkpoints::parameters;
@@ -29,9 +29,7 @@ async fn certify(node: &Node, count: usize) -> u64 {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_snapshot_that_was_found_to_differ_hinders_each_start_though_others_followed() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
-    let node = start(folder.path(), 0, socket).expect("it starts");
+    let (folder, node) = start_alone(parameters());
     certify(&node, 2).await;
     node.shutdown().expect("a clean end");
 
@@ -72,9 +70,7 @@ async fn a_snapshot_that_was_found_to_differ_hinders_each_start_though_others_fo
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_block_that_the_others_contradict_is_told_with_its_height_root_and_repair() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
-    let node = start(folder.path(), 0, socket).expect("it starts");
+    let (_folder, node) = start_alone(parameters());
     put(&node, 1, 7, Promise::Durable).await;
     let handle = node.handle();
     let mut ours = handle.parts.shared_status.tip().header;

@@ -11,15 +11,16 @@ use consortium_blocks::{Parameters, SignedGroup, Transaction, codec};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_replica::{Executed, Outcome};
-use consortium_storage::{Batch, Direction, Range, Row, TableOptions, Tables, open_tables};
+use consortium_storage::{Batch, Direction, Range, Row, Tables};
 use futures_util::{StreamExt, TryStreamExt};
 
 use super::cluster::{client, prepare_as, start, verdict_in, verified_in};
-use crate::recovery::TABLES;
 use crate::store::index::{Kept, LONG_RESULTS, RESULTS};
 use crate::store::inline_results::InlineResults;
 use crate::store::long_results;
 use crate::store::result_rows::{decode_results, result_rows};
+use crate::testing::edit_tables;
+use crate::testing::open_redb;
 use crate::{Handle, init};
 
 const VALUE_BYTES: usize = 100_000;
@@ -124,19 +125,6 @@ async fn ledger() -> tempfile::TempDir {
     dir
 }
 
-fn edit_tables(dir: &Path, edit: impl FnOnce(&dyn Tables, &mut Batch)) {
-    let options = TableOptions {
-        tables: TABLES.map(str::to_owned).to_vec(),
-        cache_bytes: 1 << 20,
-    };
-    let path = init::member_dir(dir, 0).join("data/tables");
-    let tables = open_tables(&path, "redb", &options).expect("tables");
-    let mut batch = Batch::new();
-    edit(&*tables, &mut batch);
-    tables.commit(batch).expect("committed");
-    tables.flush().expect("flushed");
-}
-
 fn rows(tables: &dyn Tables, table: &str) -> Vec<Row> {
     let rows = tables.scan(table, &Range::all(), Direction::Forward, usize::MAX);
     rows.expect("readable")
@@ -145,7 +133,7 @@ fn rows(tables: &dyn Tables, table: &str) -> Vec<Row> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_value_that_is_read_many_times_is_stored_once_and_returned_whole() {
     let dir = ledger().await;
-    edit_tables(dir.path(), |tables, _| {
+    edit_tables(&init::member_dir(dir.path(), 0), |tables, _| {
         let stored = [RESULTS, LONG_RESULTS]
             .map(|table| rows(tables, table))
             .concat();
@@ -159,7 +147,7 @@ async fn a_value_that_is_read_many_times_is_stored_once_and_returned_whole() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn whole_results_in_the_rows_of_an_earlier_release_are_read_and_verified() {
     let dir = ledger().await;
-    edit_tables(dir.path(), |tables, batch| {
+    edit_tables(&init::member_dir(dir.path(), 0), |tables, batch| {
         let stored = rows(tables, RESULTS).into_iter();
         let stored = stored.flat_map(|(_, row)| decode_results(&row).expect("a row"));
         let mut kept: Vec<_> = stored.collect();
@@ -179,11 +167,7 @@ async fn whole_results_in_the_rows_of_an_earlier_release_are_read_and_verified()
 #[test]
 fn a_block_of_an_earlier_release_is_scanned_only_once() {
     let dir = tempfile::tempdir().expect("a directory");
-    let options = TableOptions {
-        tables: vec![RESULTS.into()],
-        cache_bytes: 1 << 20,
-    };
-    let tables = open_tables(dir.path(), "redb", &options).expect("tables");
+    let tables = open_redb(dir.path());
     let outcome = |position: usize| Outcome {
         code: 0,
         bytes: entry(position).1.into(),
@@ -230,7 +214,7 @@ fn a_block_of_an_earlier_release_is_scanned_only_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn verify_finds_a_changed_a_lost_and_an_invented_long_result() {
     let dir = ledger().await;
-    edit_tables(dir.path(), |tables, batch| {
+    edit_tables(&init::member_dir(dir.path(), 0), |tables, batch| {
         let [lost_height, _, lost, (key, mut changed)] =
             <[Row; 4]>::try_from(rows(tables, LONG_RESULTS)).expect("two rows for each value");
         batch.delete(LONG_RESULTS, lost_height.0);

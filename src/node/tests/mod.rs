@@ -1,6 +1,4 @@
-//! Tests of the process: files, the law of the driver, starts, and a cluster on loopback.
-//!
-//! Holds: no test sleeps or names a port. Elsewhere: a seeded world (`sim`).
+//! Tests of a member's files, threads and startup. No test sleeps or uses a fixed port.
 
 mod caught_up;
 mod checkpointer;

@@ -1,8 +1,4 @@
-//! Members that pruned, or came by a bootstrap: what their tables hold is compared row by row.
-//!
-//! Source: `docs/operate/checkpoints.md`, 'What a member keeps'. Holds: ports are free ones, never
-//! fixed. Elsewhere: every form of the receipt log (`verify::receipt_tiles`), kills while rows
-//! go (`verify::tests::pruned`).
+//! Compares, row by row, the tables of members that have pruned or started from a snapshot.
 
 use std::fs;
 use std::path::Path;
@@ -10,46 +6,26 @@ use std::path::Path;
 use consortium_application::kv::Operation;
 use consortium_blocks::{SignedGroup, Transaction};
 use consortium_committee::Height;
-use consortium_storage::{Batch, Direction, Range, Row, TableOptions, Tables, open_tables};
+use consortium_storage::{Direction, Range, Row};
 
 use super::checkpoints::{fill, parameters};
-use super::cluster::{admitted, client, prepare_as, put_bytes, start, verdict_in, verified_in};
+use super::cluster::{admitted, client, put_bytes, start, start_alone, verdict_in, verified_in};
 use crate::init::member_dir;
-use crate::recovery::TABLES;
 use crate::store::index::BATCHES;
 use crate::store::receipt_tiles::{PIN, TILES, key, pin_key};
+use crate::testing::{edit_tables, open_redb};
 use crate::{Node, Promise};
 
-/// Changes the tables of a member that has ended through their own door.
-fn change(dir: &Path, change: impl FnOnce(&dyn Tables) -> Batch) {
-    let options = TableOptions {
-        tables: TABLES.map(str::to_owned).to_vec(),
-        cache_bytes: 1 << 20,
-    };
-    let tables = open_tables(&dir.join("data/tables"), "redb", &options).expect("tables");
-    let batch = change(&*tables);
-    tables.commit(batch).expect("taken");
-    tables.flush().expect("flushed");
-}
-
 fn rows(dir: &Path, table: &str) -> Vec<Row> {
-    let mut found = Vec::new();
-    change(dir, |tables| {
-        let rows = tables.scan(table, &Range::all(), Direction::Forward, usize::MAX);
-        found = rows.expect("readable");
-        Batch::new()
-    });
-    found
+    let tables = open_redb(&dir.join("data/tables"));
+    let rows = tables.scan(table, &Range::all(), Direction::Forward, usize::MAX);
+    rows.expect("readable")
 }
 
 fn put(dir: &Path, table: &'static str, key: &[u8], row: Option<&[u8]>) {
-    change(dir, |_| {
-        let mut batch = Batch::new();
-        match row {
-            Some(row) => batch.put(table, key, row),
-            None => batch.delete(table, key),
-        }
-        batch
+    edit_tables(dir, |_, batch| match row {
+        Some(row) => batch.put(table, key, row),
+        None => batch.delete(table, key),
     });
 }
 
@@ -133,10 +109,9 @@ pub(super) async fn many(node: &Node) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn rows_of_tiles_and_batches_are_compared_behind_what_was_pruned() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), 1, 0, parameters()).0.pop();
+    let (folder, node) = start_alone(parameters());
     let dir = member_dir(folder.path(), 0);
-    let nodes = [start(folder.path(), 0, socket).expect("it starts")];
+    let nodes = [node];
     many(&nodes[0]).await;
     let last = fill(&nodes, std::slice::from_ref(&dir), 1_001).await;
     let [node] = nodes;

@@ -1,13 +1,10 @@
-//! A member that is asked again for what executed answers from memory.
-//!
-//! Holds: the answers need no new block. Elsewhere: copies among members that are asked at
-//! once (`sim`).
+//! A member answers a repeated transaction from memory, without a new block.
 
 use consortium_api::Host;
 use consortium_blocks::Parameters;
 use consortium_replica::Verdict;
 
-use super::cluster::{executed, prepare_as, put, start};
+use super::cluster::{executed, put, start, start_alone};
 use crate::{Node, Promise, Settled, Settlement};
 
 /// Asks for transaction 1 at every promise, and for another one of its name.
@@ -34,11 +31,7 @@ async fn ask_again(node: &Node, first: &Settlement) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn what_executed_is_answered_at_every_promise_without_a_block_and_after_a_restart_too() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = prepare_as(folder.path(), 1, 0, Parameters::default())
-        .0
-        .pop();
-    let node = start(folder.path(), 0, socket).expect("it starts");
+    let (folder, node) = start_alone(Parameters::default());
     let first = put(&node, 1, 1, Promise::Durable).await;
     ask_again(&node, &first).await;
     node.shutdown().expect("a clean end");

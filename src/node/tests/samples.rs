@@ -1,12 +1,9 @@
-//! Members of one process on loopback whose committee is a sample of them.
-//!
-//! Source: `docs/internals/committee.md`. Holds: ports are free ones, never fixed.
-//! Elsewhere: the same under faults (`sim`), replicas alone (`consortium`).
+//! Tests members on loopback whose committee is a random sample (`docs/internals/committee.md`).
 
 use consortium_blocks::{Body, Parameters, ViewRules};
 use consortium_committee::{Height, MemberId, Risk};
 
-use super::cluster::{PATIENCE, prepare_as, put, start, verified_in};
+use super::cluster::{PATIENCE, prepare_as, put, start_all, verified_in};
 use crate::init::member_dir;
 use crate::{Node, Promise};
 
@@ -45,10 +42,7 @@ async fn a_sample_of_the_members_is_drawn_by_a_beacon_for_each_view() {
         ..Parameters::default()
     };
     let (sockets, _) = prepare_as(folder.path(), 5, 0, parameters);
-    let started = sockets.into_iter().enumerate();
-    let nodes: Vec<Node> = started
-        .map(|(number, socket)| start(folder.path(), number, Some(socket)).expect("it starts"))
-        .collect();
+    let nodes = start_all(folder.path(), sockets);
     let draws = async {
         for sequence in 1.. {
             let node = &nodes[usize::try_from(sequence).expect("small") % nodes.len()];

@@ -1,8 +1,5 @@
-//! Key files at every point at which a process may end between two views.
-//!
-//! In: temporary folders. Out: which secrets are there.
-//! Holds: after each start the key of our seat votes, and no other is left but one that waits.
-//! Elsewhere: the same with members that run (`view_chain`).
+//! Tests the key files at every point at which a process can stop between two views. After each
+//! start, only the key of the member's seat and a key that waits for a later view may remain.
 
 use std::fs;
 use std::path::{Path, PathBuf};

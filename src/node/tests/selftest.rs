@@ -1,7 +1,5 @@
-//! Timeouts that cannot work are refused, with the value that does.
-//!
-//! Holds: no verdict here depends on how fast this machine is.
-//! Elsewhere: starts (`cluster`).
+//! A timeout that cannot work is rejected, and the error names a value that works. No result here
+//! depends on the speed of the machine.
 
 use std::net::TcpListener;
 use std::path::PathBuf;

@@ -1,6 +1,4 @@
-//! Long histories that a founder ordered alone: what a start reads of them, what it finds damaged.
-//!
-//! Elsewhere: how long a start takes (`examples/campaign`).
+//! Tests which parts of a long history a member reads at startup, and which damage it reports.
 
 use std::fs;
 use std::path::Path;
@@ -9,13 +7,14 @@ use consortium_api::{Host, Page};
 use consortium_application::kv::Operation;
 use consortium_blocks::{Parameters, ViewRules, codec};
 use consortium_committee::{Height, ViewId};
-use consortium_storage::{Batch, TableOptions, Tables, open_tables};
+use consortium_storage::Tables;
 
 use super::cluster::{executed, prepare_as, put, start, verdict_in, verified_in};
 use crate::init::member_dir;
-use crate::recovery::TABLES;
 use crate::store::index::{self, BLOCKS as PLACES, META};
 use crate::store::table_writer::{STANDING, Standing};
+use crate::testing::edit_tables;
+use crate::testing::open_redb;
 use crate::{Options, Promise, order_alone};
 
 /// Blocks that fill more than three log files.
@@ -50,11 +49,7 @@ fn history_in_views(folder: &Path, rotation_blocks: u32) -> std::path::PathBuf {
 }
 
 fn tables(dir: &Path) -> Box<dyn Tables> {
-    let options = TableOptions {
-        tables: TABLES.map(str::to_owned).to_vec(),
-        cache_bytes: 1 << 20,
-    };
-    open_tables(&dir.join("data/tables"), "redb", &options).expect("tables")
+    open_redb(&dir.join("data/tables"))
 }
 
 /// Where the tables in `dir` stand.
@@ -148,12 +143,9 @@ fn a_log_that_lost_its_oldest_files_is_refused_where_a_start_needs_one_of_them()
     let mut before = standing(&dir);
     // As if what counts were not saved again in the newest file yet.
     before.settled = before.saved.0 - 1;
-    let mut batch = Batch::new();
-    batch.put(META, STANDING, codec::encode(&before));
-    let tables = tables(&dir);
-    tables.commit(batch).expect("committed");
-    tables.flush().expect("flushed");
-    drop(tables);
+    edit_tables(&dir, |_, batch| {
+        batch.put(META, STANDING, codec::encode(&before))
+    });
     for number in 1..=before.settled {
         fs::remove_file(dir.join(format!("data/log/{number:08}.log"))).expect("a log file");
     }

@@ -1,8 +1,5 @@
-//! The writer of the tables: in which order rows go, and what it asks to be saved again.
-//!
-//! Source: `docs/operate/checkpoints.md`, 'What a member keeps'. In: rows, notes.
-//! Out: commits, commands. Holds: each commit is looked at as if a kill followed it.
-//! Elsewhere: what a start makes of the tables (`single_member`, `checkpoints`).
+//! Tests the order in which the table writer deletes rows, and what it asks to have saved again.
+//! Each commit is inspected as if the process were killed right after it.
 
 use std::collections::BTreeSet;
 use std::sync::mpsc::sync_channel;
@@ -14,9 +11,7 @@ use consortium_committee::{Height, ViewId};
 use consortium_crypto::Digest;
 use consortium_replica::log_records::Name;
 use consortium_replica::{Command, Decided, Execution, Ledger};
-use consortium_storage::{
-    Batch, Direction, Position, Range, TableOptions, Tables, Tapped, open_tables,
-};
+use consortium_storage::{Batch, Direction, Position, Range, Tables, Tapped};
 
 use crate::messages::{TableNote, ToReplica};
 use crate::recovery::TABLES;
@@ -24,7 +19,7 @@ use crate::replica::write_behind::WriteBehind;
 use crate::store::index::{BATCHES, BLOCKS, META, SEQUENCES};
 use crate::store::receipt_tiles;
 use crate::store::table_writer::{Files, Pruning, STANDING, Standing, TableWriter};
-use crate::testing::World;
+use crate::testing::{World, open_redb};
 use crate::wakeup;
 
 /// Rows of each table: more than go in one commit.
@@ -66,12 +61,7 @@ fn look(tables: &dyn Tables) -> Seen {
 
 /// Tables with a block, an event and a batch of each height.
 fn filled(world: &World, seens: &Arc<Mutex<Seens>>) -> Arc<dyn Tables> {
-    let options = TableOptions {
-        tables: TABLES.map(str::to_owned).to_vec(),
-        cache_bytes: 1 << 20,
-    };
-    let tables = open_tables(&world.member().join("watched"), "redb", &options);
-    let tables = tables.expect("tables");
+    let tables = open_redb(&world.member().join("watched"));
     let mut batch = Batch::new();
     for height in 1..=ROWS {
         let place = [0_u8; 12]; // In no log file that is kept.
@@ -149,12 +139,7 @@ fn a_batch_that_two_blocks_name_stays_until_both_go() {
 /// `is_late`: the second block is not in the tables yet when the first goes.
 fn stays_until_both_go(is_late: bool) {
     let world = World::new();
-    let options = TableOptions {
-        tables: TABLES.map(str::to_owned).to_vec(),
-        cache_bytes: 1 << 20,
-    };
-    let tables = open_tables(&world.member().join("twice"), "redb", &options);
-    let index = world.indexing(Arc::from(tables.expect("tables")));
+    let index = world.indexing(Arc::from(open_redb(&world.member().join("twice"))));
     let mut ledger = Ledger::genesis(&world.genesis);
     let start = Position { file: 1, offset: 0 };
     let parts = ledger.parts().clone();

@@ -1,6 +1,4 @@
-//! Certified reads on a ledger that is empty: a block is made, and the proof holds.
-//!
-//! Holds: one block is enough for all that ask. Elsewhere: other reads (`cluster`).
+//! A certified read of an empty ledger creates one block, however many clients ask.
 
 use consortium_api::{self as api, Host};
 use consortium_blocks::Parameters;
@@ -8,7 +6,7 @@ use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use consortium_crypto::Verifier;
 
-use super::cluster::{PATIENCE, prepare_as, start};
+use super::cluster::{PATIENCE, start, start_alone};
 use crate::{Handle, Node};
 
 /// A certified answer, checked against the genesis document alone.
@@ -25,9 +23,7 @@ async fn certified(handle: &Handle) -> api::Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_ledger_to_which_nobody_wrote_answers_certified_reads() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let (mut sockets, _) = prepare_as(folder.path(), 1, 0, Parameters::default());
-    let node = start(folder.path(), 0, sockets.pop()).expect("it starts");
+    let (folder, node) = start_alone(Parameters::default());
     assert_eq!(node.handle().tip().header.height, Height(0));
     let handle = node.handle();
     let (one, other) = tokio::join!(certified(&handle), certified(&handle));

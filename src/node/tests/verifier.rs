@@ -1,7 +1,4 @@
-//! Signatures are checked once and together, and the replica is woken for what holds.
-//!
-//! In: frames with good and bad signatures. Out: what is heard.
-//! Holds: a bad signature costs its own frame alone. Elsewhere: formats (`consortium`).
+//! Signatures are verified once and in batches, and a bad one only discards its own frame.
 
 use std::sync::Arc;
 use std::thread;

@@ -1,7 +1,5 @@
-//! Members of one process on loopback whose committees rotate.
-//!
-//! Source: SmartChain (Bessani et al., 2020), forgotten keys.
-//! Holds: ports are free ones, never fixed. Elsewhere: hand-over under faults (`sim`).
+//! Tests members on loopback whose committees rotate. They must erase the keys of past views, as in
+//! SmartChain (Bessani et al., 2020).
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,7 +11,7 @@ use consortium_bootstrap::Pin;
 use consortium_committee::ViewId;
 use consortium_crypto::Digest;
 
-use super::cluster::{PATIENCE, executed, prepare_as, put, start};
+use super::cluster::{PATIENCE, executed, prepare_as, put, start, start_all};
 use crate::error::RootError;
 use crate::init::member_dir;
 use crate::progress::Progress;
@@ -87,10 +85,7 @@ async fn committees_rotate_under_load_and_their_old_secrets_are_in_no_file() {
             "the scan finds what is there"
         );
     }
-    let started = sockets.into_iter().enumerate();
-    let mut nodes: Vec<Node> = started
-        .map(|(number, socket)| start(folder.path(), number, Some(socket)).expect("it starts"))
-        .collect();
+    let mut nodes = start_all(folder.path(), sockets);
     let mut sequence = 0;
     put_until(&nodes, ViewId(2), &mut sequence).await;
     let between: Vec<_> = dirs.iter().map(seed).collect();

@@ -1,7 +1,5 @@
-//! Extents: one form, equal at every member, each written once; and what writing refuses.
-//!
-//! Source: `docs/reference/formats.md`, archive. In: logs of one chain. Out: objects.
-//! Holds: every byte of an object counts. Elsewhere: what a whole archive proves (`verify`).
+//! Tests the archive format (`docs/reference/formats.md`) and the archiver. All members must
+//! produce the same extents, and each extent is written once.
 
 use std::path::Path;
 use std::thread;
@@ -85,16 +83,21 @@ fn sample() -> (Vec<(Header, Body)>, Bytes) {
     (vec![(before, first), (after, second)], batch)
 }
 
+/// Starts an extent that runs from the block with the header `first` to the height `last`.
+fn writer_for(first: &Header, last: Height) -> Writer {
+    let opening = Opening {
+        chain: first.chain,
+        view: first.view,
+        first: first.height,
+        last,
+        previous: first.previous,
+    };
+    Writer::new(&opening, 0)
+}
+
 fn written() -> Bytes {
     let (blocks, batch) = sample();
-    let opening = Opening {
-        chain: Digest([0xC1; 32]),
-        view: ViewId(2),
-        first: Height(8),
-        last: Height(9),
-        previous: Digest([0x88; 32]),
-    };
-    let mut writer = Writer::new(&opening, 0);
+    let mut writer = writer_for(&blocks[0].0, Height(9));
     for (index, (header, body)) in blocks.iter().enumerate() {
         let body = codec::encode(&named(body));
         let batches = usize::from(index == 0);
@@ -116,14 +119,7 @@ fn a_block_that_names_a_hundred_thousand_missing_batches_is_rejected() {
     };
     let body = Body::Transactions((0..100_000).chain([0]).map(name).collect());
     let header = header(8, Digest::ZERO, &body);
-    let opening = Opening {
-        chain: header.chain,
-        view: header.view,
-        first: header.height,
-        last: header.height,
-        previous: header.previous,
-    };
-    let mut writer = Writer::new(&opening, 0);
+    let mut writer = writer_for(&header, header.height);
     writer.block(&codec::encode(&header), &codec::encode(&body), 0);
     let error = Extent::decode(&writer.finish()).expect_err("its batches are missing");
     assert_eq!(error.height, Some(Height(8)));
@@ -418,10 +414,7 @@ fn many_archivers_at_once_leave_every_extent_once() {
 fn an_archiver_goes_on_where_another_one_ended() {
     let world = World::rotating();
     let story = world.story(40);
-    let half = story.iter().position(
-        |record| matches!(record, Record::Certificate(held) if held.ballot.height.0 == 20),
-    );
-    let other = world.observe(&story[..=half.expect("it is in the story")]);
+    let other = world.observe(&story[..up_to(&story, 20)]);
     let mut stores = Objects::in_memory(4);
     let round = archive(&other, &world, stores.pop().expect("a store")).expect("archived");
     assert_eq!(round.height, Height(20));
@@ -442,12 +435,7 @@ fn an_archiver_goes_on_where_another_one_ended() {
 fn a_follower_writes_what_is_new_and_the_tail_goes_forward() {
     let world = World::new();
     let story = world.story(40);
-    let at = |height: u64| {
-        let found = story.iter().position(
-            |record| matches!(record, Record::Certificate(held) if held.ballot.height.0 == height),
-        );
-        found.expect("it is in the story") + 1
-    };
+    let at = |height| up_to(&story, height);
     let mut stores = Objects::in_memory(2);
     world.write_log(&story[..at(12)]);
     let store = stores.pop().expect("a store");

@@ -1,8 +1,4 @@
-//! Whatever is changed in a member's directory is found, in the right file and at the right height.
-//!
-//! In: a directory made by `world`, changed. Out: verdicts.
-//! Holds: verifying writes nothing into the directory.
-//! Elsewhere: `storage`'s own checks.
+//! Every change to a member's directory is reported with the right file and height.
 
 mod archive;
 mod pruned;
@@ -15,12 +11,12 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use consortium_blocks::{BatchRef, codec};
-use consortium_committee::{Lock, Regency, ViewId, VoterRecord};
+use consortium_committee::{Certificate, Lock, Regency, ViewId, VoterRecord};
 use consortium_node::store::{state_runs, table_writer};
-use consortium_node::testing::{World, block_at, block_mut};
+use consortium_node::testing::{World, block_at, block_mut, edit_tables, open_redb};
 use consortium_node::{keys, recovery, testing as world};
 use consortium_replica::Record;
-use consortium_storage::{Batch, Direction, Range, TableOptions, open_tables};
+use consortium_storage::{Batch, Direction, Range};
 
 use super::*;
 
@@ -63,6 +59,38 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, (u64, SystemTime)> {
     found
 }
 
+/// Writes the records as the member's log, without tables, and verifies the directory.
+fn verify_log(world: &World, story: &[Record]) -> Verdict {
+    world.write_log(story);
+    verify(world)
+}
+
+/// Returns a member whose directory holds an unchanged log and its tables.
+fn written_world() -> World {
+    let (world, story) = world();
+    world.write(&story);
+    world
+}
+
+fn certificate_at(story: &mut [Record], height: u64) -> &mut Certificate {
+    let found = story.iter_mut().find_map(|record| {
+        let Record::Certificate(held) = record else {
+            return None;
+        };
+        (held.ballot.height.0 == height).then_some(held)
+    });
+    found.expect("it is in the story")
+}
+
+/// Returns the record of a WRITE vote for a block that does not exist.
+fn stray_write(view: ViewId, height: Height) -> Record {
+    let lock = Lock {
+        regency: Regency(0),
+        digest: Digest::ZERO,
+    };
+    Record::Voter(view, VoterRecord::Written(height, lock))
+}
+
 fn heights(verdict: &Verdict) -> Vec<u64> {
     verdict.faults.iter().map(|fault| fault.height).collect()
 }
@@ -79,8 +107,7 @@ fn assert_found(verdict: &Verdict, file: &str, height: u64, what: &str) {
 
 #[test]
 fn a_whole_directory_is_ok_and_is_not_written() {
-    let (world, story) = world();
-    world.write(&story);
+    let world = written_world();
     let before = files(&world.member());
     let verdict = verify(&world);
     assert_eq!(verdict.faults, [], "{:?}", verdict.notes);
@@ -112,8 +139,7 @@ fn a_log_without_certificates_at_its_end_is_ok_and_says_so() {
 
 #[test]
 fn any_flipped_bit_of_any_file_is_found_and_named() {
-    let (world, story) = world();
-    world.write(&story);
+    let world = written_world();
     let flips = std::env::var("CONSORTIUM_FLIPS").ok();
     let flips = flips.and_then(|count| count.parse().ok()).unwrap_or(FLIPS);
     let names: Vec<PathBuf> = files(&world.data()).into_keys().collect();
@@ -176,8 +202,7 @@ fn swapped_blocks_are_found() {
     let (world, mut story) = world();
     let (a, b) = (block_at(&story, 22), block_at(&story, 23));
     story.swap(a, b);
-    world.write_log(&story);
-    let verdict = verify(&world);
+    let verdict = verify_log(&world, &story);
     assert_found(&verdict, "data/log/", 22, "block 22 is missing: block 23");
     assert_found(&verdict, "data/log/", 22, "appears after block 23");
     assert_eq!(verdict.height, Height(21));
@@ -190,8 +215,7 @@ fn a_dropped_batch_is_found_at_the_block_that_names_it() {
     let is_batch = |record: &Record| matches!(record, Record::Batch(_));
     let batch = story[..block].iter().rposition(is_batch);
     story.remove(batch.expect("block 17 names one"));
-    world.write_log(&story);
-    let verdict = verify(&world);
+    let verdict = verify_log(&world, &story);
     assert_found(&verdict, "data/log/", 17, "is not in the log before it");
     assert_eq!(verdict.faults.len(), 1);
 }
@@ -228,8 +252,7 @@ fn a_batch_signed_by_nobody_is_found_at_its_block() {
     let last = bytes.len() - 1;
     bytes[last] ^= 1;
     story[batch] = Record::Batch(bytes.into());
-    world.write_log(&story);
-    let verdict = verify(&world);
+    let verdict = verify_log(&world, &story);
     assert_found(&verdict, "data/log/", 17, "is not in the log before it");
     assert_found(&verdict, "data/log/", 17, "a client's signature");
 }
@@ -237,15 +260,8 @@ fn a_batch_signed_by_nobody_is_found_at_its_block() {
 #[test]
 fn a_forged_certificate_is_found() {
     let (world, mut story) = world();
-    for record in &mut story {
-        if let Record::Certificate(certificate) = record
-            && certificate.ballot.height == Height(24)
-        {
-            certificate.signatures[0].0[3] ^= 1;
-        }
-    }
-    world.write_log(&story);
-    let verdict = verify(&world);
+    certificate_at(&mut story, 24).signatures[0].0[3] ^= 1;
+    let verdict = verify_log(&world, &story);
     assert_found(&verdict, "data/log/", 24, "signature is invalid");
     assert_eq!(verdict.faults.len(), 1);
     assert_eq!(verdict.height, Height(BLOCKS), "the chain itself holds");
@@ -254,13 +270,7 @@ fn a_forged_certificate_is_found() {
 #[test]
 fn a_certificate_of_another_header_is_found() {
     let (world, mut story) = world();
-    for record in &mut story {
-        if let Record::Certificate(certificate) = record
-            && certificate.ballot.height == Height(28)
-        {
-            certificate.ballot.digest.0[0] ^= 1;
-        }
-    }
+    certificate_at(&mut story, 28).ballot.digest.0[0] ^= 1;
     world.write_log(&story);
     assert_found(&verify(&world), "data/log/", 28, "the stored one is");
 }
@@ -271,8 +281,7 @@ fn a_block_with_another_state_root_is_found() {
     let index = block_at(&story, 32);
     let block = block_mut(&mut story, index);
     block.header.state = Some(Digest::ZERO);
-    world.write_log(&story);
-    let verdict = verify(&world);
+    let verdict = verify_log(&world, &story);
     assert_found(&verdict, "data/log/", 32, "a different state root");
     assert_found(&verdict, "data/log/", 33, "has the parent");
     assert_eq!(verdict.height, Height(31));
@@ -285,8 +294,7 @@ fn a_body_that_the_header_does_not_bind_is_found() {
     let (one, other) = (block_at(&story, 18), block_at(&story, 19));
     let body = block_mut(&mut story, one).body.clone();
     block_mut(&mut story, other).body = body;
-    world.write_log(&story);
-    let verdict = verify(&world);
+    let verdict = verify_log(&world, &story);
     assert_found(&verdict, "data/log/", 19, "does not match its header");
     assert_eq!(verdict.height, Height(18));
 }
@@ -294,18 +302,12 @@ fn a_body_that_the_header_does_not_bind_is_found() {
 #[test]
 fn a_vote_that_contradicts_an_earlier_one_is_found() {
     let (world, mut story) = world();
-    let lock = Lock {
-        regency: Regency(0),
-        digest: Digest::ZERO,
-    };
-    let twice = VoterRecord::Written(Height(30), lock);
     let index = block_at(&story, 30);
-    story.insert(index, Record::Voter(ViewId(0), twice));
+    story.insert(index, stray_write(ViewId(0), Height(30)));
     let other = VoterRecord::Persisted(Height(32), Digest::ZERO);
     let index = block_at(&story, 32) + 1;
     story.insert(index, Record::Voter(ViewId(0), other));
-    world.write_log(&story);
-    let verdict = verify(&world);
+    let verdict = verify_log(&world, &story);
     assert_found(&verdict, "data/log/", 30, "Write in regency 0 is for");
     assert_found(&verdict, "data/log/", 32, "PERSIST is for header");
     assert_eq!(verdict.faults.len(), 2);
@@ -314,8 +316,7 @@ fn a_vote_that_contradicts_an_earlier_one_is_found() {
 #[test]
 fn a_removed_log_file_is_found_wherever_it_stood() {
     for (which, height) in [("first", 1), ("middle", 0), ("last", 0)] {
-        let (world, story) = world();
-        world.write(&story);
+        let world = written_world();
         let logs: Vec<PathBuf> = files(&world.data().join("log"))
             .into_keys()
             .filter(|path| path.extension().is_some_and(|end| end == "log"))
@@ -342,8 +343,7 @@ fn a_removed_log_file_is_found_wherever_it_stood() {
 
 #[test]
 fn the_genesis_document_of_another_chain_is_found() {
-    let (world, story) = world();
-    world.write(&story);
+    let world = written_world();
     let mut genesis = world.genesis.clone();
     genesis.name = "another".into();
     let verdict = verify_with(&world, genesis);
@@ -352,22 +352,8 @@ fn the_genesis_document_of_another_chain_is_found() {
     assert_eq!(verdict.height, Height(0));
 }
 
-/// Changes tables through their own door, so that every checksum is right.
-fn change(world: &World, change: impl FnOnce(&dyn consortium_storage::Tables) -> Batch) {
-    let options = TableOptions {
-        tables: recovery::TABLES.map(str::to_owned).to_vec(),
-        cache_bytes: 1 << 20,
-    };
-    let tables = open_tables(&world.data().join("tables"), "redb", &options);
-    let tables = tables.expect("closed before");
-    let batch = change(&*tables);
-    tables.commit(batch).expect("taken");
-    tables.flush().expect("flushed");
-}
-
 /// Puts the application's entries where programs of the first format have them.
-fn as_first_written(tables: &dyn consortium_storage::Tables) -> Batch {
-    let mut batch = Batch::new();
+fn as_first_written(tables: &dyn consortium_storage::Tables, batch: &mut Batch) {
     let mut entries = state_runs::entries(tables).expect("whole");
     while let Some((key, value)) = entries.next(tables).expect("whole") {
         if let Some(value) = value {
@@ -376,29 +362,26 @@ fn as_first_written(tables: &dyn consortium_storage::Tables) -> Batch {
     }
     batch.delete_range("runs", Range::all());
     batch.delete("meta", state_runs::NAMED);
-    batch
 }
 
 #[test]
 fn a_changed_a_lost_and_an_invented_row_of_every_table_is_found() {
-    let (world, story) = world();
-    world.write(&story);
+    let world = written_world();
     let height = BLOCKS; // the last sealed height
     let others = recovery::TABLES.into_iter();
     // This ledger has no long results. `node::tests::long_results` changes such rows.
     let others = others.filter(|table| !["state", "long_results"].contains(table));
     for table in others.chain(["state"]) {
         if table == "state" {
-            change(&world, as_first_written);
+            edit_tables(&world.member(), as_first_written);
             assert_eq!(verify(&world).faults, [], "such tables are whole");
         }
         for act in ["change", "lose", "invent"] {
             let mut row = (Vec::new(), Vec::new());
-            change(&world, |tables| {
+            edit_tables(&world.member(), |tables, batch| {
                 let rows = tables.scan(table, &Range::all(), Direction::Reverse, 1);
                 row = rows.expect("readable").pop().expect("it has rows");
                 let (key, value) = row.clone();
-                let mut batch = Batch::new();
                 match act {
                     "change" => {
                         let mut other = value;
@@ -408,7 +391,6 @@ fn a_changed_a_lost_and_an_invented_row_of_every_table_is_found() {
                     "lose" => batch.delete(table, key),
                     _ => batch.put(table, [&key[..], &[0]].concat(), value),
                 }
-                batch
             });
             let verdict = verify(&world);
             assert!(!verdict.ok, "{act} in {table}");
@@ -426,12 +408,10 @@ fn a_changed_a_lost_and_an_invented_row_of_every_table_is_found() {
                 // Without a place the tables say nothing: all of their rows are too many.
                 assert_eq!((table, act), ("meta", "lose"), "{verdict:#?}");
             }
-            change(&world, |_| {
+            edit_tables(&world.member(), |_, batch| {
                 let (key, value) = row;
-                let mut batch = Batch::new();
                 batch.delete(table, [&key[..], &[0]].concat());
                 batch.put(table, key, value);
-                batch
             });
         }
     }
@@ -440,18 +420,15 @@ fn a_changed_a_lost_and_an_invented_row_of_every_table_is_found() {
 
 #[test]
 fn a_start_looks_for_remembered_transactions_from_the_first_one_on_and_not_above() {
-    let (world, story) = world();
-    world.write(&story);
-    change(&world, |tables| {
+    let world = written_world();
+    edit_tables(&world.member(), |tables, batch| {
         let first = tables.get("meta", table_writer::REMEMBERED);
         let first = first.expect("readable").expect("a height");
         let first = u64::from_be_bytes(first[..].try_into().expect("a height"));
         // Each expires 12 blocks behind its own.
         assert!((BLOCKS - 12..BLOCKS).contains(&first), "{first}");
-        let mut batch = Batch::new();
         let above = (first + 1).to_be_bytes();
         batch.put("meta", table_writer::REMEMBERED, above);
-        batch
     });
     let verdict = verify(&world);
     let is_named = |fault: &Fault| fault.what.contains("remembered transactions");
@@ -460,16 +437,13 @@ fn a_start_looks_for_remembered_transactions_from_the_first_one_on_and_not_above
 
 #[test]
 fn rows_that_are_lost_at_the_front_of_a_table_are_found_where_nothing_was_pruned() {
-    let (world, story) = world();
-    world.write(&story);
-    change(&world, |_| {
-        let mut batch = Batch::new();
+    let world = written_world();
+    edit_tables(&world.member(), |_, batch| {
         let first = Range::between(&[], &21_u64.to_be_bytes());
         batch.delete_range("blocks", first);
         for table in ["sequences", "batches", "tiles"] {
             batch.delete_range(table, Range::all());
         }
-        batch
     });
     let verdict = verify(&world);
     for table in ["blocks", "sequences", "batches", "tiles"] {
@@ -481,10 +455,9 @@ fn rows_that_are_lost_at_the_front_of_a_table_are_found_where_nothing_was_pruned
 
 #[test]
 fn a_certificate_that_was_saved_again_below_the_floor_hides_none_and_is_none_too_many() {
-    let (world, story) = world();
-    world.write(&story);
+    let world = written_world();
     let floor = Height(20);
-    change(&world, |tables| {
+    edit_tables(&world.member(), |tables, batch| {
         let row = tables.get("meta", table_writer::STANDING);
         let row = row.expect("readable").expect("it stands somewhere");
         let most = codec::ENCODED_BYTES_MAX;
@@ -498,14 +471,12 @@ fn a_certificate_that_was_saved_again_below_the_floor_hides_none_and_is_none_too
             floor,
             u64::from_be_bytes(first[..].try_into().expect("a key")),
         );
-        let mut batch = Batch::new();
         batch.put("meta", table_writer::STANDING, codec::encode(&standing));
         batch.delete_range("blocks", Range::between(&[], &above));
         batch.delete_range("sequences", Range::between(&[], &first));
         // Of those up to the floor one stays, at the place where it is saved again.
         let others = Range::between(&5_u64.to_be_bytes(), &above);
         batch.delete_range("certificates", others);
-        batch
     });
     let of_rows = |verdict: &Verdict| -> Vec<String> {
         let whats = verdict.faults.iter().map(|fault| fault.what.clone());
@@ -513,10 +484,8 @@ fn a_certificate_that_was_saved_again_below_the_floor_hides_none_and_is_none_too
     };
     let verdict = verify(&world);
     assert_eq!(of_rows(&verdict), [""; 0], "{verdict:#?}");
-    change(&world, |_| {
-        let mut batch = Batch::new();
+    edit_tables(&world.member(), |_, batch| {
         batch.delete("certificates", 24_u64.to_be_bytes());
-        batch
     });
     let verdict = verify(&world);
     assert!(
@@ -527,8 +496,7 @@ fn a_certificate_that_was_saved_again_below_the_floor_hides_none_and_is_none_too
 
 #[test]
 fn a_file_that_is_none_of_ours_and_another_store_are_found() {
-    let (world, story) = world();
-    world.write(&story);
+    let world = written_world();
     fs::write(world.data().join("log/notes.txt"), "x").expect("ours");
     fs::write(world.data().join("LOCK"), "x").expect("ours");
     // A member that was killed in the test of its disk leaves this.
@@ -551,8 +519,7 @@ fn a_file_that_is_none_of_ours_and_another_store_are_found() {
 
 #[test]
 fn tables_left_open_by_a_kill_are_compared_row_by_row() {
-    let (world, story) = world();
-    world.write(&story);
+    let world = written_world();
     // Breaking the seal is what opening does; a kill leaves it so.
     fs::remove_file(world.data().join("tables/SEAL")).expect("it was sealed");
     let verdict = verify(&world);
@@ -562,8 +529,7 @@ fn tables_left_open_by_a_kill_are_compared_row_by_row() {
 
 #[test]
 fn on_a_running_member_the_log_is_read_and_the_process_named() {
-    let (world, story) = world();
-    world.write(&story);
+    let world = written_world();
     let bound = keys::consensus(&world.member()).expect("its key").store;
     let owner = consortium_storage::Store::open(&world.data(), bound).expect("nobody has it");
     let verdict = verify(&world);

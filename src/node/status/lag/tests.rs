@@ -1,24 +1,11 @@
 //! What a member says of itself while it hears the others, one word after the other.
 
-use consortium_committee::{Ballot, Certificate, Kind, Regency, SeatKey, SeatSet};
+use consortium_committee::{Ballot, Certificate, Kind, Regency, SeatSet};
+use consortium_crypto::Digest;
 use consortium_crypto::internal::vouch;
-use consortium_crypto::{Digest, SecretKey};
 
 use super::*;
-
-fn member(n: u8) -> MemberId {
-    MemberId::of(&SecretKey::from_seed([n; 32]).public())
-}
-
-/// View `id` of `n` seats.
-fn view(id: u64, n: u8) -> View {
-    let seats = (0..n).map(|n| SeatKey {
-        member: member(n),
-        key: Some(SecretKey::from_seed([100 + n; 32]).public()),
-    });
-    let chain = Digest([1; 32]);
-    View::new(ViewId(id), chain, seats.collect(), &chain).expect("a view")
-}
+use crate::status::view_health::tests::{member, view};
 
 /// A member that hears others, and its clock.
 struct Member {

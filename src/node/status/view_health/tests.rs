@@ -6,18 +6,18 @@ use consortium_replica::{LostSeats, PoolOverview};
 
 use super::*;
 
-fn member(n: u8) -> MemberId {
+pub(crate) fn member(n: u8) -> MemberId {
     MemberId::of(&SecretKey::from_seed([n; 32]).public())
 }
 
-/// A view of `n` seats.
-fn view(n: u8) -> View {
+/// Returns view `id` with `n` seats.
+pub(crate) fn view(id: u64, n: u8) -> View {
     let seats = (0..n).map(|n| SeatKey {
         member: member(n),
         key: Some(SecretKey::from_seed([100 + n; 32]).public()),
     });
     let chain = Digest([1; 32]);
-    View::new(ViewId(0), chain, seats.collect(), &chain).expect("a view")
+    View::new(ViewId(id), chain, seats.collect(), &chain).expect("a view")
 }
 
 /// The overview of a member that lost these seats and reaches so many of the others.
@@ -64,7 +64,7 @@ fn a_view_is_dead_once_its_keys_make_no_quorum() {
         (7, &[0, 1, 2], Condition::Dead),
     ] {
         let reachable = usize::from(n) - lost.len();
-        let (judged, reason) = health.judge(&overview(lost, reachable), &view(n));
+        let (judged, reason) = health.judge(&overview(lost, reachable), &view(0, n));
         assert_eq!(judged, condition, "{n} seats without {lost:?}: {reason:?}");
         let says = reason.is_some_and(|reason| reason.contains("consortium restore"));
         assert_eq!(says, condition == Condition::Dead);
@@ -74,7 +74,7 @@ fn a_view_is_dead_once_its_keys_make_no_quorum() {
 #[test]
 fn a_view_that_nobody_reaches_has_stalled_after_a_while_and_is_not_dead() {
     let mut health = ViewHealth::default();
-    let (view, two) = (view(4), overview(&[], 2));
+    let (view, two) = (view(0, 4), overview(&[], 2));
     health.update(&two, &view);
     assert_eq!(health.judge(&two, &view), (Condition::Live, None));
     health.no_quorum_since = health
@@ -99,7 +99,7 @@ fn a_view_that_nobody_reaches_has_stalled_after_a_while_and_is_not_dead() {
 #[test]
 fn evidence_against_more_seats_than_the_view_bears_kills_it() {
     let mut health = ViewHealth::default();
-    let (view, all) = (view(4), overview(&[], 4));
+    let (view, all) = (view(0, 4), overview(&[], 4));
     health.convicted(1);
     assert_eq!(health.judge(&all, &view).0, Condition::Live);
     health.convicted(2);

@@ -2,10 +2,10 @@
 
 use consortium_blocks::receipts::MemoryNodes;
 use consortium_crypto::Domain;
-use consortium_storage::{Batch, TableOptions, open_tables};
+use consortium_storage::Batch;
 
 use super::*;
-use crate::recovery::TABLES;
+use crate::testing::open_redb;
 
 fn leaf(index: u64) -> Digest {
     Digest::of(Domain::Audit, &index.to_le_bytes())
@@ -14,12 +14,7 @@ fn leaf(index: u64) -> Digest {
 #[test]
 fn a_tree_that_was_thinned_has_the_paths_of_old_and_new_leaves() {
     let dir = tempfile::tempdir().expect("a folder");
-    let options = TableOptions {
-        tables: TABLES.map(str::to_owned).to_vec(),
-        cache_bytes: 1 << 20,
-    };
-    let tables = open_tables(&dir.path().join("t"), "redb", &options);
-    let tables: Arc<dyn Tables> = Arc::from(tables.expect("tables"));
+    let tables: Arc<dyn Tables> = Arc::from(open_redb(&dir.path().join("t")));
     let nodes = RecentNodes::new(Arc::clone(&tables));
     let mut log = ReceiptTree::resume(Frontier::new(), nodes);
     let mut stored = ReceiptTree::resume(Frontier::new(), ReceiptTiles::new(Arc::clone(&tables)));

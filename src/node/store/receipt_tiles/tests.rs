@@ -2,10 +2,9 @@
 
 use consortium_blocks::receipts::{Frontier, MemoryNodes, ReceiptError, ReceiptTree};
 use consortium_crypto::Domain;
-use consortium_storage::{TableOptions, open_tables};
 
 use super::*;
-use crate::recovery::TABLES;
+use crate::testing::open_redb;
 
 /// More leaves than the hashes of one tile cover at its second level.
 const LEAVES: u64 = 66_500;
@@ -93,12 +92,7 @@ impl Pair {
 #[test]
 fn what_is_kept_is_proved_after_older_tiles_went_and_what_went_is_refused() {
     let folder = tempfile::tempdir().expect("a folder");
-    let options = TableOptions {
-        tables: TABLES.map(str::to_owned).to_vec(),
-        cache_bytes: 1 << 20,
-    };
-    let tables = open_tables(folder.path(), "redb", &options).expect("tables");
-    let tables: Arc<dyn Tables> = Arc::from(tables);
+    let tables: Arc<dyn Tables> = Arc::from(open_redb(folder.path()));
     let mut pair = Pair {
         tiles: ReceiptTree::resume(Frontier::new(), ReceiptTiles::new(Arc::clone(&tables))),
         memory: ReceiptTree::resume(Frontier::new(), MemoryNodes::default()),

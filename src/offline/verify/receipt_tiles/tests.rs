@@ -1,12 +1,10 @@
-//! Each row of a receipt log that is altered, missing or foreign is named, and no other.
-//!
-//! In: logs that began with a snapshot or not, grew, and were pruned. Out: keys.
-//! Holds: what cannot be proved is what `docs/operate/checkpoints.md` says. Elsewhere: whole
-//! members (`node::tests::pruned`).
+//! Exactly the altered, missing and foreign rows of a receipt log are reported, also if the log
+//! began with a snapshot or was pruned.
 
 use consortium_blocks::receipts::{ReceiptTree, leaf_hash};
 use consortium_node::store::receipt_tiles::ReceiptTiles;
-use consortium_storage::{Batch, TableOptions, open_tables};
+use consortium_node::testing::open_redb;
+use consortium_storage::Batch;
 use tempfile::TempDir;
 
 use super::*;
@@ -27,12 +25,7 @@ fn leaf(number: u64) -> Digest {
 impl Log {
     fn new(base: u64, size: u64, pruned: u64) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let options = TableOptions {
-            tables: vec![TILES.into()],
-            cache_bytes: 1 << 20,
-        };
-        let tables = open_tables(folder.path(), "redb", &options).expect("tables");
-        let tables: std::sync::Arc<dyn Tables> = std::sync::Arc::from(tables);
+        let tables: std::sync::Arc<dyn Tables> = std::sync::Arc::from(open_redb(folder.path()));
         let mut start = Frontier::new();
         (0..base).for_each(|number| start.append(leaf(number)));
         let mut batch = Batch::new();

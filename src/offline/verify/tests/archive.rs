@@ -14,10 +14,20 @@ const SHORT: Cut = Cut {
     bytes: u64::MAX,
 };
 
+fn verify_objects(objects: &Objects, genesis: Genesis, cut: Cut) -> Result<Verdict, VerifyError> {
+    let options = VerifyArchive {
+        objects,
+        genesis,
+        document: Path::new("genesis.json"),
+        progress: &mut |done, total| assert!(done <= total, "progress has an end"),
+    };
+    look(options, cut).map(|(verdict, _)| verdict)
+}
+
 /// A chain whose views last eight blocks, archived.
 struct Archived {
     world: World,
-    stores: Vec<Objects>,
+    store: Objects,
 }
 
 impl Archived {
@@ -31,38 +41,26 @@ impl Archived {
         let round = opened.expect("opened").round(&mut |_, _| {});
         let round = round.expect("archived");
         assert!(round.tail.is_some(), "{round:?}");
-        Self { world, stores }
+        let store = stores.pop().expect("a store");
+        Self { world, store }
     }
 
     fn verify(&self) -> Verdict {
-        self.verify_with(self.world.genesis.clone())
-            .expect("a verdict")
-    }
-
-    fn verify_with(&self, genesis: Genesis) -> Result<Verdict, VerifyError> {
-        let options = VerifyArchive {
-            objects: &self.stores[0],
-            genesis,
-            document: Path::new("genesis.json"),
-            progress: &mut |done, total| assert!(done <= total, "progress has an end"),
-        };
-        look(options, SHORT).map(|(verdict, _)| verdict)
+        verify_objects(&self.store, self.world.genesis.clone(), SHORT).expect("a verdict")
     }
 
     fn names(&self, end: &str) -> Vec<String> {
-        let listed = self.stores[0].list("").expect("it lists").into_iter();
+        let listed = self.store.list("").expect("it lists").into_iter();
         let names = listed.map(|object| object.name);
         names.filter(|name| name.ends_with(end)).collect()
     }
 
     fn read(&self, name: &str) -> Bytes {
-        self.stores[0].get(name, 1 << 30).expect("it is there")
+        self.store.get(name, 1 << 30).expect("it is there")
     }
 
     fn put(&self, name: &str, bytes: impl Into<Bytes>) {
-        self.stores[0]
-            .replace(name, bytes.into())
-            .expect("replaced");
+        self.store.replace(name, bytes.into()).expect("replaced");
     }
 
     /// What is found while `name` holds what `change` makes of it, or nothing.
@@ -195,13 +193,7 @@ fn a_missing_and_a_foreign_object_are_found() {
         for name in archived.names("").iter().filter(|name| *name != gone) {
             copy[0].replace(name, archived.read(name)).expect("copied");
         }
-        let options = VerifyArchive {
-            objects: &copy[0],
-            genesis: archived.world.genesis.clone(),
-            document: Path::new("genesis.json"),
-            progress: &mut |_, _| {},
-        };
-        look(options, SHORT).expect("a verdict").0
+        verify_objects(&copy[0], archived.world.genesis.clone(), SHORT).expect("a verdict")
     };
     let extents = archived.names(".extent");
     let first = archived.first_of(&extents[1]);
@@ -252,13 +244,8 @@ fn what_is_written_while_it_is_verified_is_no_fault() {
                 }
             }
         });
-        let options = VerifyArchive {
-            objects: &objects,
-            genesis: archived.world.genesis.clone(),
-            document: Path::new("genesis.json"),
-            progress: &mut |done, total| assert!(done <= total, "progress has an end"),
-        };
-        let (verdict, _) = look(options, SHORT).expect("a verdict");
+        let verdict =
+            verify_objects(&objects, archived.world.genesis.clone(), SHORT).expect("a verdict");
         assert_eq!(verdict.faults, [], "{:?}", verdict.notes);
         assert_eq!(verdict.height, end);
     }
@@ -269,13 +256,8 @@ fn an_extent_that_ends_elsewhere_is_found() {
     let archived = Archived::new();
     let name = &archived.names(".extent")[0];
     // Under the rule of the format the first extent would not end with its seventh block.
-    let options = VerifyArchive {
-        objects: &archived.stores[0],
-        genesis: archived.world.genesis.clone(),
-        document: Path::new("genesis.json"),
-        progress: &mut |_, _| {},
-    };
-    let (verdict, _) = look(options, Cut::FORMAT).expect("a verdict");
+    let verdict = verify_objects(&archived.store, archived.world.genesis.clone(), Cut::FORMAT)
+        .expect("a verdict");
     let last = archived.first_of(name) + 6;
     assert_found(&verdict, name, last, "does not end at an extent boundary");
 }
@@ -302,7 +284,7 @@ fn an_archive_without_the_chain_is_no_archive_of_it() {
     let archived = Archived::new();
     let mut other = archived.world.genesis.clone();
     other.name = "other".into();
-    let error = archived.verify_with(other).expect_err("nothing is there");
+    let error = verify_objects(&archived.store, other, SHORT).expect_err("nothing is there");
     assert!(
         matches!(error, VerifyError::NothingArchived { .. }),
         "{error}"

@@ -1,10 +1,4 @@
-//! A member whose tables were pruned, also one that was killed while it pruned.
-//!
-//! Source: `docs/operate/checkpoints.md`, 'What a member keeps'.
-//! In: a directory made by `world`, pruned by its own table writer, stopped after each commit.
-//! Out: verdicts. Holds: what pruning leaves is no fault, wherever it was cut off.
-//! Elsewhere: members that run (`node::tests::pruned`), the rows of the receipt log by themselves
-//! (`verify::receipt_tiles`).
+//! Pruned tables have no faults, even if the member was killed after any commit of the pruning.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,12 +14,7 @@ const FLOOR: u64 = 24;
 
 /// Prunes up to [`FLOOR`] with tables that take so many commits; gives whether that was enough.
 fn prune(world: &World, commits: usize, receipts: u64) -> bool {
-    let options = TableOptions {
-        tables: recovery::TABLES.map(str::to_owned).to_vec(),
-        cache_bytes: 1 << 20,
-    };
-    let tables = open_tables(&world.data().join("tables"), "redb", &options);
-    let tables = tables.expect("closed before");
+    let tables = open_redb(&world.data().join("tables"));
     let row = tables.get("meta", STANDING).expect("readable");
     let row = row.expect("it stands somewhere");
     let standing: Standing = codec::decode(&row, codec::ENCODED_BYTES_MAX).expect("a standing");
@@ -90,28 +79,24 @@ fn what_pruning_leaves_is_no_fault_wherever_a_kill_cut_it_off() {
     // The rows that must be left are missed, and foreign ones are named.
     for (table, is_lost) in [("batches", true), ("tiles", true), ("batches", false)] {
         let mut row = (Vec::new(), Vec::new());
-        change(&world, |tables| {
+        edit_tables(&world.member(), |tables, batch| {
             let rows = tables.scan(table, &Range::all(), Direction::Forward, usize::MAX);
             let newest = rows.expect("readable").into_iter();
             row = newest
                 .max_by_key(|(_, row)| row.clone())
                 .expect("rows are left");
-            let mut batch = Batch::new();
             if is_lost {
                 batch.delete(table, row.0.clone())
             } else {
                 batch.put(table, [7; 32], row.1.clone())
             }
-            batch
         });
         let found = found(&world);
         let named = format!("table {table}, key ");
         assert!(found.iter().any(|what| what.contains(&named)), "{found:?}");
-        change(&world, |_| {
-            let mut batch = Batch::new();
+        edit_tables(&world.member(), |_, batch| {
             batch.delete(table, [7; 32]);
             batch.put(table, row.0, row.1);
-            batch
         });
     }
     assert_eq!(found(&world), [""; 0], "every change was taken back");

@@ -23,17 +23,6 @@ fn rotating() -> (World, Vec<Record>, Vec<u64>) {
     (world, story, ends)
 }
 
-fn certificate_at(story: &mut [Record], height: u64) -> &mut Certificate {
-    let certificates = story.iter_mut().filter_map(|record| {
-        if let Record::Certificate(held) = record {
-            return Some(held);
-        }
-        None
-    });
-    let found = { certificates }.find(|held| held.ballot.height.0 == height);
-    found.expect("it is in the story")
-}
-
 #[test]
 fn a_whole_log_across_views_is_ok_and_tells_how_many() {
     let (world, story, ends) = rotating();
@@ -80,8 +69,7 @@ fn a_view_without_the_certificate_that_opens_it_promises_nothing() {
         |record: &Record| matches!(record, Record::Certificate(held) if held.ballot.height == end);
     let place = story.iter().position(is_it).expect("it is in the story");
     story.remove(place);
-    world.write_log(&story);
-    let verdict = verify(&world);
+    let verdict = verify_log(&world, &story);
     let what = "a promise from view 2, which no earlier certificate started";
     assert_found(&verdict, "data/log/", ends[1] + 1, what);
 }
@@ -107,8 +95,7 @@ fn a_certificate_with_the_keys_of_another_view_is_found() {
     let (_, vote) = voter.persist(Height(height), digest).expect("once");
     let forged = Certificate::assemble(&view, [&vote]).expect("a quorum");
     *certificate_at(&mut story, height) = forged.into_inner();
-    world.write_log(&story);
-    let verdict = verify(&world);
+    let verdict = verify_log(&world, &story);
     assert_found(&verdict, "data/log/", height, "signature is invalid");
 }
 
@@ -126,13 +113,8 @@ fn a_certificate_above_the_end_of_its_view_is_found() {
 fn a_vote_above_the_end_of_its_view_is_void_and_no_fault() {
     let (world, mut story, ends) = rotating();
     let above = Height(ends[0] + 1);
-    let lock = Lock {
-        regency: Regency(0),
-        digest: Digest::ZERO,
-    };
     let place = block_at(&story, ends[0]);
-    let written = VoterRecord::Written(above, lock);
-    story.insert(place, Record::Voter(ViewId(0), written));
+    story.insert(place, stray_write(ViewId(0), above));
     world.write_log(&story);
     assert_eq!(verify(&world).faults, [], "it is another view's vote");
 }
@@ -145,8 +127,7 @@ fn a_persist_of_an_old_view_for_a_later_block_is_found() {
     let digest = block_mut(&mut story, place).header.digest();
     let persisted = VoterRecord::Persisted(Height(above), digest);
     story.insert(place + 1, Record::Voter(ViewId(0), persisted));
-    world.write_log(&story);
-    let verdict = verify(&world);
+    let verdict = verify_log(&world, &story);
     assert_found(
         &verdict,
         "data/log/",
@@ -159,12 +140,7 @@ fn a_persist_of_an_old_view_for_a_later_block_is_found() {
 #[test]
 fn a_promise_in_a_view_that_nobody_made_is_found() {
     let (world, mut story, _) = rotating();
-    let lock = Lock {
-        regency: Regency(0),
-        digest: Digest::ZERO,
-    };
-    let written = VoterRecord::Written(Height(BLOCKS + 1), lock);
-    story.push(Record::Voter(ViewId(99), written));
+    story.push(stray_write(ViewId(99), Height(BLOCKS + 1)));
     world.write_log(&story);
     let what = "a promise from view 99, which no earlier block started";
     assert_found(&verify(&world), "data/log/", BLOCKS + 1, what);
@@ -178,7 +154,6 @@ fn a_changed_reconfiguration_is_found() {
         panic!("it ends a view");
     };
     body.members[0].weight += 1;
-    world.write_log(&story);
-    let verdict = verify(&world);
+    let verdict = verify_log(&world, &story);
     assert_found(&verdict, "data/log/", ends[1], "does not match its header");
 }
