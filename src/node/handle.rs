@@ -19,7 +19,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::forgettable::Holdings;
 use super::held_states::HeldStates;
-use super::identity::Who;
+use super::identity::MemberIdentity;
 use super::intake::pending_replies::{PendingReplies, Promise, Refused, Settlement};
 use super::intake::verifier::{DroppedFrames, Submission, SubmissionQueue};
 use super::messages::ToReplica;
@@ -57,7 +57,7 @@ pub(crate) const ANSWER_CLASSES: usize = 5;
 
 /// The state that all handles of a member share.
 pub(crate) struct Parts {
-    pub(crate) who: Who,
+    pub(crate) who: MemberIdentity,
     pub(crate) submission_queue: SubmissionQueue,
     pub(crate) to_replica: WakingSender<ToReplica>,
     pub(crate) index: Arc<Index>,

@@ -9,7 +9,7 @@ use consortium_crypto::{Domain, Hasher, SecretKey};
 use super::keys::{self, KeyError};
 
 /// The member's identity and ledger.
-pub(crate) struct Who {
+pub(crate) struct MemberIdentity {
     pub(crate) genesis: Genesis,
     pub(crate) identity: SecretKey,
     pub(crate) me: MemberId,

@@ -18,7 +18,7 @@ use consortium_storage::Store;
 use super::config::Config;
 use super::error::{GenesisFile, NodeError, Unusable};
 use super::folder_access::{self, Purpose};
-use super::identity::{Who, client_key};
+use super::identity::{MemberIdentity, client_key};
 use super::keys;
 use super::keys::seat_keys::SeatKeys;
 use super::predecessor_state::PredecessorState;
@@ -201,8 +201,8 @@ impl MemberFiles {
     }
 
     /// Returns the identity that the member's handles use.
-    pub(crate) fn who(&self, config: &Config) -> Who {
-        Who {
+    pub(crate) fn who(&self, config: &Config) -> MemberIdentity {
+        MemberIdentity {
             genesis: self.genesis.clone(),
             identity: self.identity.clone(),
             me: self.me,

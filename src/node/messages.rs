@@ -45,7 +45,7 @@ use consortium_replica::{
 use consortium_storage::{LogError, Position};
 use tokio::sync::oneshot;
 
-use super::store::index::Kept;
+use super::store::index::StoredResult;
 
 /// A batch of verified inputs for the replica.
 pub(crate) type Inputs = Vec<Input<Consortium>>;
@@ -157,7 +157,7 @@ pub(crate) enum TableNote {
     /// A log record has become durable.
     Saved(Name, Position),
     /// A block has been applied, and its record is durable.
-    Applied(Arc<Applied>, Arc<Vec<Kept>>),
+    Applied(Arc<Applied>, Arc<Vec<StoredResult>>),
     /// The application's state changes up to the given height. They are sent only at heights where
     /// the committee signs the block header.
     Changes(Height, Vec<Change>),

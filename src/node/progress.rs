@@ -139,7 +139,7 @@ impl Progress {
     }
 
     /// Fails with [`NodeError::Ended`] if the start has been cancelled.
-    pub(crate) fn go_on(&self) -> Result<(), NodeError> {
+    pub(crate) fn ensure_running(&self) -> Result<(), NodeError> {
         if self.is_ended() {
             Err(NodeError::Ended)
         } else {
@@ -225,7 +225,7 @@ impl Progress {
     /// cancelled.
     pub(crate) fn replayed(&self, height: Height, top: Height) -> Result<(), NodeError> {
         self.note(|report| (report.height, report.target_height) = (Some(height), Some(top)));
-        self.go_on()
+        self.ensure_running()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

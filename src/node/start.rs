@@ -86,7 +86,7 @@ impl Node {
         // Reserve descriptors for observers if possible, but start without them otherwise.
         open_files::make_room(founders + observers).or_else(|_| open_files::make_room(founders))?;
         selftest::try_timing(&options.dir, &options.config, &files.genesis, &files.me)?;
-        progress.go_on()?;
+        progress.ensure_running()?;
         let prefetched = catch_up(&files, &options, progress)?;
         let recovered = files.recover(&options.config, progress)?;
         files.carried = None; // The local database now contains this state.
@@ -94,7 +94,7 @@ impl Node {
         check_build(&recovered)?;
         check_pin(options.config.pin, &recovered)?;
         fits_checkpoints(&recovered.index, recovered.restored.ledger.tip())?;
-        progress.go_on()?;
+        progress.ensure_running()?;
         threads::start(files, recovered, prefetched, options)
     }
 

@@ -35,7 +35,7 @@ use crate::init::{self, Cluster};
 use crate::store::index::{Index, kept};
 use crate::store::snapshot_store::SnapshotStore;
 use crate::store::table_writer::{Files, TableWriter};
-use crate::{Config, keys, recovery};
+use crate::{Config, keys};
 
 /// Bytes of a log file: small, so that there are several.
 const LOG_FILE_BYTES: u32 = 32 << 10;
@@ -208,7 +208,8 @@ impl World {
             SnapshotStore::open(&self.data(), &|| true).expect("an empty snapshot store opens");
         Arc::new(Index::new(
             tables,
-            (log.reader(), LOG_FILE_BYTES),
+            log.reader(),
+            LOG_FILE_BYTES,
             Arc::new(snapshot_store),
         ))
     }

@@ -20,7 +20,7 @@ use super::{group_proof, responses, retention};
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Settled, Settlement};
 use crate::store::long_results::{is_long, is_truncated};
-use crate::store::proofs::{self, LookError};
+use crate::store::proofs::{self, LookupError};
 
 /// Like [`answers`], but adds a proof that links the results to the block certificate. `group` is
 /// the digest of the submitted group of transactions. Long results are loaded only when the
@@ -205,7 +205,7 @@ pub(crate) fn transaction(
         "block {}, which contains transaction {sequence} of {client},",
         executed.height
     );
-    let missing = |error: LookError| retention::missing(parts, &what, executed.height, error);
+    let missing = |error: LookupError| retention::missing(parts, &what, executed.height, error);
     // The result can be returned even if its block was pruned. Only the proof needs the block.
     let block = match proofs::header_digest(&parts.index, executed.height).map_err(missing) {
         Ok(digest) => Some(digest),

@@ -16,8 +16,8 @@ use tokio::sync::watch;
 use super::responses::outcome;
 use super::retention;
 use crate::handle::{Handle, Parts};
-use crate::store::index::Kept;
-use crate::store::proofs::{self, LookError};
+use crate::store::index::StoredResult;
+use crate::store::proofs::{self, LookupError};
 
 /// The most transactions of one block that an event stream keeps in memory. If a block has more,
 /// the stream reads the block again for the rest.
@@ -29,7 +29,7 @@ const EVENT_BYTES: usize = 1 << 10;
 
 /// An executed transaction that has not been turned into an event yet.
 struct Pending {
-    kept: Kept,
+    kept: StoredResult,
     operation: Bytes,
     timestamp_us: u64,
 }
@@ -108,7 +108,7 @@ impl Tail {
 impl Cursor {
     /// Processes one or more transactions from a single block. Each becomes an event, or is
     /// reported as skipped if it does not match the filter.
-    fn advance(&mut self, parts: &Parts) -> Result<(), LookError> {
+    fn advance(&mut self, parts: &Parts) -> Result<(), LookupError> {
         if self.pending.is_empty() {
             self.read_block(parts)?;
         }
@@ -149,9 +149,9 @@ impl Cursor {
     }
 
     /// Reads at least one transaction from the block that contains the first unread one.
-    fn read_block(&mut self, parts: &Parts) -> Result<(), LookError> {
+    fn read_block(&mut self, parts: &Parts) -> Result<(), LookupError> {
         let from = self.unread;
-        let missing = || LookError::absent(format!("event {from}"));
+        let missing = || LookupError::absent(format!("event {from}"));
         let height = parts.index.height_of(from)?.ok_or_else(missing)?;
         let block = parts.index.block_at(height)?.ok_or_else(missing)?;
         let bounds = parts.who.genesis.parameters.bounds();

@@ -19,7 +19,7 @@ use consortium_replica::{Executed, Verdict};
 
 use crate::handle::Parts;
 use crate::intake::pending_replies::{Settled, Settlement};
-use crate::store::proofs::LookError;
+use crate::store::proofs::LookupError;
 
 /// The results that one proof covers may be at most this many blocks apart. This is half the number
 /// of headers that a proof may contain. The other half is reserved for the headers between the last
@@ -126,7 +126,7 @@ fn prove(
     parts: &Parts,
     certificate: &Certificate,
     leaves: Vec<Leaf>,
-) -> Result<Option<Proved>, LookError> {
+) -> Result<Option<Proved>, LookupError> {
     let (index, log) = (&parts.index, parts.index.receipt_log());
     let top = certificate.ballot.height;
     let certified = header(parts, top)?;
@@ -141,12 +141,13 @@ fn prove(
     let Some((bound, path)) = found else {
         return Ok(None);
     };
-    let path = path
-        .map_err(|error| LookError::absent(format!("the Merkle path of the receipts ({error})")))?;
+    let path = path.map_err(|error| {
+        LookupError::absent(format!("the Merkle path of the receipts ({error})"))
+    })?;
     let lowest = bound.iter().map(|leaf| leaf.height).min();
     let below = lowest.unwrap_or(top).minus(1);
     if top.0 - below.0 >= GROUP_HEADERS_MAX as u64 {
-        return Err(LookError::absent(
+        return Err(LookupError::absent(
             "a certificate for a block at or shortly after these transactions",
         ));
     }
@@ -158,7 +159,7 @@ fn prove(
 }
 
 /// Returns the header at `height`, from memory if it is recent.
-pub(super) fn header(parts: &Parts, height: Height) -> Result<Header, LookError> {
+pub(super) fn header(parts: &Parts, height: Height) -> Result<Header, LookupError> {
     if height == Height(0) {
         return Ok(parts.who.genesis.header());
     }
@@ -166,6 +167,6 @@ pub(super) fn header(parts: &Parts, height: Height) -> Result<Header, LookError>
         return Ok(header);
     }
     let block = parts.index.block_at(height)?;
-    let block = block.ok_or_else(|| LookError::absent(format!("block {height}")))?;
+    let block = block.ok_or_else(|| LookupError::absent(format!("block {height}")))?;
     Ok(block.header)
 }

@@ -24,7 +24,7 @@ use super::values::{certified_value, present_value, state_proofs};
 use super::{metrics, overlay, peer_warnings, records, responses, retention};
 use crate::handle::{Handle, Parts};
 use crate::intake::pending_replies::{Promise, Refused};
-use crate::store::proofs::LookError;
+use crate::store::proofs::LookupError;
 
 impl api::Host for Handle {
     fn about(&self) -> api::About {
@@ -308,10 +308,10 @@ fn refusal(refused: Refused) -> Refusal {
 
 /// Converts a failed lookup to an API error. A storage error is logged, and its details are not
 /// sent to the client.
-pub(crate) fn not_found(error: LookError) -> Refusal {
+pub(crate) fn not_found(error: LookupError) -> Refusal {
     match error {
-        LookError::Absent { what } => Refusal::NotFound { what },
-        LookError::Index(error) => {
+        LookupError::Absent { what } => Refusal::NotFound { what },
+        LookupError::Index(error) => {
             tracing::error!(%error, "the disk cannot be read");
             let reason = "the disk cannot be read".into();
             Refusal::Failed { reason }

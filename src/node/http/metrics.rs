@@ -353,7 +353,7 @@ fn network(handle: &Handle, registry: &mut Registry) {
 
 /// Registers the metrics that the overlay reports.
 fn overlay(handle: &Handle, registry: &mut Registry) {
-    let look = handle.parts.overlay.look();
+    let published = handle.parts.overlay.published();
     let gauges = |label: &'static str, numbers: &[(&str, u64)]| {
         let family = Family::<Labels, Gauge<u64, AtomicU64>>::default();
         for (name, number) in numbers {
@@ -371,15 +371,23 @@ fn overlay(handle: &Handle, registry: &mut Registry) {
     let help = "members and observers, by their state in the overlay";
     registry.register("overlay_members", help, gauges("state", &states));
     let help = "overlay messages, by outcome";
-    registry.register("overlay_messages", help, counters("what", &look.messages()));
+    registry.register(
+        "overlay_messages",
+        help,
+        counters("what", &published.messages()),
+    );
     let help = "counters that are specific to the overlay";
     registry.register(
         "overlay_counts",
         help,
-        counters("name", &look.report.counters),
+        counters("name", &published.report.counters),
     );
     let help = "gauges that are specific to the overlay";
-    registry.register("overlay_values", help, gauges("name", &look.report.gauges));
+    registry.register(
+        "overlay_values",
+        help,
+        gauges("name", &published.report.gauges),
+    );
 }
 
 /// Registers the counts of datagrams, by outcome and by encryption key.

@@ -19,27 +19,32 @@ use consortium_net::{PeerRoute, Route};
 use crate::clock::Clock;
 use crate::handle::Parts;
 use crate::messages::ToReplica;
-use crate::overlay::board::{Look, ORDER_LASTS, Order};
+use crate::overlay::board::{ORDER_LASTS, Order, OverlayState};
 
 /// Returns the response to `GET /v1/overlay`.
 pub(super) fn status(parts: &Parts) -> OverlayStatus {
-    let (look, net) = (parts.overlay.look(), parts.net.upgrade());
+    let (published, net) = (parts.overlay.published(), parts.net.upgrade());
     let routes = net.as_ref().map(|net| net.routes()).unwrap_or_default();
     let keys = net.and_then(|net| Some(net.datagram_stats()?.keys));
     let own: Option<Vec<KeyId>> = keys.as_ref().map(|keys| keys.iter().map(|k| k.0).collect());
     let entry = |(id, name): (MemberId, String)| {
         if id == parts.who.me {
-            Some(member(&look, id, name, None, own.as_deref()))
+            Some(member(&published, id, name, None, own.as_deref()))
         } else {
             let PeerRoute { route, keys } = routes.get(&id.0)?;
-            Some(member(&look, id, name, Some(*route), keys.as_deref()))
+            Some(member(&published, id, name, Some(*route), keys.as_deref()))
         }
     };
     let key = |(id, encrypted, decrypted): (KeyId, u64, u64)| {
         KeyEntry::new(id.to_string(), encrypted, decrypted)
     };
-    let mut status = OverlayStatus::new(parts.who.me, look.name.into());
-    status.offers = look.offers.names().into_iter().map(String::from).collect();
+    let mut status = OverlayStatus::new(parts.who.me, published.name.into());
+    status.offers = published
+        .offers
+        .names()
+        .into_iter()
+        .map(String::from)
+        .collect();
     status.members = names(parts).into_iter().filter_map(entry).collect();
     status.keys = keys.into_iter().flatten().map(key).collect();
     status
@@ -61,7 +66,7 @@ fn names(parts: &Parts) -> BTreeMap<MemberId, String> {
 
 /// Returns the status entry of one member. `route` is `None` for this member itself.
 fn member(
-    look: &Look,
+    published: &OverlayState,
     id: MemberId,
     name: String,
     route: Option<Route>,
@@ -77,7 +82,7 @@ fn member(
     };
     let mut by_link = PeerReport::default();
     by_link.liveness = liveness;
-    let known = look.peers.get(&id).cloned();
+    let known = published.peers.get(&id).cloned();
     let (peer, accusations) = known.unwrap_or((by_link, Vec::new()));
     let accusation = |accusation: Accusation| AccusationEntry {
         accuser: accusation.accuser,
@@ -87,7 +92,7 @@ fn member(
     let mut member = OverlayMember::new(id, name);
     member.state = peer.liveness.name().into();
     member.route = route_name.into();
-    member.neighbour = look.report.neighbours.contains(&id);
+    member.neighbour = published.report.neighbours.contains(&id);
     member.incarnation = peer.incarnation;
     member.round_trip_us = peer.round_trip.map(|span| span.0);
     member.tags = peer.tags.as_map().clone();
@@ -114,7 +119,7 @@ pub(super) fn events(parts: &Parts, from: u64) -> UserEvents {
 /// replica.
 pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal> {
     let invalid = |reason: String| Refusal::Invalid { reason };
-    let (who, look) = (&parts.who, parts.overlay.look());
+    let (who, published) = (&parts.who, parts.overlay.published());
     let event = UserEvent::new(order.time_us, order.name.clone(), order.text.clone());
     let event = event.map_err(|error| invalid(error.to_string()))?;
     if !event.is_ordered(
@@ -126,10 +131,10 @@ pub(super) fn send(parts: &Parts, order: &UserEventOrder) -> Result<(), Refusal>
     }
     // Reject the event if the overlay is plain broadcast. Some peers may then be running an older
     // release, which treats a user event as a protocol violation.
-    if look.offers.is_plain() {
+    if published.offers.is_plain() {
         return Err(invalid(format!(
             "the overlay {} does not support user events: set overlay = \"swim\" in member.toml",
-            look.name
+            published.name
         )));
     }
     let (_, register) = parts.shared_status.register();

@@ -19,8 +19,8 @@ use consortium_replica::{Block, Outcome};
 use super::host::not_found;
 use super::retention;
 use crate::handle::Parts;
-use crate::store::index::Kept;
-use crate::store::proofs::{self, LookError};
+use crate::store::index::StoredResult;
+use crate::store::proofs::{self, LookupError};
 use crate::store::view_chain::{self, Opened};
 
 /// A response that lists a block's transactions is cut off once their operations and results reach
@@ -80,8 +80,8 @@ pub(crate) fn block(parts: &Parts, height: Height, page: api::Page) -> Result<ap
             .block_at(height)
             .map_err(|error| not_found(error.into()))?,
     };
-    let missing = |error: LookError| retention::missing_block(parts, height, error);
-    let absent = || missing(LookError::absent(format!("block {height}")));
+    let missing = |error: LookupError| retention::missing_block(parts, height, error);
+    let absent = || missing(LookupError::absent(format!("block {height}")));
     let block = block.ok_or_else(absent)?;
     let (count, transactions) = page_of(parts, &block, page).map_err(missing)?;
     let certificate = parts
@@ -111,7 +111,7 @@ pub(crate) fn detailed_block(
     let block = block(parts, height, page)?;
     let results = parts.index.results(height);
     let results = results.map_err(|error| retention::missing_block(parts, height, error.into()))?;
-    let place = |kept: &Kept| ((kept.client, kept.client_sequence), kept.executed.index);
+    let place = |kept: &StoredResult| ((kept.client, kept.client_sequence), kept.executed.index);
     let places: HashMap<_, _> = results.iter().map(place).collect();
     let (_, register) = parts.shared_status.register();
     Ok(api::DetailedBlock::new(block, |transaction| {
@@ -127,7 +127,7 @@ pub(crate) fn detailed_block(
 }
 
 /// Returns the members of a view's committee, ordered by their index in it.
-fn committee(parts: &Parts, opened: Opened) -> Result<Vec<MemberId>, LookError> {
+fn committee(parts: &Parts, opened: Opened) -> Result<Vec<MemberId>, LookupError> {
     let founders = parts.who.genesis.founders.iter();
     match opened.view {
         ViewId(0) => Ok(founders.map(|f| MemberId::of(&f.identity)).collect()),
@@ -136,7 +136,7 @@ fn committee(parts: &Parts, opened: Opened) -> Result<Vec<MemberId>, LookError> 
 }
 
 /// Returns one page of the history of views (committee changes).
-pub(crate) fn views(parts: &Parts, from: ViewId, limit: u32) -> Result<api::Views, LookError> {
+pub(crate) fn views(parts: &Parts, from: ViewId, limit: u32) -> Result<api::Views, LookupError> {
     let index = &parts.index;
     let certified = parts.shared_status.newest_certified();
     let newest = certified.map(|certified| Opened::newest(index, &certified));
@@ -175,10 +175,10 @@ fn page_of(
     parts: &Parts,
     block: &Block,
     page: api::Page,
-) -> Result<(u32, Vec<BlockTransaction>), LookError> {
+) -> Result<(u32, Vec<BlockTransaction>), LookupError> {
     let kept = parts.index.results(block.header.height)?;
     // A group's digest does not cover its client, so two clients' groups may have the same one.
-    let results: HashMap<_, &Kept> = kept
+    let results: HashMap<_, &StoredResult> = kept
         .iter()
         .filter_map(|one| Some(((one.client, one.place?), one)))
         .collect();

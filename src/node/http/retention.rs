@@ -16,7 +16,7 @@ use consortium_host::snapshots::{Proof, StoredSnapshot};
 use super::host::not_found;
 use crate::handle::Parts;
 use crate::store::index::IndexError;
-use crate::store::proofs::LookError;
+use crate::store::proofs::LookupError;
 
 /// Returns all local snapshots, how much data is retained, and when the next snapshot is due.
 pub(crate) fn checkpoints(parts: &Parts) -> Result<api::Checkpoints, Refusal> {
@@ -134,16 +134,16 @@ pub(crate) fn recent(parts: &Arc<Parts>) -> Option<Retained> {
 }
 
 /// Returns the API error for a missing block: `Pruned` if it was pruned, and otherwise `error`.
-pub(crate) fn missing_block(parts: &Parts, height: Height, error: LookError) -> Refusal {
+pub(crate) fn missing_block(parts: &Parts, height: Height, error: LookupError) -> Refusal {
     missing(parts, &format!("block {height}"), height, error)
 }
 
 /// Does the same as [`missing_block`] for a part of a block, such as a transaction. `what`
 /// describes that part.
-pub(crate) fn missing(parts: &Parts, what: &str, height: Height, error: LookError) -> Refusal {
+pub(crate) fn missing(parts: &Parts, what: &str, height: Height, error: LookupError) -> Refusal {
     let lowest = lowest_block(parts).filter(|lowest| height < *lowest);
     match (error, lowest) {
-        (LookError::Absent { .. }, Some(lowest)) if height > Height(0) => Refusal::Pruned {
+        (LookupError::Absent { .. }, Some(lowest)) if height > Height(0) => Refusal::Pruned {
             what: what.into(),
             lowest: format!("block {lowest}"),
         },
@@ -173,7 +173,7 @@ pub(crate) fn pruned_event(parts: &Parts, from: u64) -> Option<Refusal> {
 }
 
 /// Returns the API error for a missing event: `Pruned` if it was pruned, and otherwise `error`.
-pub(crate) fn missing_event(parts: &Parts, from: u64, error: LookError) -> Refusal {
+pub(crate) fn missing_event(parts: &Parts, from: u64, error: LookupError) -> Refusal {
     pruned_event(parts, from).unwrap_or_else(|| not_found(error))
 }
 

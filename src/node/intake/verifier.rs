@@ -192,7 +192,10 @@ impl Checks {
 
     /// Verifies frames, each given with its sender, and returns the resulting inputs for the
     /// replica.
-    pub(crate) fn hear(&self, frames: impl IntoIterator<Item = (MemberId, Bytes)>) -> Inputs {
+    pub(crate) fn check_frames(
+        &self,
+        frames: impl IntoIterator<Item = (MemberId, Bytes)>,
+    ) -> Inputs {
         let frame_checker = self.frame_checker();
         let (mut senders, mut opened) = (Vec::new(), Vec::new());
         let mut refused: Vec<Command> = Vec::new();
@@ -394,7 +397,7 @@ impl IntakeThreads {
         if is_short && queue.open.load(Ordering::Acquire) == 0 {
             let inputs = self
                 .checks
-                .hear([(MemberId(frame.from), frame.payload.clone())]);
+                .check_frames([(MemberId(frame.from), frame.payload.clone())]);
             // The network thread must not wait for the replica. If the replica's inbox is full,
             // pass the frame to the verifier thread, which can wait.
             if inputs.is_empty() || self.inbox.try_send(InboxItem::Inputs(inputs)).is_ok() {
@@ -439,7 +442,7 @@ fn listen(
         let more = frames.try_iter().take(FRAMES_AT_ONCE - 1);
         let mut count = 0;
         let frames = std::iter::once(first).chain(more).inspect(|_| count += 1);
-        let inputs = checks.hear(frames.map(|frame| (MemberId(frame.from), frame.payload)));
+        let inputs = checks.check_frames(frames.map(|frame| (MemberId(frame.from), frame.payload)));
         if !inputs.is_empty() && inbox.send(InboxItem::Inputs(inputs)).is_err() {
             return;
         }

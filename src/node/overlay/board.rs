@@ -25,7 +25,7 @@ const ORDERS_MAX: usize = 1_024;
 
 /// A copy of the overlay's state at one moment.
 #[derive(Debug, Default)]
-pub(crate) struct Look {
+pub(crate) struct OverlayState {
     pub(crate) name: &'static str,
     pub(crate) offers: Offers,
     pub(crate) stats: OverlayStats,
@@ -34,7 +34,7 @@ pub(crate) struct Look {
     pub(crate) peers: BTreeMap<MemberId, (PeerReport, Vec<Accusation>)>,
 }
 
-impl Look {
+impl OverlayState {
     /// Captures the state of `overlay` and of the peers in `ids`.
     pub(crate) fn at<'a>(overlay: &dyn Overlay, ids: impl Iterator<Item = &'a MemberId>) -> Self {
         let of = |id: &MemberId| Some((*id, (overlay.peer(id)?, overlay.accusations(id))));
@@ -92,7 +92,7 @@ pub(crate) enum Order {
 /// The overlay's published state, the user events and the operator's recent commands.
 #[derive(Debug)]
 pub(crate) struct Board {
-    look: Mutex<Arc<Look>>,
+    published: Mutex<Arc<OverlayState>>,
     started: Time,
     events: Mutex<VecDeque<Heard>>,
     /// The earliest acceptable timestamp, and the operator's commands that were executed since
@@ -102,26 +102,26 @@ pub(crate) struct Board {
 
 impl Board {
     /// Creates the shared overlay state of a member that starts at the wall clock time `now`.
-    pub(crate) fn new(look: Look, now: Time) -> Self {
+    pub(crate) fn new(published: OverlayState, now: Time) -> Self {
         Self {
-            look: Mutex::new(Arc::new(look)),
+            published: Mutex::new(Arc::new(published)),
             started: now,
             events: Mutex::default(),
             orders: Mutex::new((now, BTreeSet::new())),
         }
     }
 
-    pub(crate) fn show(&self, look: Look) {
-        *lock(&self.look) = Arc::new(look);
+    pub(crate) fn publish(&self, published: OverlayState) {
+        *lock(&self.published) = Arc::new(published);
     }
 
-    pub(crate) fn look(&self) -> Arc<Look> {
-        Arc::clone(&lock(&self.look))
+    pub(crate) fn published(&self) -> Arc<OverlayState> {
+        Arc::clone(&lock(&self.published))
     }
 
     /// Records a user event, unless it predates our start. Neighbours resend old events to a member
     /// that has restarted.
-    pub(crate) fn hear(&self, origin: MemberId, event: UserEvent) {
+    pub(crate) fn record_event(&self, origin: MemberId, event: UserEvent) {
         if event.time_us() < self.started.0 {
             return;
         }
@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn an_order_is_carried_out_once_and_only_near_its_time() {
         let second = |count: u64| Time(count * 1_000_000);
-        let board = Board::new(Look::default(), second(100));
+        let board = Board::new(OverlayState::default(), second(100));
         let signature = Signature([0; 64]);
         for (now, time, has_room, judged) in [
             (101, 99, true, Order::Untimely),
@@ -206,10 +206,10 @@ mod tests {
 
     #[test]
     fn an_event_of_before_the_start_does_not_come_again() {
-        let board = Board::new(Look::default(), Time(5));
+        let board = Board::new(OverlayState::default(), Time(5));
         for time in [4, 5] {
             let event = UserEvent::new(time, "deploy".into(), String::new());
-            board.hear(MemberId(Digest::ZERO), event.expect("it fits"));
+            board.record_event(MemberId(Digest::ZERO), event.expect("it fits"));
         }
         let (events, _) = board.events(0);
         assert_eq!((events.len(), events[0].2.time_us()), (1, 5));
@@ -217,10 +217,10 @@ mod tests {
 
     #[test]
     fn the_newest_events_are_kept_under_their_numbers() {
-        let board = Board::new(Look::default(), Time(0));
+        let board = Board::new(OverlayState::default(), Time(0));
         for time in 0..600 {
             let event = UserEvent::new(time, "deploy".into(), String::new());
-            board.hear(MemberId(Digest::ZERO), event.expect("it fits"));
+            board.record_event(MemberId(Digest::ZERO), event.expect("it fits"));
         }
         let (events, next) = board.events(0);
         assert_eq!((events.len(), events[0].0, next), (512, 88, 600));

@@ -13,7 +13,7 @@ use consortium_membership::{Notice, Tags};
 use consortium_net::keyring::Keyring;
 use consortium_net::{DatagramStats, Net};
 
-use super::board::{Board, Look};
+use super::board::{Board, OverlayState};
 use super::files;
 use crate::config::Settings;
 use crate::error::NodeError;
@@ -77,7 +77,7 @@ impl Keeper {
             self.complaints = complaints;
             if !self.statistics_every.is_zero() && logged_at.elapsed() >= self.statistics_every {
                 logged_at = Instant::now();
-                tracing::info!("{}", statistics(&board.look(), net.datagram_stats()));
+                tracing::info!("{}", statistics(&board.published(), net.datagram_stats()));
             }
         }
     }
@@ -104,22 +104,22 @@ impl Keeper {
 }
 
 /// Formats the statistics as one line with groups of `name=number`.
-fn statistics(look: &Look, datagrams: Option<DatagramStats>) -> String {
+fn statistics(published: &OverlayState, datagrams: Option<DatagramStats>) -> String {
     let fates = datagrams.into_iter().flat_map(|stats| stats.fates);
     let fates = fates.filter(|(_, count)| *count > 0);
     let groups = [
-        ("members", look.states()),
-        ("messages", look.messages().into()),
+        ("members", published.states()),
+        ("messages", published.messages().into()),
         (
             "datagrams",
             fates.map(|(fate, count)| (fate.name(), count)).collect(),
         ),
         (
             "own",
-            [&look.report.counters[..], &look.report.gauges].concat(),
+            [&published.report.counters[..], &published.report.gauges].concat(),
         ),
     ];
-    let mut line = format!("overlay {}", look.name);
+    let mut line = format!("overlay {}", published.name);
     for (group, numbers) in groups.iter().filter(|(_, numbers)| !numbers.is_empty()) {
         line += &format!("; {group}");
         line.extend(

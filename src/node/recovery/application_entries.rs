@@ -18,20 +18,20 @@ pub(crate) const UNREAD: &str = "reading the local database was cancelled";
 /// An iterator over the application's live entries, in key order.
 pub(crate) struct ApplicationEntries<'a> {
     tables: &'a dyn Tables,
-    go_on: &'a dyn Fn() -> bool,
+    should_continue: &'a dyn Fn() -> bool,
     entries: Merged,
     read: u64,
 }
 
 impl<'a> ApplicationEntries<'a> {
-    /// Creates the iterator, which yields an error once `go_on` returns false.
+    /// Creates the iterator, which yields an error once `should_continue` returns false.
     pub(crate) fn new(
         tables: &'a dyn Tables,
-        go_on: &'a dyn Fn() -> bool,
+        should_continue: &'a dyn Fn() -> bool,
     ) -> Result<Self, TableError> {
         Ok(Self {
             tables,
-            go_on,
+            should_continue,
             entries: state_runs::entries(tables)?,
             read: 0,
         })
@@ -48,7 +48,7 @@ impl Iterator for ApplicationEntries<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            if self.read.is_multiple_of(STRETCH) && !(self.go_on)() {
+            if self.read.is_multiple_of(STRETCH) && !(self.should_continue)() {
                 return Some(Err(io::Error::other(UNREAD)));
             }
             self.read += 1;

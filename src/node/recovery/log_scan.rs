@@ -95,7 +95,7 @@ pub(super) fn discard_up_to(
         }
     }
     let finished = scan.discard_up_to(base, |position| -> Result<Record, NodeError> {
-        progress.go_on()?;
+        progress.ensure_running()?;
         Ok(index.record(position).map_err(ReplayError::from)?)
     })?;
     files.open.retain(|digest, _| !finished.contains(digest));
@@ -108,7 +108,7 @@ pub(super) fn discard_up_to(
 fn reaches_back(files: &Files, first: u64) -> Result<(), LogError> {
     // A database that was just restored from a snapshot does not yet record which log file startup
     // must read first.
-    let is_unnamed = files.settled == 0 && files.base.0 > Height(0);
+    let is_unnamed = files.settled == 0 && files.base.height > Height(0);
     let file = files.settled.max(1);
     if first > file && !is_unnamed {
         Err(LogError::Missing { file })
@@ -129,6 +129,7 @@ mod tests {
     use consortium_replica::{Decided, Execution, Ledger};
 
     use super::*;
+    use crate::store::table_writer::Boundary;
     use crate::testing::World;
 
     #[test]
@@ -202,7 +203,10 @@ mod tests {
         ] {
             let files = Files {
                 settled,
-                base: (Height(base), 0),
+                base: Boundary {
+                    height: Height(base),
+                    receipts: 0,
+                },
                 ..Files::default()
             };
             let found = reaches_back(&files, first).err();

@@ -153,7 +153,7 @@ impl Storage for Opened<'_> {
         let mut certificates = Vec::new();
         let steps = self.snapshot_store.steps().into_iter();
         for (height, _) in steps.filter(|(at, _)| (above.next()..=upto).contains(at)) {
-            self.opening.progress.go_on()?;
+            self.opening.progress.ensure_running()?;
             certificates.extend(
                 self.snapshot_store
                     .step(height)?
@@ -189,8 +189,8 @@ fn recover_as_opened(
     opening: &Opening<'_>,
     secret: &dyn Fn(&View) -> Option<SecretKey>,
 ) -> Result<Recovered, NodeError> {
-    let go_on = || !opening.progress.is_ended();
-    let snapshot_store = Arc::new(SnapshotStore::open(opening.store.dir(), &go_on)?);
+    let should_continue = || !opening.progress.is_ended();
+    let snapshot_store = Arc::new(SnapshotStore::open(opening.store.dir(), &should_continue)?);
     let (tables, start) = tables::open(opening)?;
     let mut opened = Opened {
         opening,
@@ -214,11 +214,12 @@ fn recover_as_opened(
     let base = start.ledger.height();
     let index = Index::new(
         opened.tables,
-        (log.reader(), opening.log_file_bytes),
+        log.reader(),
+        opening.log_file_bytes,
         opened.snapshot_store,
     );
     let index = Arc::new(index);
-    if start.files.base.0 == base {
+    if start.files.base.height == base {
         discard_up_to(base, &mut scan, &index, opening.progress, &mut start.files)?;
     }
     let mut table_writer = index_records(opening, &index, &start, scan.unindexed())?;

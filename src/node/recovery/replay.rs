@@ -73,7 +73,7 @@ fn tidy(
         if table_writer.runs() <= runs_max || table_writer.is_tidy() {
             break;
         }
-        progress.go_on()?;
+        progress.ensure_running()?;
         table_writer.tidy()?;
     }
     Ok(())

@@ -18,12 +18,12 @@ use consortium_storage::{Batch, Position, Range, TableError, Tables};
 use super::{Opening, Start};
 use crate::error::{NodeError, damaged};
 use crate::predecessor_state::PredecessorState;
-use crate::store::index::{self, Kept};
+use crate::store::index::{self, StoredResult};
 use crate::store::receipt_tiles;
 use crate::store::result_rows::result_rows;
 use crate::store::snapshot_store::SnapshotStore;
 use crate::store::state_runs::StateRuns;
-use crate::store::table_writer::{Files, STANDING, Standing, thin_out};
+use crate::store::table_writer::{Boundary, Files, STANDING, Standing, thin_out};
 
 /// The maximum number of rows in one database commit.
 const ROWS_AT_ONCE: usize = 8192;
@@ -72,11 +72,11 @@ pub(crate) fn restore_snapshot(
     opening.progress.log_replay(height, bytes);
     let mut application = opening.application();
     let chain = opening.genesis.chain();
-    let go_on = |bytes| {
+    let should_continue = |bytes| {
         opening.progress.restored(bytes);
         !opening.progress.is_ended()
     };
-    let content = snapshot_store.restore(held, &chain, &mut *application, &go_on);
+    let content = snapshot_store.restore(held, &chain, &mut *application, &should_continue);
     waited_for(opening)?;
     let content = content?;
     let (ledger, _) = ledger(opening, content.clone())?;
@@ -109,9 +109,12 @@ fn waited_for(opening: &Opening<'_>) -> Result<(), RestoreSnapshotError> {
 }
 
 /// See [`Standing::base`].
-fn base_of(content: &Content) -> (Height, u64) {
+fn base_of(content: &Content) -> Boundary {
     let tip = &content.parts.tip;
-    (tip.height, tip.receipts.size)
+    Boundary {
+        height: tip.height,
+        receipts: tip.receipts.size,
+    }
 }
 
 /// Builds the ledger from its part of a snapshot.
@@ -167,14 +170,14 @@ fn fill(
     }
     runs.add(entries, &mut batch);
     let span = u64::from(opening.genesis.parameters.expiry_blocks_max);
-    let mut results: BTreeMap<Height, Vec<Kept>> = BTreeMap::new();
+    let mut results: BTreeMap<Height, Vec<StoredResult>> = BTreeMap::new();
     for ((client, client_sequence), executed) in &content.memory {
         // Choose the height under which this result is stored. Startup reads only the results of
         // the last `span` blocks, but a transaction that was resubmitted with a later expiry may
         // stay valid for longer. Its result is therefore stored at most `span` blocks before its
         // expiry.
         let at = executed.height.max(executed.expiry.minus(span));
-        results.entry(at).or_default().push(Kept {
+        results.entry(at).or_default().push(StoredResult {
             client: *client,
             client_sequence: *client_sequence,
             executed: executed.clone(),

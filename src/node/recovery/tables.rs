@@ -49,7 +49,7 @@ pub(super) fn open(opening: &Opening<'_>) -> Result<(Arc<dyn Tables>, Start), No
         Ok((tables, start))
     });
     // A cancelled read also fails, and must not be mistaken for damage.
-    opening.progress.go_on()?;
+    opening.progress.ensure_running()?;
     let why = match found {
         Ok((tables, Ok(start))) => return Ok((tables, start)),
         Ok((tables, Err(why))) => {
@@ -110,9 +110,9 @@ fn load(opening: &Opening<'_>, tables: &dyn Tables) -> Result<Result<Start, Stri
         (*digest, Position { file, offset })
     });
     let open = open.collect();
-    let go_on = || !opening.progress.is_ended();
+    let should_continue = || !opening.progress.is_ended();
     let parameters = &opening.genesis.parameters;
-    let (entries, expiry) = match remembered(tables, tip.height, parameters, &go_on)? {
+    let (entries, expiry) = match remembered(tables, tip.height, parameters, &should_continue)? {
         Ok(found) => found,
         Err(why) => return Ok(Err(why)),
     };
@@ -128,7 +128,7 @@ fn load(opening: &Opening<'_>, tables: &dyn Tables) -> Result<Result<Start, Stri
         Err(error) => return Ok(Err(error.to_string())),
     };
     let mut application = opening.application();
-    let mut rows = ApplicationEntries::new(tables, &go_on)?;
+    let mut rows = ApplicationEntries::new(tables, &should_continue)?;
     let loaded = application.load(&mut rows, tip.height.0);
     if let Err(error) = loaded {
         return Ok(Err(error.to_string()));
@@ -185,18 +185,18 @@ fn register(
 }
 
 /// Loads the executed transactions that have not expired at height `tip`. Also returns the highest
-/// expiry among them. Stops if `go_on` returns false.
+/// expiry among them. Stops if `should_continue` returns false.
 pub fn remembered(
     tables: &dyn Tables,
     tip: Height,
     parameters: &Parameters,
-    go_on: &dyn Fn() -> bool,
+    should_continue: &dyn Fn() -> bool,
 ) -> Result<Result<(Memory, Height), String>, TableError> {
     let span = u64::from(parameters.expiry_blocks_max);
     let mut from = remembered_from(tables, tip, span)?.0.to_be_bytes().to_vec();
     let (mut entries, mut until) = (Memory::default(), Height(0));
     loop {
-        if !go_on() {
+        if !should_continue() {
             return Ok(Err(UNREAD.into()));
         }
         let range = Range::starting_at(&from);

@@ -8,7 +8,7 @@ use consortium_machine::Time;
 use consortium_membership::register::{Marks, Operation, Register};
 
 use super::own_transaction::OwnTransaction;
-use crate::identity::Who;
+use crate::identity::MemberIdentity;
 use crate::intake::verifier::SubmissionQueue;
 
 /// Submits [`Operation::CaughtUp`] until the ledger's membership list shows that this member has
@@ -20,7 +20,11 @@ pub(crate) struct CaughtUpReporter {
 
 impl CaughtUpReporter {
     /// See [`CaughtUpNotice::new`].
-    pub(crate) fn new(who: &Who, admission: Option<PublicKey>, queue: SubmissionQueue) -> Self {
+    pub(crate) fn new(
+        who: &MemberIdentity,
+        admission: Option<PublicKey>,
+        queue: SubmissionQueue,
+    ) -> Self {
         Self {
             notice: CaughtUpNotice::new(who.me, admission),
             own_transaction: OwnTransaction::new(who, queue, 0),

@@ -31,7 +31,7 @@ use crate::error::NodeError;
 use crate::messages::{CheckpointWork, TableNote, ToReplica};
 use crate::status::{self, SharedStatus};
 use crate::store::index::{Index, IndexError};
-use crate::store::proofs::LookError;
+use crate::store::proofs::LookupError;
 use crate::store::snapshot_store::{SnapshotStore, SnapshotStoreError};
 use crate::store::view_chain;
 use crate::sync::sync_server::SharedLeases;
@@ -79,7 +79,7 @@ enum CheckpointerError {
     #[error(transparent)]
     Index(#[from] IndexError),
     #[error(transparent)]
-    Look(#[from] LookError),
+    Lookup(#[from] LookupError),
     #[error("block {0} is missing")]
     Missing(Height),
 }
@@ -91,10 +91,10 @@ impl CheckpointerError {
             Self::SnapshotStore(SnapshotStoreError::Cut(CutError::Sink(PackError::Ended))) => {
                 Ok(())
             }
-            error
-            @ (Self::SnapshotStore(_) | Self::Index(_) | Self::Look(_) | Self::Missing(_)) => {
-                Err(error)
-            }
+            error @ (Self::SnapshotStore(_)
+            | Self::Index(_)
+            | Self::Lookup(_)
+            | Self::Missing(_)) => Err(error),
         }
     }
 }
@@ -187,10 +187,10 @@ impl Checkpointer {
         };
         let before = self.snapshot_store().packs().bytes();
         let segment_bytes = self.rules.segment_bytes as usize;
-        let go_on = || !self.shared_status.is_ending();
+        let should_continue = || !self.shared_status.is_ending();
         let taken = self
             .snapshot_store()
-            .take(whole, segment_bytes, rests, &go_on)?;
+            .take(whole, segment_bytes, rests, &should_continue)?;
         let written = self.snapshot_store().packs().bytes() - before;
         let (bytes, seconds) = (taken.bytes, started.elapsed().as_secs_f64());
         tracing::info!(%height, bytes, written, seconds, "snapshot taken");

@@ -237,7 +237,7 @@ impl Driver {
             return;
         }
         let now = self.clock.now();
-        self.shared_status.lag.hear(Instant::now(), &input);
+        self.shared_status.lag.on_input(Instant::now(), &input);
         if !self.is_foreign(now, &input) {
             self.replica.handle(now, input, &mut self.outbox);
         }

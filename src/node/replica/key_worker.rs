@@ -14,7 +14,7 @@ use consortium_membership::register::{Register, Stage};
 use consortium_replica::Command;
 
 use super::own_transaction::OwnTransaction;
-use crate::identity::Who;
+use crate::identity::MemberIdentity;
 use crate::intake::verifier::{Checks, SubmissionQueue};
 use crate::keys::seat_keys::SeatKeys;
 use crate::messages::{KeyWork, ToReplica};
@@ -40,7 +40,7 @@ impl KeyWorker {
     /// Creates the worker for the keys of `who`.
     pub(crate) fn new(
         keys: SeatKeys,
-        who: &Who,
+        who: &MemberIdentity,
         checks: Arc<Checks>,
         submission_queue: SubmissionQueue,
     ) -> Self {

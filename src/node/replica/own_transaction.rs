@@ -8,7 +8,7 @@ use consortium_membership::register::Operation;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use crate::identity::Who;
+use crate::identity::MemberIdentity;
 use crate::intake::pending_replies::{Promise, Refused, Settlement};
 use crate::intake::verifier::{Submission, SubmissionQueue};
 use crate::keys;
@@ -25,7 +25,11 @@ pub(crate) struct OwnTransaction {
 
 impl OwnTransaction {
     /// Creates a submitter whose attempts are at least `rest_blocks` apart.
-    pub(crate) fn new(who: &Who, submission_queue: SubmissionQueue, rest_blocks: u64) -> Self {
+    pub(crate) fn new(
+        who: &MemberIdentity,
+        submission_queue: SubmissionQueue,
+        rest_blocks: u64,
+    ) -> Self {
         Self {
             chain: who.genesis.chain(),
             identity: who.identity.clone(),

@@ -29,7 +29,7 @@ use crate::messages::{
     APPLICATION_WORK_MAX, BLOCK_REQUESTS_MAX, CHECKPOINT_WORK_MAX, INBOX_MAX, JOBS_MAX,
     KEY_WORK_MAX, NEWS_MAX, OVERLAY_STATES_MAX, TABLE_NOTES_MAX, TO_REPLICA_MAX, ToReplica,
 };
-use crate::overlay::board::{Board, Look};
+use crate::overlay::board::{Board, OverlayState};
 use crate::peers::Peers;
 use crate::recovery::Recovered;
 use crate::removal::frames::Mailbox;
@@ -114,8 +114,8 @@ pub(super) fn start(
     shared_status.set_removal(own_removal.current());
     let mailbox = Arc::new(Mailbox::new(Arc::clone(&wakeup)));
     let observers = peers.observers();
-    let look = Look::at(replica.hosted_overlay(), [].iter());
-    let board = Arc::new(Board::new(look, Clock::wall()));
+    let published = OverlayState::at(replica.hosted_overlay(), [].iter());
+    let board = Arc::new(Board::new(published, Clock::wall()));
     let holdings = (parameters.application == records::PLUGIN.name).then(|| {
         let (files, latest) = (Files(data.join(forgettable::FOLDER)), Arc::clone(&latest));
         Arc::new(Holdings::new(files, Box::new(move || latest.get())))

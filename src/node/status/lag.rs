@@ -116,7 +116,7 @@ impl Lag {
     }
 
     /// Observes an input that the replica is about to handle.
-    pub(crate) fn hear(&self, now: Instant, input: &Input<Consortium>) {
+    pub(crate) fn on_input(&self, now: Instant, input: &Input<Consortium>) {
         match input {
             Input::Message { from, message } => {
                 if let Some(height) = proved(message) {

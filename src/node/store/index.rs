@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use super::inline_results::InlineResults;
 use super::long_results::{self, LongResults, is_long, is_truncated};
+use super::pages::pages;
 use super::receipt_log::ReceiptLog;
 use super::result_rows::decode_results;
 use super::snapshot_store::SnapshotStore;
@@ -58,7 +59,7 @@ pub const META: &str = "meta";
 /// The stored result of a transaction in a block. The transaction either executed there or was a
 /// duplicate of an earlier one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Kept {
+pub struct StoredResult {
     /// The client's key.
     pub(crate) client: PublicKey,
     /// The sequence number that the client chose.
@@ -71,7 +72,7 @@ pub struct Kept {
     pub place: Option<(Digest, u32)>,
 }
 
-impl Kept {
+impl StoredResult {
     /// Returns the transaction's receipt, or `None` if it repeats an earlier transaction.
     pub(crate) fn receipt(&self) -> Option<Receipt> {
         let (group, index) = self.place?;
@@ -89,9 +90,9 @@ impl Kept {
 
 /// Returns the results of the executed and duplicate transactions in `applied`, in order and with
 /// long results truncated.
-pub fn kept(applied: &Applied) -> Vec<Kept> {
+pub fn kept(applied: &Applied) -> Vec<StoredResult> {
     let (mut kept, mut truncated) = (kept_whole(applied), HashMap::new());
-    for Kept { executed, .. } in &mut kept {
+    for StoredResult { executed, .. } in &mut kept {
         if is_long(&executed.outcome) {
             let shared = truncated.entry(executed.outcome_digest);
             let shared = shared.or_insert_with(|| remembered(executed).outcome);
@@ -102,7 +103,7 @@ pub fn kept(applied: &Applied) -> Vec<Kept> {
 }
 
 /// Like [`kept`], but with whole results, as earlier releases stored them.
-pub fn kept_whole(applied: &Applied) -> Vec<Kept> {
+pub fn kept_whole(applied: &Applied) -> Vec<StoredResult> {
     let mut receipts = applied.receipts.iter();
     let mut kept = Vec::with_capacity(applied.answers.len());
     for answer in &applied.answers {
@@ -115,7 +116,7 @@ pub fn kept_whole(applied: &Applied) -> Vec<Kept> {
             Verdict::Repeated(executed) => (executed, None),
             Verdict::Conflict | Verdict::Expired | Verdict::Busy | Verdict::NotListed => continue,
         };
-        kept.push(Kept {
+        kept.push(StoredResult {
             client: answer.client,
             client_sequence: answer.sequence,
             executed: executed.clone(),
@@ -152,7 +153,7 @@ struct Recent {
     /// The certificates that are not durable in the log yet.
     unsaved: BTreeMap<Height, Certificate>,
     batches: HashMap<Digest, Position>,
-    results: BTreeMap<Height, Arc<Vec<Kept>>>,
+    results: BTreeMap<Height, Arc<Vec<StoredResult>>>,
     long_results: LongResults,
     sequences: BTreeMap<u64, Height>,
 }
@@ -175,7 +176,8 @@ impl Index {
     /// `snapshot_store` provides the reconfiguration blocks that have been pruned from the log.
     pub(crate) fn new(
         tables: Arc<dyn Tables>,
-        (log, file_bytes): (LogReader, u32),
+        log: LogReader,
+        file_bytes: u32,
         snapshot_store: Arc<SnapshotStore>,
     ) -> Self {
         Self {
@@ -233,28 +235,22 @@ impl Index {
     /// transaction, in blocks.
     pub(crate) fn remembered(&self, height: Height, span: u64) -> Result<ByPlace, IndexError> {
         // Check memory first, because an entry may move to the database meanwhile.
-        let recent: Vec<Arc<Vec<Kept>>> = {
+        let recent: Vec<Arc<Vec<StoredResult>>> = {
             let recent = self.read();
             let upto = recent.results.range(..=height);
             upto.map(|(_, kept)| Arc::clone(kept)).collect()
         };
         let mut memory = ByPlace::default();
-        let mut take = |kept: &[Kept]| {
-            let ended = |one: &&Kept| one.executed.expiry >= height;
+        let mut take = |kept: &[StoredResult]| {
+            let ended = |one: &&StoredResult| one.executed.expiry >= height;
             for one in kept.iter().filter(ended) {
                 memory.put(&(one.client, one.client_sequence), &one.executed);
             }
         };
-        let mut from = height.minus(span).0.to_be_bytes().to_vec();
-        let to = height.next().0.to_be_bytes();
-        loop {
-            let range = Range::between(&from, &to);
-            let rows =
-                self.tables
-                    .scan(RESULTS, &range, Direction::Forward, RESULT_ROWS_AT_ONCE)?;
-            let Some((last, _)) = rows.last() else { break };
-            from = [last, &[0][..]].concat();
-            for (_, row) in rows {
+        let from = height.minus(span).0.to_be_bytes();
+        let range = Range::between(&from, &height.next().0.to_be_bytes());
+        for page in pages(&*self.tables, RESULTS, range, RESULT_ROWS_AT_ONCE) {
+            for (_, row) in page? {
                 take(&decode_results(&row)?);
             }
         }
@@ -298,7 +294,7 @@ impl Index {
     }
 
     /// Records the results of an applied block.
-    pub(crate) fn applied(&self, applied: &Applied, kept: Arc<Vec<Kept>>) {
+    pub(crate) fn applied(&self, applied: &Applied, kept: Arc<Vec<StoredResult>>) {
         let height = applied.block.header.height;
         let long_results = long_results::of_block(applied);
         let mut recent = self.write();
@@ -409,7 +405,7 @@ impl Index {
 
     /// Returns the results of the transactions in the block at `height`, including duplicates of
     /// earlier transactions.
-    pub(crate) fn results(&self, height: Height) -> Result<Arc<Vec<Kept>>, IndexError> {
+    pub(crate) fn results(&self, height: Height) -> Result<Arc<Vec<StoredResult>>, IndexError> {
         if let Some(kept) = self.read().results.get(&height) {
             return Ok(Arc::clone(kept));
         }

@@ -19,9 +19,10 @@ use bytes::Bytes;
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_replica::{Applied, Executed, OUTCOME_BYTES_MAX, Outcome, Verdict};
-use consortium_storage::{Batch, Direction, Range, TableError, Tables};
+use consortium_storage::{Batch, Range, TableError, Tables};
 
 use super::index::LONG_RESULTS;
+use super::pages::pages;
 
 const HEIGHT: u8 = b'h';
 const VALUE: u8 = b'v';
@@ -110,15 +111,9 @@ pub fn last_height(tables: &dyn Tables, digest: &Digest) -> Result<Option<Height
 
 /// Deletes the results that no transaction has returned at or above `height`.
 pub(crate) fn prune(tables: &dyn Tables, height: Height) -> Result<(), TableError> {
-    let mut range = Range::prefix(&[HEIGHT]);
-    loop {
-        let rows = tables.scan(LONG_RESULTS, &range, Direction::Forward, ROWS_AT_ONCE)?;
-        let Some((last, _)) = rows.last() else {
-            return Ok(());
-        };
-        range.from = [last, &[0][..]].concat();
+    for page in pages(tables, LONG_RESULTS, Range::prefix(&[HEIGHT]), ROWS_AT_ONCE) {
         let mut batch = Batch::new();
-        for (key, row) in rows {
+        for (key, row) in page? {
             if height_in(&row) < Some(height) {
                 batch.delete(LONG_RESULTS, [&[VALUE], &key[1..]].concat());
                 batch.delete(LONG_RESULTS, key);
@@ -128,6 +123,7 @@ pub(crate) fn prune(tables: &dyn Tables, height: Height) -> Result<(), TableErro
             tables.commit(batch)?;
         }
     }
+    Ok(())
 }
 
 /// Returns the digest in the key of a row, or `None` if the key is malformed.
@@ -148,6 +144,8 @@ fn height_in(row: &[u8]) -> Option<Height> {
 
 #[cfg(test)]
 mod tests {
+
+    use consortium_storage::Direction;
 
     use super::*;
     use crate::testing::open_redb;

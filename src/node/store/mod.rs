@@ -9,6 +9,7 @@ pub mod index;
 pub(super) mod inline_results;
 pub mod long_results;
 pub(super) mod pack_flusher;
+pub mod pages;
 pub(super) mod proofs;
 pub(super) mod receipt_log;
 pub mod receipt_tiles;

@@ -11,7 +11,7 @@ use consortium_committee::{Certificate, Height, ViewId};
 use consortium_crypto::{Digest, PublicKey};
 use consortium_replica::{Block, Executed};
 
-use super::index::{Index, IndexError, Kept};
+use super::index::{Index, IndexError, StoredResult};
 use super::view_chain::{self, Opened};
 
 /// A header with its certificate.
@@ -25,7 +25,7 @@ pub struct Certified {
 
 /// The reason why a proof or a block is unavailable.
 #[derive(Debug, thiserror::Error)]
-pub enum LookError {
+pub enum LookupError {
     /// The storage failed.
     #[error(transparent)]
     Index(#[from] IndexError),
@@ -37,7 +37,7 @@ pub enum LookError {
     },
 }
 
-impl LookError {
+impl LookupError {
     pub(crate) fn absent(what: impl Into<String>) -> Self {
         Self::Absent { what: what.into() }
     }
@@ -45,14 +45,14 @@ impl LookError {
 
 /// Returns the transactions of a block in order. They are returned in the groups in which their
 /// clients signed them.
-pub(crate) fn groups(index: &Index, block: &Block) -> Result<Vec<SignedGroup>, LookError> {
+pub(crate) fn groups(index: &Index, block: &Block) -> Result<Vec<SignedGroup>, LookupError> {
     let mut groups = Vec::new();
     for batch in block.body.batches() {
         let bytes = match batch {
             BatchRef::Inline(bytes) => bytes.clone(),
             BatchRef::Named(digest) => {
                 let found = index.batch_of(digest)?;
-                found.ok_or_else(|| LookError::absent(format!("batch {digest}")))?
+                found.ok_or_else(|| LookupError::absent(format!("batch {digest}")))?
             }
         };
         let batch: Batch = codec::decode(&bytes, codec::ENCODED_BYTES_MAX).map_err(|error| {
@@ -70,9 +70,9 @@ pub(crate) fn groups(index: &Index, block: &Block) -> Result<Vec<SignedGroup>, L
 pub(crate) fn transactions(
     group: &SignedGroup,
     bounds: &Bounds,
-) -> Result<Vec<Transaction>, LookError> {
+) -> Result<Vec<Transaction>, LookupError> {
     group.transactions(bounds).map_err(|error| {
-        LookError::Index(IndexError::Damaged {
+        LookupError::Index(IndexError::Damaged {
             what: "a group".into(),
             reason: error.to_string(),
         })
@@ -80,9 +80,9 @@ pub(crate) fn transactions(
 }
 
 /// Returns the whole result of a transaction whose block this member has executed.
-pub(crate) fn whole_result(index: &Index, executed: &Executed) -> Result<Outcome, LookError> {
+pub(crate) fn whole_result(index: &Index, executed: &Executed) -> Result<Outcome, LookupError> {
     let outcome = index.whole_result(executed)?;
-    outcome.ok_or_else(|| LookError::absent("its whole result"))
+    outcome.ok_or_else(|| LookupError::absent("its whole result"))
 }
 
 /// Builds a proof that a transaction of `client` has executed. `executed` gives the transaction's
@@ -93,37 +93,37 @@ pub(crate) fn transaction(
     client: PublicKey,
     sequence: u64,
     executed: &Executed,
-) -> Result<TransactionProof, LookError> {
+) -> Result<TransactionProof, LookupError> {
     if certified.header.height < executed.height {
-        return Err(LookError::absent(
+        return Err(LookupError::absent(
             "a certificate that covers the transaction",
         ));
     }
     let kept = index.results(executed.height)?;
-    let is_it = |one: &&Kept| {
+    let is_it = |one: &&StoredResult| {
         one.place.is_some() && (one.client, one.client_sequence) == (client, sequence)
     };
     let kept = kept
         .iter()
         .find(is_it)
-        .ok_or_else(|| LookError::absent("its receipt"))?;
+        .ok_or_else(|| LookupError::absent("its receipt"))?;
     let receipt = kept.receipt();
-    let receipt = receipt.ok_or_else(|| LookError::absent("its receipt"))?;
+    let receipt = receipt.ok_or_else(|| LookupError::absent("its receipt"))?;
     let size = certified.header.receipts.size;
     let path = index
         .receipt_log()
         .read(index, certified.header.height, |tree| {
             tree.inclusion_proof(receipt.sequence, size)
         })?
-        .map_err(|error| LookError::absent(format!("its path: {error}")))?;
+        .map_err(|error| LookupError::absent(format!("its path: {error}")))?;
     let block = index.block_at(executed.height)?;
-    let block = block.ok_or_else(|| LookError::absent("its block"))?;
+    let block = block.ok_or_else(|| LookupError::absent("its block"))?;
     // A group's digest does not cover its client, so two clients' groups may have the same one.
     let mut groups = groups(index, &block)?.into_iter();
     let group = groups.find(|group| group.client == client && group.digest() == receipt.group);
     let outcome = whole_result(index, &kept.executed)?;
     if outcome.digest() != receipt.outcome {
-        return Err(LookError::absent("its whole result"));
+        return Err(LookupError::absent("its whole result"));
     }
     Ok(TransactionProof {
         header: certified.header.clone(),
@@ -131,7 +131,7 @@ pub(crate) fn transaction(
         views: steps(index, certified)?,
         receipt: receipt.to_bytes().to_vec().into(),
         path,
-        group: group.ok_or_else(|| LookError::absent("its group"))?,
+        group: group.ok_or_else(|| LookupError::absent("its group"))?,
         outcome,
     })
 }
@@ -143,7 +143,7 @@ pub(crate) fn state(
     certified: &Certified,
     key: &[u8],
     map: Vec<u8>,
-) -> Result<StateProof, LookError> {
+) -> Result<StateProof, LookupError> {
     Ok(StateProof {
         header: certified.header.clone(),
         certificate: certified.certificate.clone(),
@@ -155,14 +155,14 @@ pub(crate) fn state(
 
 /// Returns the reconfiguration blocks that lead from genesis to the committee that signed
 /// `certified`.
-fn steps(index: &Index, certified: &Certified) -> Result<Vec<Step>, LookError> {
+fn steps(index: &Index, certified: &Certified) -> Result<Vec<Step>, LookupError> {
     let opened = Opened::of(&certified.header);
     let most = (STEPS_MAX, PROOF_STEPS_BYTES_MAX);
     let steps = view_chain::steps(index, ViewId(1), opened, most)?;
     if steps.len() as u64 == opened.view.0 {
         Ok(steps)
     } else {
-        Err(LookError::absent(
+        Err(LookupError::absent(
             "a single proof file for so many views (use the certificate with GET /v1/views \
              instead)",
         ))
@@ -170,8 +170,8 @@ fn steps(index: &Index, certified: &Certified) -> Result<Vec<Step>, LookError> {
 }
 
 /// Returns the digest of the header at `height`.
-pub(crate) fn header_digest(index: &Index, height: Height) -> Result<Digest, LookError> {
+pub(crate) fn header_digest(index: &Index, height: Height) -> Result<Digest, LookupError> {
     let block = index.block_at(height)?;
-    let block = block.ok_or_else(|| LookError::absent(format!("block {height}")))?;
+    let block = block.ok_or_else(|| LookupError::absent(format!("block {height}")))?;
     Ok(block.header.digest())
 }

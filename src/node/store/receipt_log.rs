@@ -15,8 +15,8 @@ use consortium_crypto::Digest;
 use consortium_replica::Applied;
 use consortium_storage::Tables;
 
-use super::index::{self, Index, IndexError, Kept};
-use super::proofs::LookError;
+use super::index::{self, Index, IndexError, StoredResult};
+use super::proofs::LookupError;
 use super::receipt_tiles::ReceiptTiles;
 use super::table_writer::{STANDING, Standing};
 
@@ -77,7 +77,7 @@ impl ReceiptLog {
         index: &Index,
         height: Height,
         read: impl FnOnce(&ReceiptTree<RecentNodes>) -> T,
-    ) -> Result<T, LookError> {
+    ) -> Result<T, LookupError> {
         let mut state = self.state();
         // Move the tree out of the cache while we use it. After a failure it is then gone, and the
         // next call reloads it from the database.
@@ -100,7 +100,7 @@ impl ReceiptLog {
 
 impl Grown {
     /// Loads the tree as the local database has it.
-    fn resume(index: &Index) -> Result<Self, LookError> {
+    fn resume(index: &Index) -> Result<Self, LookupError> {
         let (height, frontier) = stored(index)?;
         let thinned_at = frontier.size().saturating_add(2 * LEAVES_KEPT);
         let nodes = RecentNodes::new(Arc::clone(index.tables()));
@@ -112,11 +112,15 @@ impl Grown {
     }
 
     /// Extends the tree with the blocks up to `height`.
-    fn reach(&mut self, index: &Index, height: Height) -> Result<(), LookError> {
+    fn reach(&mut self, index: &Index, height: Height) -> Result<(), LookupError> {
         for height in (self.height.next().0..=height.0).map(Height) {
             // The index drops results from memory only after they are in the database, so this
             // lookup cannot miss any.
-            for receipt in index.results(height)?.iter().filter_map(Kept::receipt) {
+            for receipt in index
+                .results(height)?
+                .iter()
+                .filter_map(StoredResult::receipt)
+            {
                 self.tree.append(receipt.leaf());
             }
             self.height = height;
@@ -126,7 +130,7 @@ impl Grown {
 
     /// Frees memory by dropping the Merkle tree nodes that the database already has. The nodes that
     /// are needed to prove the newest leaves stay in memory.
-    fn thin(&mut self, index: &Index) -> Result<(), LookError> {
+    fn thin(&mut self, index: &Index) -> Result<(), LookupError> {
         let size = self.tree.frontier().size();
         if size >= self.thinned_at {
             let (_, frontier) = stored(index)?;
@@ -138,7 +142,7 @@ impl Grown {
 }
 
 /// Returns the height of the local database, and the tree's frontier at that height.
-fn stored(index: &Index) -> Result<(Height, Frontier), LookError> {
+fn stored(index: &Index) -> Result<(Height, Frontier), LookupError> {
     let row = index.tables().get(index::META, STANDING);
     let Some(row) = row.map_err(IndexError::from)? else {
         return Ok((Height(0), Frontier::new()));

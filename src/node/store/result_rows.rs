@@ -18,7 +18,7 @@ use consortium_replica::Executed;
 use consortium_storage::Row;
 use consortium_util::{Malformed, Reader};
 
-use super::index::{IndexError, Kept, damaged};
+use super::index::{IndexError, StoredResult, damaged};
 
 /// The maximum size of a row. A block with more results uses several rows. The size is estimated
 /// with the old, less compact encoding, so real rows are smaller.
@@ -49,7 +49,7 @@ const WHOLE: u8 = 64;
 
 /// Encodes the results of the block at `height` as database rows, including the results of
 /// duplicate transactions.
-pub fn result_rows(height: Height, kept: &[Kept]) -> Vec<Row> {
+pub fn result_rows(height: Height, kept: &[StoredResult]) -> Vec<Row> {
     let mut rows = Vec::new();
     let mut piece: u32 = 0;
     let mut rest = kept;
@@ -76,12 +76,12 @@ pub fn result_rows(height: Height, kept: &[Kept]) -> Vec<Row> {
 
 /// Returns a dummy predecessor for the first transaction of a row. It is needed because each
 /// transaction is encoded relative to the previous one.
-fn none(height: Height) -> Kept {
+fn none(height: Height) -> StoredResult {
     let outcome = Outcome {
         code: 0,
         bytes: Bytes::new(),
     };
-    Kept {
+    StoredResult {
         client: PublicKey(Digest::ZERO),
         client_sequence: 0,
         executed: Executed {
@@ -97,7 +97,7 @@ fn none(height: Height) -> Kept {
     }
 }
 
-fn encode(height: Height, kept: &[Kept]) -> Vec<u8> {
+fn encode(height: Height, kept: &[StoredResult]) -> Vec<u8> {
     let expiry = kept.iter().map(|one| one.executed.expiry).max();
     let mut row = Vec::with_capacity(HEAD_BYTES + 64 * kept.len());
     for number in [SECOND, height.0, expiry.unwrap_or_default().0] {
@@ -112,7 +112,7 @@ fn encode(height: Height, kept: &[Kept]) -> Vec<u8> {
     row
 }
 
-fn put(height: Height, before: &Kept, one: &Kept, row: &mut Vec<u8>) {
+fn put(height: Height, before: &StoredResult, one: &StoredResult, row: &mut Vec<u8>) {
     let at = row.len();
     row.push(0);
     let mut same = 0;
@@ -191,7 +191,7 @@ pub fn renew(key: &[u8], row: &mut Vec<u8>) {
 }
 
 /// Decodes a row in either format.
-pub fn decode_results(row: &[u8]) -> Result<Vec<Kept>, IndexError> {
+pub fn decode_results(row: &[u8]) -> Result<Vec<StoredResult>, IndexError> {
     if expiry(row).is_none() {
         return codec::decode(row, codec::ENCODED_BYTES_MAX)
             .map_err(|error| damaged("a row of results".into(), error));
@@ -211,7 +211,11 @@ pub fn decode_results(row: &[u8]) -> Result<Vec<Kept>, IndexError> {
 }
 
 /// Decodes the transaction that follows `before`.
-fn take(height: &Height, before: &Kept, reader: &mut Reader<'_>) -> Result<Kept, Malformed> {
+fn take(
+    height: &Height,
+    before: &StoredResult,
+    reader: &mut Reader<'_>,
+) -> Result<StoredResult, Malformed> {
     let same = reader.u8()?;
     let is_same = |what: u8| same & what != 0;
     let client_sequence = reader.u64()?;
@@ -246,7 +250,7 @@ fn take(height: &Height, before: &Kept, reader: &mut Reader<'_>) -> Result<Kept,
     } else {
         take_outcome(is_same(WHOLE), reader)?
     };
-    Ok(Kept {
+    Ok(StoredResult {
         client,
         client_sequence,
         executed: Executed {

@@ -99,10 +99,13 @@ pub struct SnapshotStore {
 }
 
 impl SnapshotStore {
-    /// Opens the store in the data directory `data`. Fails with [`PackError::Ended`] if `go_on`
-    /// returns false while the packs are being read.
-    pub fn open(data: &Path, go_on: &dyn Fn() -> bool) -> Result<Self, SnapshotStoreError> {
-        let packs = Packs::open_while(&data.join(SNAPSHOTS), go_on)?;
+    /// Opens the store in the data directory `data`. Fails with [`PackError::Ended`] if
+    /// `should_continue` returns false while the packs are being read.
+    pub fn open(
+        data: &Path,
+        should_continue: &dyn Fn() -> bool,
+    ) -> Result<Self, SnapshotStoreError> {
+        let packs = Packs::open_while(&data.join(SNAPSHOTS), should_continue)?;
         Self::with(data, packs, false)
     }
 
@@ -226,14 +229,14 @@ impl SnapshotStore {
     /// Cuts the state into segments, stores them, and makes the snapshot available once it is
     /// durable.
     ///
-    /// It pauses for at most `rests` in total. After every few megabytes it calls `go_on`, and
-    /// fails with [`SnapshotStoreError::Cut`] if that returns false.
+    /// It pauses for at most `rests` in total. After every few megabytes it calls
+    /// `should_continue`, and fails with [`SnapshotStoreError::Cut`] if that returns false.
     pub fn take<M, P>(
         &self,
         whole: Whole<M, P>,
         segment_bytes: usize,
         rests: Duration,
-        go_on: &dyn Fn() -> bool,
+        should_continue: &dyn Fn() -> bool,
     ) -> Result<Taken, SnapshotStoreError>
     where
         M: Iterator<Item = (Name, Executed)>,
@@ -253,7 +256,7 @@ impl SnapshotStore {
                 let rest = (begun.elapsed() * RESTS).min(REST_MAX).min(rests_left);
                 thread::park_timeout(rest);
                 rests_left -= rest;
-                if !go_on() {
+                if !should_continue() {
                     return Err(PackError::Ended);
                 }
                 (begun, cut, is_synced) = (Instant::now(), 0, true);
@@ -307,10 +310,11 @@ impl SnapshotStore {
             }
         }
         // The deletions must be durable before the segments are removed.
-        let folder = fs::File::open(&self.snapshots).and_then(|folder| folder.sync_all());
-        folder.map_err(|source| SnapshotStoreError::Io {
-            path: self.snapshots.clone(),
-            source,
+        consortium_util::fs::sync_dir(&self.snapshots).map_err(|source| {
+            SnapshotStoreError::Io {
+                path: self.snapshots.clone(),
+                source,
+            }
         })?;
         Ok(self.packs.retain(&self.catalog().segments())?)
     }
@@ -336,17 +340,17 @@ impl SnapshotStore {
     /// Restores the application's part of a snapshot into `application`, and returns the ledger's
     /// part.
     ///
-    /// `go_on` is called with the size of each segment, and cancels by returning false. After an
-    /// error, `application` must be discarded.
+    /// `should_continue` is called with the size of each segment, and cancels by returning false.
+    /// After an error, `application` must be discarded.
     pub fn restore(
         &self,
         snapshot: &StoredSnapshot,
         chain: &Digest,
         application: &mut dyn Application,
-        go_on: &dyn Fn(u64) -> bool,
+        should_continue: &dyn Fn(u64) -> bool,
     ) -> Result<Content, UnreadableError> {
         snapshot.restore(chain, application, |leaf| {
-            if go_on(leaf.bytes.into()) {
+            if should_continue(leaf.bytes.into()) {
                 self.segment(leaf)
             } else {
                 Err("the restore was cancelled".into())

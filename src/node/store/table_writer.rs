@@ -25,9 +25,10 @@ use consortium_storage::{Batch, Direction, Position, Range, TableError, Tables};
 use serde::{Deserialize, Serialize};
 
 use super::index::{
-    BATCHES, BLOCKS, CERTIFICATES, Index, Kept, META, RESULTS, SEQUENCES, place, row,
+    BATCHES, BLOCKS, CERTIFICATES, Index, META, RESULTS, SEQUENCES, StoredResult, place, row,
 };
 use super::long_results::{self, LongResults};
+use super::pages::pages;
 use super::receipt_tiles::{ReceiptTiles, TILES};
 use super::result_rows::result_rows;
 use super::state_runs::StateRuns;
@@ -81,6 +82,14 @@ pub(crate) fn remembered_from(
     Ok(Height(height.unwrap_or_default()).max(tip.minus(span)))
 }
 
+/// A point in the chain up to which the database has no rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Boundary {
+    pub height: Height,
+    /// The number of receipts up to and including that block.
+    pub receipts: u64,
+}
+
 /// The metadata that describes how far the local database has been written.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
@@ -94,16 +103,14 @@ pub struct Standing {
     pub open: Vec<(Digest, (u64, u32))>,
     /// Maps each log file to the height of the last block that needs a record in that file.
     pub needed: Vec<(u64, Height)>,
-    /// The snapshot that the database was restored from, as a block height and a receipt count. The
-    /// database has no rows for earlier blocks.
-    pub base: (Height, u64),
+    /// The snapshot that the database was restored from.
+    pub base: Boundary,
     /// The first log file that startup must read. Everything that startup needs from earlier files
     /// is either in the database or has been copied to a later file.
     pub settled: u64,
-    /// The pruning boundary, as a block height and a receipt count. Rows up to it were pruned or
-    /// never stored. The boundary is committed before the rows are deleted, so a crash can leave
-    /// extra rows but no missing ones.
-    pub pruned: (Height, u64),
+    /// The pruning boundary. Rows up to it were pruned or never stored. The boundary is committed
+    /// before the rows are deleted, so a crash can leave extra rows but no missing ones.
+    pub pruned: Boundary,
 }
 
 impl Standing {
@@ -122,7 +129,7 @@ struct Waiting {
     /// The current view and the progress towards the next one, if this block changed them.
     views: Option<Box<Views>>,
     snapshots: Snapshots,
-    kept: Arc<Vec<Kept>>,
+    kept: Arc<Vec<StoredResult>>,
     nodes: Arc<Vec<Digest>>,
     /// The digests of the block's batches. The flag is true if the block only refers to the batch,
     /// and false if it contains it.
@@ -138,11 +145,11 @@ pub struct Files {
     /// See [`Standing::needed`].
     pub needed: BTreeMap<u64, Height>,
     /// See [`Standing::base`].
-    pub base: (Height, u64),
+    pub base: Boundary,
     /// See [`Standing::settled`].
     pub settled: u64,
     /// See [`Standing::pruned`].
-    pub pruned: (Height, u64),
+    pub pruned: Boundary,
     /// The highest expiry height among the executed transactions that have not expired yet, or
     /// `None` if it is unknown.
     pub expiry: Option<Height>,
@@ -160,9 +167,9 @@ pub struct TableWriter {
     open: BTreeMap<Digest, Position>,
     /// Maps each log file to the height of the last block that needs a record in that file.
     needed: BTreeMap<u64, Height>,
-    base: (Height, u64),
+    base: Boundary,
     settled: u64,
-    pruned: (Height, u64),
+    pruned: Boundary,
     records: Vec<(Name, Position)>,
     blocks: VecDeque<Waiting>,
     changes: VecDeque<(Height, Vec<application::Change>)>,
@@ -257,7 +264,7 @@ impl TableWriter {
     pub(crate) fn first_file(&self) -> Option<u64> {
         let open = self.open.values().map(|position| position.file);
         let files = self.needed.keys().copied().chain(open);
-        (self.pruned.0 > Height(0)).then(|| files.fold(self.settled, u64::min))
+        (self.pruned.height > Height(0)).then(|| files.fold(self.settled, u64::min))
     }
 
     /// Makes the current [`Standing`] durable. A previous process may have committed it and been
@@ -282,7 +289,7 @@ impl TableWriter {
     }
 
     /// Buffers an applied block, whose log record must be durable.
-    pub fn applied(&mut self, applied: &Applied, kept: Arc<Vec<Kept>>) {
+    pub fn applied(&mut self, applied: &Applied, kept: Arc<Vec<StoredResult>>) {
         let header = applied.block.header.clone();
         let last = self.blocks.back().map_or(&self.parts.tip, |w| &w.header);
         assert_eq!(
@@ -504,7 +511,10 @@ impl TableWriter {
         // Never delete a file that startup reads.
         let first = files.fold(before.min(self.settled), u64::min);
         self.needed.retain(|file, _| *file >= first);
-        self.pruned = self.pruned.max((floor, pruning.receipts));
+        self.pruned = self.pruned.max(Boundary {
+            height: floor,
+            receipts: pruning.receipts,
+        });
         let mut batch = Batch::new();
         for (name, position) in self.records.drain(..) {
             put_record(&mut batch, name, position);
@@ -563,13 +573,9 @@ impl TableWriter {
     /// Deletes the rows of batches in the log files below `first`, in several commits.
     fn forget_batches(&self, first: u64) -> Result<(), TableError> {
         let tables = self.index.tables();
-        let mut from = Vec::new();
-        loop {
-            let range = Range::starting_at(&from);
-            let rows = tables.scan(BATCHES, &range, Direction::Forward, BATCHES_AT_ONCE)?;
-            let Some((last, _)) = rows.last() else { break };
-            from = [last, &[0][..]].concat();
-            let gone = { rows.into_iter() }
+        for page in pages(&**tables, BATCHES, Range::all(), BATCHES_AT_ONCE) {
+            let gone = page?
+                .into_iter()
                 .filter(|(_, row)| place(row).is_none_or(|position| position.file < first));
             let mut batch = Batch::new();
             gone.for_each(|(digest, _)| batch.delete(BATCHES, digest));
@@ -624,7 +630,7 @@ fn put_record(batch: &mut Batch, name: Name, position: Position) {
     }
 }
 
-fn put_results(batch: &mut Batch, height: Height, kept: &[Kept]) {
+fn put_results(batch: &mut Batch, height: Height, kept: &[StoredResult]) {
     for (key, row) in result_rows(height, kept) {
         batch.put(RESULTS, key, row);
     }

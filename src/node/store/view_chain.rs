@@ -14,7 +14,7 @@ use consortium_crypto::Digest;
 use consortium_replica::Block;
 
 use super::index::{Index, IndexError};
-use super::proofs::{Certified, LookError};
+use super::proofs::{Certified, LookupError};
 
 /// The cached heights of the blocks that started views 1, 2 and so on.
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ impl Opened {
 
     /// Returns the newest view that the block `certified` proves to exist. This is the block's own
     /// view, or the next view if the block is a reconfiguration.
-    pub(crate) fn newest(index: &Index, certified: &Certified) -> Result<Self, LookError> {
+    pub(crate) fn newest(index: &Index, certified: &Certified) -> Result<Self, LookupError> {
         let header = &certified.header;
         let block = index.block_at(header.height)?;
         Ok(match block.map(|block| block.body) {
@@ -59,7 +59,7 @@ pub fn steps(
     first: ViewId,
     last: Opened,
     most: (usize, usize),
-) -> Result<Vec<Step>, LookError> {
+) -> Result<Vec<Step>, LookupError> {
     let (most_steps, most_bytes) = most;
     let first = usize::try_from(first.0.max(1) - 1).unwrap_or(usize::MAX);
     let (mut steps, mut bytes) = (Vec::new(), 0);
@@ -80,7 +80,7 @@ pub(crate) fn opened(
     index: &Index,
     newest: Opened,
     view: ViewId,
-) -> Result<Option<Digest>, LookError> {
+) -> Result<Option<Digest>, LookupError> {
     if view > newest.view {
         return Ok(None);
     }
@@ -94,13 +94,13 @@ pub(crate) fn opened(
 }
 
 /// Returns the committee of a view other than view 0, ordered by each member's index in it.
-pub(crate) fn committee(index: &Index, opened: Opened) -> Result<Vec<MemberId>, LookError> {
+pub(crate) fn committee(index: &Index, opened: Opened) -> Result<Vec<MemberId>, LookupError> {
     let (_, body) = reconfiguration(index, opened.at)?;
     Ok(body.seats.iter().map(|seat| seat.member).collect())
 }
 
 /// Returns the heights of the blocks that started the views from 1 to `last`.
-fn heights(index: &Index, last: Opened) -> Result<Vec<Height>, LookError> {
+fn heights(index: &Index, last: Opened) -> Result<Vec<Height>, LookupError> {
     let count = usize::try_from(last.view.0).unwrap_or(usize::MAX);
     let trail = index.trail();
     let mut known = trail.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -115,11 +115,11 @@ fn heights(index: &Index, last: Opened) -> Result<Vec<Height>, LookError> {
 }
 
 /// Returns the reconfiguration block at `height` with its certificate.
-pub(crate) fn step(index: &Index, height: Height) -> Result<Step, LookError> {
+pub(crate) fn step(index: &Index, height: Height) -> Result<Step, LookupError> {
     let (header, body) = reconfiguration(index, height)?;
     let certificate = index.certificate_from(height)?;
     let certificate = certificate.filter(|held| held.ballot.height == height);
-    let missing = || LookError::absent(format!("the certificate of block {height}"));
+    let missing = || LookupError::absent(format!("the certificate of block {height}"));
     Ok(Step {
         header,
         body,
@@ -128,15 +128,18 @@ pub(crate) fn step(index: &Index, height: Height) -> Result<Step, LookError> {
 }
 
 /// Returns the header and body of the reconfiguration block at `height`.
-fn reconfiguration(index: &Index, height: Height) -> Result<(Header, Reconfiguration), LookError> {
+fn reconfiguration(
+    index: &Index,
+    height: Height,
+) -> Result<(Header, Reconfiguration), LookupError> {
     let block = index.block_at(height)?;
-    let block = block.ok_or_else(|| LookError::absent(format!("block {height}")))?;
+    let block = block.ok_or_else(|| LookupError::absent(format!("block {height}")))?;
     match block {
         Block {
             header,
             body: Body::Reconfiguration(body),
         } => Ok((header, body)),
-        Block { .. } => Err(LookError::Index(IndexError::Damaged {
+        Block { .. } => Err(LookupError::Index(IndexError::Damaged {
             what: format!("block {height}"),
             reason: "a later header says that this block changes the committee, but it is \
              an ordinary block"

@@ -67,7 +67,7 @@ impl PrefetchedServer {
         }
         let bytes = found.iter().map(|(_, frame)| frame.len()).sum();
         for frames in found.chunks(FRAMES_AT_ONCE) {
-            let inputs = self.checks.hear(frames.iter().cloned());
+            let inputs = self.checks.check_frames(frames.iter().cloned());
             if !inputs.is_empty() {
                 self.inbox.send(InboxItem::Inputs(inputs)).ok()?;
             }

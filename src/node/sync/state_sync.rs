@@ -214,7 +214,7 @@ impl Driver<'_> {
             if self.is_over {
                 return Ok(());
             }
-            self.progress.go_on()?;
+            self.progress.ensure_running()?;
             let wait = self
                 .timers
                 .next()

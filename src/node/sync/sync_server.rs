@@ -27,7 +27,7 @@ use crate::removal::frames::Mailbox;
 use crate::removal::serve::Truncated;
 use crate::status::SharedStatus;
 use crate::store::index::Index;
-use crate::store::proofs::LookError;
+use crate::store::proofs::LookupError;
 use crate::store::view_chain::{self, Opened};
 
 /// The leases, which keep a snapshot from being deleted while a joining member downloads it. The
@@ -216,13 +216,13 @@ fn framed(message: Message) -> Frame {
 }
 
 impl Stock for SyncServer {
-    type Error = LookError;
+    type Error = LookupError;
 
     fn newest_view(&self) -> ViewId {
         self.last().view
     }
 
-    fn step(&self, view: ViewId) -> Result<Option<Step>, LookError> {
+    fn step(&self, view: ViewId) -> Result<Option<Step>, LookupError> {
         Ok(view_chain::steps(&self.index, view, self.last(), (1, usize::MAX))?.pop())
     }
 

@@ -7,7 +7,7 @@ use consortium_membership::register::Operation;
 
 use super::register::{Members, id, key};
 use crate::Refused;
-use crate::identity::Who;
+use crate::identity::MemberIdentity;
 use crate::intake::verifier::{Submission, SubmissionQueue};
 use crate::replica::caught_up::CaughtUpReporter;
 
@@ -21,7 +21,7 @@ struct Rejoining {
 impl Rejoining {
     fn new() -> Self {
         let members = Members::new();
-        let who = Who {
+        let who = MemberIdentity {
             genesis: members.genesis.clone(),
             identity: key(3),
             me: id(3),

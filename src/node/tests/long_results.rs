@@ -15,7 +15,7 @@ use consortium_storage::{Batch, Direction, Range, Row, Tables};
 use futures_util::{StreamExt, TryStreamExt};
 
 use super::cluster::{client, prepare_as, start, verdict_in, verified_in};
-use crate::store::index::{Kept, LONG_RESULTS, RESULTS};
+use crate::store::index::{LONG_RESULTS, RESULTS, StoredResult};
 use crate::store::inline_results::InlineResults;
 use crate::store::long_results;
 use crate::store::result_rows::{decode_results, result_rows};
@@ -174,7 +174,7 @@ fn a_block_of_an_earlier_release_is_scanned_only_once() {
     };
     let (heights, mut batch) = ([Height(1), Height(2)], Batch::new());
     for height in heights {
-        let kept = [0, 1].map(|position| Kept {
+        let kept = [0, 1].map(|position| StoredResult {
             client: client().public(),
             client_sequence: position as u64,
             executed: Executed {

@@ -13,13 +13,16 @@ use super::cluster::{admitted, client, put_bytes, start, start_alone, verdict_in
 use crate::init::member_dir;
 use crate::store::index::BATCHES;
 use crate::store::receipt_tiles::{PIN, TILES, key, pin_key};
-use crate::testing::{edit_tables, open_redb};
+use crate::testing::edit_tables;
 use crate::{Node, Promise};
 
 fn rows(dir: &Path, table: &str) -> Vec<Row> {
-    let tables = open_redb(&dir.join("data/tables"));
-    let rows = tables.scan(table, &Range::all(), Direction::Forward, usize::MAX);
-    rows.expect("readable")
+    let mut found = Vec::new();
+    edit_tables(dir, |tables, _| {
+        let rows = tables.scan(table, &Range::all(), Direction::Forward, usize::MAX);
+        found = rows.expect("readable");
+    });
+    found
 }
 
 fn put(dir: &Path, table: &'static str, key: &[u8], row: Option<&[u8]>) {

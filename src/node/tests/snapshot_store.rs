@@ -21,7 +21,7 @@ fn a_snapshot_is_cut_only_as_long_as_the_process_goes_on() {
         SnapshotStore::open(folder.path(), &|| true).expect("an empty snapshot store opens");
     let genesis = Genesis::from_json(include_str!("../../../tests/golden/genesis.json"));
     let ledger = Ledger::genesis(&genesis.expect("the frozen document"));
-    let take = |go_on: &dyn Fn() -> bool| {
+    let take = |should_continue: &dyn Fn() -> bool| {
         let whole = Whole {
             base: ledger::Base {
                 parts: ledger.parts().clone(),
@@ -31,7 +31,7 @@ fn a_snapshot_is_cut_only_as_long_as_the_process_goes_on() {
             pieces: (0..PIECES).map(|number| Bytes::from(vec![number; PIECE])),
             application: Digest([7; 32]),
         };
-        snapshot_store.take(whole, PIECE, Duration::ZERO, go_on)
+        snapshot_store.take(whole, PIECE, Duration::ZERO, should_continue)
     };
 
     let ended = take(&|| false);

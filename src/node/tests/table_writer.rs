@@ -18,7 +18,7 @@ use crate::recovery::TABLES;
 use crate::replica::write_behind::WriteBehind;
 use crate::store::index::{BATCHES, BLOCKS, META, SEQUENCES};
 use crate::store::receipt_tiles;
-use crate::store::table_writer::{Files, Pruning, STANDING, Standing, TableWriter};
+use crate::store::table_writer::{Boundary, Files, Pruning, STANDING, Standing, TableWriter};
 use crate::testing::{World, open_redb};
 use crate::wakeup;
 
@@ -55,7 +55,7 @@ fn look(tables: &dyn Tables) -> Seen {
     let row = tables.get(META, STANDING).expect("readable");
     let standing: Option<Standing> =
         row.map(|row| codec::decode(&row, codec::ENCODED_BYTES_MAX).expect("a standing"));
-    let pruned = standing.map_or(Height(0), |standing| standing.pruned.0);
+    let pruned = standing.map_or(Height(0), |standing| standing.pruned.height);
     (pruned, first(tables, BLOCKS), first(tables, SEQUENCES))
 }
 
@@ -195,7 +195,10 @@ fn log_files_that_an_end_left_behind_a_pruning_go_with_the_next_start() {
     let files = Files {
         needed: [(3, Height(9)), (4, Height(8))].into(),
         settled: 4,
-        pruned: (Height(5), 0),
+        pruned: Boundary {
+            height: Height(5),
+            receipts: 0,
+        },
         ..Files::default()
     };
     let saved = Position { file: 4, offset: 0 };

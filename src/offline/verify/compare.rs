@@ -186,7 +186,8 @@ impl Compare {
         let start = Position { file: 0, offset: 0 };
         let tip = standing.as_ref().map(|s| s.parts.tip.height);
         let cursor = |table| Cursor::new(table, Range::all());
-        let (floor, receipts) = standing.as_ref().map_or((Height(0), 0), |s| s.pruned);
+        let pruned = standing.as_ref().map(|s| s.pruned).unwrap_or_default();
+        let (floor, receipts) = (pruned.height, pruned.receipts);
         let mut compare = Self {
             saved: standing.as_ref().map_or(start, Standing::saved),
             height: tip.unwrap_or(Height(0)),
@@ -240,7 +241,7 @@ impl Compare {
     pub(super) fn filled(&self) -> Height {
         self.standing
             .as_ref()
-            .map_or(Height(0), |standing| standing.base.0)
+            .map_or(Height(0), |standing| standing.base.height)
     }
 
     /// Notes which database row should point to this log record. A block's row is compared now, and
@@ -383,8 +384,8 @@ impl Compare {
             let what = format!("table {RESULTS}, remembered transactions: {what}");
             findings.add(FOLDER, place, what);
         };
-        let of = (&self.height, ledger.parameters());
-        let found = match recovery::remembered(&*self.tables, of, &|| true) {
+        let found = recovery::remembered(&*self.tables, self.height, ledger.parameters(), &|| true);
+        let found = match found {
             Ok(Ok((found, _))) => found,
             Ok(Err(what)) => return add(what),
             Err(error) => return add(error.to_string()),
@@ -424,7 +425,9 @@ impl Compare {
     /// boundary, and the first log file that startup reads. `newest` is the height of the newest
     /// trusted snapshot.
     fn check_boundaries(&self, newest: Height, findings: &mut Findings) {
-        let (base, receipts) = self.standing.as_ref().map_or((Height(0), 0), |s| s.base);
+        let standing = self.standing.as_ref();
+        let base = standing.map(|s| s.base).unwrap_or_default();
+        let (base, receipts) = (base.height, base.receipts);
         if base > newest || (base == Height(0) && receipts != 0) {
             let what = format!(
                 "table {META}: the database says that it was restored from a snapshot at \
@@ -432,7 +435,8 @@ impl Compare {
             );
             findings.add(FOLDER, Place::Height(self.height), what);
         }
-        let (floor, gone) = self.standing.as_ref().map_or((Height(0), 0), |s| s.pruned);
+        let pruned = standing.map(|s| s.pruned).unwrap_or_default();
+        let (floor, gone) = (pruned.height, pruned.receipts);
         if floor < base || (floor == Height(0) && gone != 0) {
             let what = format!(
                 "table {META}: the database says that it was pruned up to block {floor} \
@@ -534,12 +538,12 @@ impl Compare {
     /// produced.
     fn tiles(&mut self, edge: &Frontier, findings: &mut Findings) {
         let standing = self.standing.as_ref();
-        let (base, receipts) = standing.map_or((Height(0), 0), |standing| standing.base);
+        let base = standing.map(|standing| standing.base).unwrap_or_default();
         let span = Span {
             edge,
-            base: receipts,
-            has_grown: self.height > base,
-            pruned: standing.map_or(0, |standing| standing.pruned.1),
+            base: base.receipts,
+            has_grown: self.height > base.height,
+            pruned: standing.map_or(0, |standing| standing.pruned.receipts),
         };
         match receipt_tiles::compare(&*self.tables, &span, &mut self.found) {
             Ok(false) => {}
@@ -598,7 +602,7 @@ impl Compare {
         let Some(standing) = &self.standing else {
             return;
         };
-        let is_whole = standing.pruned.0 == Height(0);
+        let is_whole = standing.pruned.height == Height(0);
         let needed: Vec<(u64, Height)> = self.needed.iter().map(|(f, h)| (*f, *h)).collect();
         if is_whole && self.batches.late.is_empty() && needed != standing.needed {
             let what = format!(
@@ -632,10 +636,14 @@ impl Compare {
     /// database row. Earlier log files may still exist although pruning has already deleted the
     /// rows of their batches.
     fn kept_from(&self) -> u64 {
-        let Some(standing) = self.standing.as_ref().filter(|s| s.pruned.0 > Height(0)) else {
+        let Some(standing) = self
+            .standing
+            .as_ref()
+            .filter(|s| s.pruned.height > Height(0))
+        else {
             return 0;
         };
-        let floor = standing.pruned.0;
+        let floor = standing.pruned.height;
         let used = standing.needed.iter().filter(|(_, height)| *height > floor);
         let files = used.map(|(file, _)| *file);
         let open = standing.open.iter().map(|(_, (file, _))| *file);
@@ -645,6 +653,6 @@ impl Compare {
     /// Returns the height up to which rows were pruned or never existed.
     fn floor(&self) -> Height {
         let standing = self.standing.as_ref();
-        standing.map_or(Height(0), |standing| standing.pruned.0)
+        standing.map_or(Height(0), |standing| standing.pruned.height)
     }
 }

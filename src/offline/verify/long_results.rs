@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use consortium_committee::Height;
 use consortium_crypto::Digest;
-use consortium_node::store::index::{Kept, LONG_RESULTS, RESULTS, kept, kept_whole};
+use consortium_node::store::index::{LONG_RESULTS, RESULTS, StoredResult, kept, kept_whole};
 use consortium_node::store::long_results::{self, is_long};
+use consortium_node::store::pages::pages;
 use consortium_node::store::result_rows::decode_results;
 use consortium_replica::Applied;
-use consortium_storage::{Direction, Range, TableError, Tables};
+use consortium_storage::{Range, TableError, Tables};
 
 use super::row_differences::Difference;
 
@@ -22,7 +23,7 @@ pub(super) struct Expected(BTreeMap<Digest, Height>);
 
 impl Expected {
     /// Notes the long results of a block, and returns what the block's own rows must contain.
-    pub(super) fn note(&mut self, tables: &dyn Tables, applied: &Applied) -> Vec<Kept> {
+    pub(super) fn note(&mut self, tables: &dyn Tables, applied: &Applied) -> Vec<StoredResult> {
         let (height, long) = (applied.block.header.height, long_results::of_block(applied));
         // Ignore a read error here, because it is reported later, when the rows are compared.
         if !long.is_empty() && has_whole_results(tables, height).unwrap_or(false) {
@@ -52,14 +53,8 @@ impl Expected {
                 );
             }
         }
-        let mut range = Range::all();
-        loop {
-            let rows = tables.scan(LONG_RESULTS, &range, Direction::Forward, ROWS_AT_ONCE)?;
-            let Some((last, _)) = rows.last() else {
-                return Ok(());
-            };
-            range.from = [last, &[0][..]].concat();
-            for (key, _) in rows {
+        for page in pages(tables, LONG_RESULTS, Range::all(), ROWS_AT_ONCE) {
+            for (key, _) in page? {
                 let Some(digest) = long_results::digest_in(&key) else {
                     report(&key, "the row's key is not a valid key for a stored result");
                     continue;
@@ -79,18 +74,15 @@ impl Expected {
                 }
             }
         }
+        Ok(())
     }
 }
 
 /// Returns whether an earlier release wrote long results into the rows of the block at `height`.
 fn has_whole_results(tables: &dyn Tables, height: Height) -> Result<bool, TableError> {
-    let mut range = Range::prefix(&height.0.to_be_bytes());
-    loop {
-        let rows = tables.scan(RESULTS, &range, Direction::Forward, ROWS_AT_ONCE)?;
-        let Some((last, _)) = rows.last() else {
-            return Ok(false);
-        };
-        range.from = [last, &[0][..]].concat();
+    let range = Range::prefix(&height.0.to_be_bytes());
+    for page in pages(tables, RESULTS, range, ROWS_AT_ONCE) {
+        let rows = page?;
         let mut kept = rows
             .iter()
             .flat_map(|(_, row)| decode_results(row))
@@ -99,4 +91,5 @@ fn has_whole_results(tables: &dyn Tables, height: Height) -> Result<bool, TableE
             return Ok(true);
         }
     }
+    Ok(false)
 }

@@ -467,10 +467,8 @@ fn a_certificate_that_was_saved_again_below_the_floor_hides_none_and_is_none_too
         let above = floor.next().0.to_be_bytes();
         let mut first = rows.filter(|(_, height)| height[..] == above);
         let (first, _) = first.next().expect("each block has receipts");
-        standing.pruned = (
-            floor,
-            u64::from_be_bytes(first[..].try_into().expect("a key")),
-        );
+        standing.pruned.height = floor;
+        standing.pruned.receipts = u64::from_be_bytes(first[..].try_into().expect("a key"));
         batch.put("meta", table_writer::STANDING, codec::encode(&standing));
         batch.delete_range("blocks", Range::between(&[], &above));
         batch.delete_range("sequences", Range::between(&[], &first));

@@ -13,7 +13,7 @@ use consortium_membership::Notice;
 use consortium_replica::{Command, Consortium, Heard, Message};
 
 use super::Driver;
-use crate::overlay::board::{Board, Look};
+use crate::overlay::board::{Board, OverlayState};
 
 /// The minimum interval between publishing copies of the overlay's state for other threads.
 const SHOW_EVERY: Span = Span::from_ms(250);
@@ -94,7 +94,7 @@ impl Driver {
     pub(super) fn tend_overlay(&mut self) {
         let (now, ports) = (self.clock.now(), &mut self.overlay);
         while let Some((origin, event)) = self.replica.take_user_event() {
-            ports.board.hear(origin, event);
+            ports.board.record_event(origin, event);
         }
         if now - ports.shown >= SHOW_EVERY {
             ports.shown = now;
@@ -102,7 +102,7 @@ impl Driver {
             let ids = self.others.iter().chain([&me]);
             ports
                 .board
-                .show(Look::at(self.replica.hosted_overlay(), ids));
+                .publish(OverlayState::at(self.replica.hosted_overlay(), ids));
         }
         if now - ports.saved >= SAVE_EVERY {
             ports.saved = now;

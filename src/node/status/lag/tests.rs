@@ -42,7 +42,8 @@ impl Member {
             signatures: Vec::new(),
         }));
         let from = member(from);
-        self.lag.hear(self.now, &Input::Message { from, message });
+        self.lag
+            .on_input(self.now, &Input::Message { from, message });
     }
 
     fn status(&self, from: u8, height: u64) {
@@ -56,11 +57,12 @@ impl Member {
         };
         let message = Heard::Order(vouch(fsm::Message::Status(status)));
         let from = member(from);
-        self.lag.hear(self.now, &Input::Message { from, message });
+        self.lag
+            .on_input(self.now, &Input::Message { from, message });
     }
 
     fn command(&self, command: Command) {
-        self.lag.hear(self.now, &Input::Command(command));
+        self.lag.on_input(self.now, &Input::Command(command));
     }
 
     /// Time passes, and the replica's thread goes on.

@@ -12,7 +12,7 @@ fn digest(chance: &mut ChaCha8Rng) -> Digest {
 }
 
 /// Transactions of which any part may be that of the one before.
-fn kept(chance: &mut ChaCha8Rng, count: usize) -> Vec<Kept> {
+fn kept(chance: &mut ChaCha8Rng, count: usize) -> Vec<StoredResult> {
     let (mut kept, mut sequence) = (Vec::new(), chance.random());
     for index in 0..count as u32 {
         let is_repeat = chance.random_range(0..8) == 0;
@@ -21,7 +21,7 @@ fn kept(chance: &mut ChaCha8Rng, count: usize) -> Vec<Kept> {
         let whole = outcome_digest(code, &bytes);
         let was_cut = chance.random_range(0..8) == 0;
         sequence = u64::wrapping_add(sequence, 1);
-        kept.push(Kept {
+        kept.push(StoredResult {
             client: PublicKey(digest(chance)),
             client_sequence: chance.random(),
             executed: Executed {
@@ -42,7 +42,7 @@ fn kept(chance: &mut ChaCha8Rng, count: usize) -> Vec<Kept> {
     kept
 }
 
-fn read(rows: &[Row]) -> Vec<Kept> {
+fn read(rows: &[Row]) -> Vec<StoredResult> {
     let rows = rows.iter().map(|(_, row)| decode_results(row));
     rows.flat_map(|row| row.expect("ours")).collect()
 }

@@ -81,7 +81,7 @@ pub(crate) fn held(
     let mut heights = snapshot_store.steps();
     heights.sort_by_key(|(_, view)| *view);
     for (next, (height, view)) in (1..).zip(heights) {
-        progress.go_on()?;
+        progress.ensure_running()?;
         match snapshot_store.step(height) {
             Ok(Some(step)) if view == ViewId(next) => steps.push(step),
             Ok(_) => break,
