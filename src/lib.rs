@@ -56,17 +56,8 @@
 //!
 //! `docs/use/write-a-client.md` and `docs/use/write-an-application.md` are the full guides.
 //!
-//! To work on the ledger itself, read [`machine`] first and then the consensus protocol in [`fsm`].
-//! The modules form five layers, and no module imports from a higher layer. Layers 0 to 2 are
-//! deterministic and perform no I/O.
-//!
-//! | Layer | Modules |
-//! |---|---|
-//! | 4: processes | `node`, `client`, `tables`, `postgres`, `sim`, `lab`, `cli` |
-//! | 3: adapters | `storage`, `net`, `api`, `application` |
-//! | 2: replica | `consortium` |
-//! | 1: protocols | `fsm`, `consensus`, `membership`, `checkpoint`, `bootstrap` |
-//! | 0: core types | `machine`, `mutants`, `crypto`, `committee`, `blocks` |
+//! A program that only uses a ledger can depend on `consortium-client` instead, which compiles no
+//! server code. To work on the ledger itself, start with `ARCHITECTURE.md`.
 
 pub mod cli;
 

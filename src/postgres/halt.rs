@@ -10,6 +10,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use consortium_client::{AskError, ClientError, OTHER_LEDGER_CODE};
+use consortium_util::Backoff;
 use tokio::time::{Instant, sleep};
 
 use super::lag::Report;
@@ -155,18 +156,16 @@ pub(super) async fn persist(
     report: &dyn Report,
     mut round: impl AsyncFnMut() -> Result<Infallible, Halt>,
 ) -> Halt {
-    let mut pause = PAUSE_LEAST;
+    let mut backoff = Backoff::new(PAUSE_LEAST, PAUSE_MOST);
     loop {
         let start = Instant::now();
         match round().await {
             Err(Halt::Passing(why)) => report.waits(Some(&why)),
             Err(stop @ Halt::Stop(..)) => return stop,
         }
-        pause = if start.elapsed() > PAUSE_MOST {
-            PAUSE_LEAST
-        } else {
-            (pause * 2).min(PAUSE_MOST)
-        };
-        sleep(pause).await;
+        if start.elapsed() > PAUSE_MOST {
+            backoff.reset();
+        }
+        sleep(backoff.next_delay()).await;
     }
 }

@@ -74,15 +74,15 @@ impl<'a> Cell<'a> {
 
 impl<'a> Message<'a> {
     pub(super) fn read(bytes: &'a [u8]) -> Result<Self, Unreadable> {
-        let mut reader = Reader(bytes);
-        match reader.byte()? {
+        let mut reader = Reader::with_error(bytes, Unreadable("a message is truncated"));
+        match reader.u8()? {
             b'k' => {
-                let (lsn, _clock) = (reader.long()?, reader.long()?);
-                let wants_answer = reader.byte()? == 1;
+                let (lsn, _clock) = (reader.u64_be()?, reader.u64_be()?);
+                let wants_answer = reader.u8()? == 1;
                 Ok(Self::Keepalive { lsn, wants_answer })
             }
             // Skip the XLogData header: the start position, the end of the WAL and the clock.
-            b'w' => reader.take(24).and_then(|_| reader.message()),
+            b'w' => reader.take(24).and_then(|_| message(&mut reader)),
             _ => Err(Unreadable("a message is neither data nor a keepalive")),
         }
     }
@@ -97,103 +97,73 @@ pub(super) fn status(lsn: u64, wants_answer: bool) -> Vec<u8> {
     [b"r", numbers.as_flattened(), &[wants_answer.into()]].concat()
 }
 
-struct Reader<'a>(&'a [u8]);
+type Reader<'a> = consortium_util::Reader<'a, Unreadable>;
 
-impl<'a> Reader<'a> {
-    fn message(&mut self) -> Result<Message<'a>, Unreadable> {
-        Ok(match self.byte()? {
-            b'B' => {
-                let (lsn, since) = (self.long()?, Duration::from_micros(self.long()?));
-                let time = SystemTime::UNIX_EPOCH + EPOCH + since;
-                Message::Begin { lsn, time }
-            }
-            b'C' => {
-                let (_flags, _begins, lsn) = (self.byte()?, self.long()?, self.long()?);
-                Message::Commit { lsn }
-            }
-            b'R' => {
-                let table = self.number()?;
-                let (_schema, _name, _identity) = (self.name()?, self.name()?, self.byte()?);
-                let columns = (0..self.short()?).map(|_| self.attribute());
-                Message::Relation(table, columns.collect::<Result<_, _>>()?)
-            }
-            b'O' | b'Y' => Message::Other,
-            kind => Message::Change(self.change(kind)?),
-        })
-    }
+fn message<'a>(reader: &mut Reader<'a>) -> Result<Message<'a>, Unreadable> {
+    Ok(match reader.u8()? {
+        b'B' => {
+            let (lsn, since) = (reader.u64_be()?, Duration::from_micros(reader.u64_be()?));
+            let time = SystemTime::UNIX_EPOCH + EPOCH + since;
+            Message::Begin { lsn, time }
+        }
+        b'C' => {
+            let (_flags, _begins, lsn) = (reader.u8()?, reader.u64_be()?, reader.u64_be()?);
+            Message::Commit { lsn }
+        }
+        b'R' => {
+            let table = reader.u32_be()?;
+            let (_schema, _name, _identity) = (name(reader)?, name(reader)?, reader.u8()?);
+            let columns = (0..reader.u16_be()?).map(|_| attribute(reader));
+            Message::Relation(table, columns.collect::<Result<_, _>>()?)
+        }
+        b'O' | b'Y' => Message::Other,
+        kind => Message::Change(change(reader, kind)?),
+    })
+}
 
-    fn change(&mut self, kind: u8) -> Result<Change<'a>, Unreadable> {
-        let (first, marker) = (self.number()?, self.byte()?);
-        Ok(match (kind, marker) {
-            (b'I', b'N') => Change::Insert(first, self.tuple()?),
-            (b'U', b'N') => Change::Update(first, None, self.tuple()?),
-            (b'U', b'K' | b'O') => match (self.tuple()?, self.byte()?) {
-                (old, b'N') => Change::Update(first, Some(old), self.tuple()?),
-                _ => return Err(Unreadable("an UPDATE message lacks the row's new values")),
-            },
-            (b'D', b'K' | b'O') => Change::Delete(first, self.tuple()?),
-            (b'T', _) => {
-                let tables = (0..first).map(|_| self.number());
-                Change::Truncate(tables.collect::<Result<_, _>>()?)
-            }
-            _ => return Err(Unreadable("a message has an unknown type")),
-        })
-    }
+fn change<'a>(reader: &mut Reader<'a>, kind: u8) -> Result<Change<'a>, Unreadable> {
+    let (first, marker) = (reader.u32_be()?, reader.u8()?);
+    Ok(match (kind, marker) {
+        (b'I', b'N') => Change::Insert(first, tuple(reader)?),
+        (b'U', b'N') => Change::Update(first, None, tuple(reader)?),
+        (b'U', b'K' | b'O') => match (tuple(reader)?, reader.u8()?) {
+            (old, b'N') => Change::Update(first, Some(old), tuple(reader)?),
+            _ => return Err(Unreadable("an UPDATE message lacks the row's new values")),
+        },
+        (b'D', b'K' | b'O') => Change::Delete(first, tuple(reader)?),
+        (b'T', _) => {
+            let tables = (0..first).map(|_| reader.u32_be());
+            Change::Truncate(tables.collect::<Result<_, _>>()?)
+        }
+        _ => return Err(Unreadable("a message has an unknown type")),
+    })
+}
 
-    fn attribute(&mut self) -> Result<Attribute<'a>, Unreadable> {
-        Ok(Attribute {
-            is_identity: self.byte()? & 1 == 1,
-            name: self.name()?,
-            kind: (self.number()?, self.number()?.cast_signed()),
-        })
-    }
+fn attribute<'a>(reader: &mut Reader<'a>) -> Result<Attribute<'a>, Unreadable> {
+    Ok(Attribute {
+        is_identity: reader.u8()? & 1 == 1,
+        name: name(reader)?,
+        kind: (reader.u32_be()?, reader.u32_be()?.cast_signed()),
+    })
+}
 
-    fn tuple(&mut self) -> Result<Tuple<'a>, Unreadable> {
-        let cells = (0..self.short()?).map(|_| match self.byte()? {
-            b'n' => Ok(Cell::Null),
-            b'u' => Ok(Cell::Unchanged),
-            b't' => {
-                let length = self.number()? as usize;
-                self.take(length).and_then(text).map(Cell::Text)
-            }
-            _ => Err(Unreadable("a column value has an unknown type tag")),
-        });
-        cells.collect()
-    }
+fn tuple<'a>(reader: &mut Reader<'a>) -> Result<Tuple<'a>, Unreadable> {
+    let cells = (0..reader.u16_be()?).map(|_| match reader.u8()? {
+        b'n' => Ok(Cell::Null),
+        b'u' => Ok(Cell::Unchanged),
+        b't' => {
+            let length = reader.u32_be()? as usize;
+            reader.take(length).and_then(text).map(Cell::Text)
+        }
+        _ => Err(Unreadable("a column value has an unknown type tag")),
+    });
+    cells.collect()
+}
 
-    fn name(&mut self) -> Result<&'a str, Unreadable> {
-        let length = self.0.iter().position(|byte| *byte == 0);
-        let name = self.take(length.unwrap_or(usize::MAX))?;
-        self.byte().and_then(|_| text(name))
-    }
-
-    fn take(&mut self, length: usize) -> Result<&'a [u8], Unreadable> {
-        let taken = self.0.split_off(..length);
-        taken.ok_or(Unreadable("a message is truncated"))
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Unreadable> {
-        Ok(self
-            .take(N)?
-            .try_into()
-            .expect("the slice must have N bytes"))
-    }
-
-    fn byte(&mut self) -> Result<u8, Unreadable> {
-        self.array().map(u8::from_be_bytes)
-    }
-
-    fn short(&mut self) -> Result<u16, Unreadable> {
-        self.array().map(u16::from_be_bytes)
-    }
-
-    fn number(&mut self) -> Result<u32, Unreadable> {
-        self.array().map(u32::from_be_bytes)
-    }
-
-    fn long(&mut self) -> Result<u64, Unreadable> {
-        self.array().map(u64::from_be_bytes)
-    }
+fn name<'a>(reader: &mut Reader<'a>) -> Result<&'a str, Unreadable> {
+    let length = reader.rest().iter().position(|byte| *byte == 0);
+    let name = reader.take(length.unwrap_or(usize::MAX))?;
+    reader.u8().and_then(|_| text(name))
 }
 
 fn text(bytes: &[u8]) -> Result<&str, Unreadable> {

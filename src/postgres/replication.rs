@@ -9,6 +9,7 @@
 //! - If the server requests SCRAM authentication, it must also prove that it knows the password.
 
 use bytes::{Buf, Bytes, BytesMut};
+use consortium_util::Reader;
 use postgres_protocol::authentication::md5_hash;
 use postgres_protocol::authentication::sasl::{
     ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256,
@@ -248,10 +249,11 @@ impl Replication {
 
 /// Returns the text of the column at index `place` in a DataRow.
 fn field(row: &[u8], place: usize) -> Option<&str> {
-    let (mut rest, mut field) = (row.get(2..)?, &[][..]);
+    let mut reader = Reader::new(row.get(2..)?);
+    let mut field = &[][..];
     for _ in 0..=place {
-        let (length, after) = rest.split_first_chunk()?;
-        (field, rest) = after.split_at_checked(u32::from_be_bytes(*length) as usize)?;
+        let length = reader.u32_be().ok()?;
+        field = reader.take(length as usize).ok()?;
     }
     str::from_utf8(field).ok()
 }

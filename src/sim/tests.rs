@@ -378,7 +378,7 @@ fn a_member_that_is_heard_and_hears_nothing_stops_nobody() {
 }
 
 #[test]
-#[ignore = "a hunt: `cargo test --lib -- --ignored planted every_bug`"]
+#[ignore = "a hunt: `cargo test --workspace -- --ignored planted every_bug`"]
 fn ten_of_the_planted_bugs_break_a_rule_within_five_short_worlds() {
     let quick = [
         Mutant::SmallQuorum,
@@ -400,7 +400,7 @@ fn ten_of_the_planted_bugs_break_a_rule_within_five_short_worlds() {
 }
 
 #[test]
-#[ignore = "a hunt: `cargo test --lib -- --ignored planted every_bug`"]
+#[ignore = "a hunt: `cargo test --workspace -- --ignored planted every_bug`"]
 fn planted_bugs_in_the_code_shared_with_real_members_are_found() {
     let plants = [
         Mutant::SendOvertakesSave,
@@ -507,7 +507,7 @@ fn links_of_leaders_that_flap_for_minutes_change_few_regencies_and_then_none() {
 }
 
 #[test]
-#[ignore = "a hunt: `cargo test --lib -- --ignored planted every_bug`"]
+#[ignore = "a hunt: `cargo test --workspace -- --ignored planted every_bug`"]
 fn planted_bugs_that_need_the_network_are_found_where_it_does_nothing_else() {
     let subtle = [
         Mutant::LowestLock,

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 
 use source::{Source, module_of};
 
@@ -52,6 +53,7 @@ const IMPURE: &[&str] = &[
 const IMPURE_OUTSIDE_TESTS: &[&str] = &[
     "std::net",
     "std::fs",
+    "consortium_util::fs",
     "std::thread",
     "std::process",
     "std::env",
@@ -139,9 +141,9 @@ const VOUCHERS: &[&str] = &[
     "src/consortium/replica/views.rs",
     "src/fsm/normal.rs",
     "src/fsm/repair.rs",
+    "src/host/recovery/replay.rs",
     "src/node/intake/verifier.rs",
-    "src/node/recovery/replay.rs",
-    "src/node/replica/single_member.rs",
+    "src/node/single_member.rs",
 ];
 
 /// Tags of votes, which only the voter signs.
@@ -159,7 +161,7 @@ const VOTE_TAGS: &[&str] = &[
 
 #[test]
 fn the_modules_of_node_do_not_import_each_other_in_a_circle() {
-    fail(import_cycle("node", &sources()).into_iter());
+    fail(import_cycle("node", &SOURCES).into_iter());
 }
 
 #[test]
@@ -455,7 +457,9 @@ fn root() -> &'static Path {
         .expect("this package is in tests/tidy")
 }
 
-fn sources() -> Vec<Source> {
+static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(read_sources);
+
+fn read_sources() -> Vec<Source> {
     let mut files = Vec::new();
     for folder in ["src", "tests", "examples"] {
         walk(&root().join(folder), &mut files);
@@ -510,9 +514,8 @@ fn walk(folder: &Path, files: &mut Vec<String>) {
 }
 
 fn check(rule: impl Fn(&Source) -> Vec<String>) {
-    let sources = sources();
-    assert!(!sources.is_empty(), "there are files to check");
-    fail(sources.iter().flat_map(rule));
+    assert!(!SOURCES.is_empty(), "there are files to check");
+    fail(SOURCES.iter().flat_map(rule));
 }
 
 fn fail(found: impl Iterator<Item = String>) {

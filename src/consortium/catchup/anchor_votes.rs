@@ -50,7 +50,7 @@ impl AnchorVotes {
 
     /// Signs our newest certified block for the joining member `from`, unless we cannot vote or the
     /// rate limit forbids it.
-    pub(crate) fn sign(
+    pub(crate) fn vote(
         &mut self,
         now: Time,
         from: MemberId,

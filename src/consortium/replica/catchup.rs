@@ -252,7 +252,7 @@ impl Consortium {
                 if !self.chain.has_halted()
                     && let Some(standing) =
                         self.anchors
-                            .sign(now, from, nonce, view, &self.ordering, genesis)
+                            .vote(now, from, nonce, view, &self.ordering, genesis)
                 {
                     out.emit(Event::Anchored(from, Box::new(standing)));
                 }

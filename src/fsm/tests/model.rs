@@ -96,7 +96,7 @@ fn two_heights_hold_in_two_regencies() {
 }
 
 #[test]
-#[ignore = "a hunt: `cargo test --lib -- --ignored planted every_bug`"]
+#[ignore = "a hunt: `cargo test --workspace -- --ignored planted every_bug`"]
 fn every_bug_that_breaks_the_rules_is_found() {
     let (one, two): (&[u64], &[u64]) = (&[2], &[1, 1]);
     let cases = [

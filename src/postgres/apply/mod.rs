@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use consortium_api::Chosen;
 use consortium_client::{AskError, Tail};
+use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, timeout};
 
 pub use self::check::{Checked, check};
@@ -55,12 +56,15 @@ pub struct Plan<'a> {
 }
 
 /// Applies changes until an error needs the operator, and returns that error.
-pub async fn run(plan: &Plan<'_>) -> Halt {
-    let applied = RefCell::default();
-    tokio::select! {
-        halt = persist(plan.report, async || round(plan, &applied).await) => halt,
-        never = watch::watch(plan, &applied) => match never {},
-    }
+pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
+    // Boxing compiles the loop in this crate, which is optimised more than the command line.
+    Box::pin(async move {
+        let applied = RefCell::default();
+        tokio::select! {
+            halt = persist(plan.report, async || round(plan, &applied).await) => halt,
+            never = watch::watch(plan, &applied) => match never {},
+        }
+    })
 }
 
 async fn round(plan: &Plan<'_>, applied: &RefCell<Applied>) -> Result<Infallible, Halt> {

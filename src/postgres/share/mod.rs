@@ -22,6 +22,7 @@ use std::convert::Infallible;
 
 use consortium_client::Client;
 use consortium_crypto::Digest;
+use futures_util::future::LocalBoxFuture;
 
 use self::outbox::{Backlog, Outbox};
 use self::source::Source;
@@ -64,13 +65,16 @@ pub struct Plan<'a> {
 }
 
 /// Shares the tables until an error needs the operator, and returns that error.
-pub async fn run(plan: &Plan<'_>) -> Halt {
-    let backlog = Cell::default();
-    let beyond = tokio::select! {
-        halt = persist(plan.report, async || round(plan, &backlog).await) => return halt,
-        beyond = watch::watch(plan, &backlog) => beyond,
-    };
-    watch::give_up(plan, beyond).await
+pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
+    // Boxing compiles the loop in this crate, which is optimised more than the command line.
+    Box::pin(async move {
+        let backlog = Cell::default();
+        let beyond = tokio::select! {
+            halt = persist(plan.report, async || round(plan, &backlog).await) => return halt,
+            beyond = watch::watch(plan, &backlog) => beyond,
+        };
+        watch::give_up(plan, beyond).await
+    })
 }
 
 /// Drops the slot and the publication that `share` created. Returns whether either existed.
