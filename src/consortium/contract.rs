@@ -283,8 +283,9 @@ pub enum Event {
     /// Asks the driver to run the application on this block and respond with [`Command::Executed`].
     /// Blocks come in height order.
     Execute(Execute),
-    /// Reports whether the transaction group with this digest was admitted.
-    Submitted(Digest, Result<(), Denied>),
+    /// Reports whether a transaction group was admitted. The digest does not cover the client, so
+    /// only both together identify the group.
+    Submitted(Digest, PublicKey, Result<(), Denied>),
     /// All heights up to this one are decided. Carries the client and sequence number of each
     /// transaction at this height.
     Ordered(Height, Vec<(PublicKey, u64)>),

@@ -32,6 +32,7 @@ impl Directory {
     }
 
     /// Returns the number of members.
+    #[expect(clippy::len_without_is_empty, reason = "it always has members")]
     pub fn len(&self) -> usize {
         self.members.len()
     }

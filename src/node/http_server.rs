@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use consortium_api::{Entrance, serve_from_start_with};
+use consortium_api::{HostSwitch, serve_from_start_with};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -18,11 +18,11 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Serves `entrance` on the current Tokio runtime, and closes idle connections after `idle`.
-    pub fn spawn(listener: TcpListener, entrance: Arc<Entrance>, idle: Duration) -> Self {
+    /// Serves `host_switch` on the current Tokio runtime, and closes idle connections after `idle`.
+    pub fn spawn(listener: TcpListener, host_switch: Arc<HostSwitch>, idle: Duration) -> Self {
         let (stop, stopped) = oneshot::channel();
         let until = async move { stopped.await.unwrap_or_default() };
-        let task = tokio::spawn(serve_from_start_with(listener, entrance, idle, until));
+        let task = tokio::spawn(serve_from_start_with(listener, host_switch, idle, until));
         Self { stop, task }
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use consortium_api::{self as api, Entrance};
+use consortium_api::{self as api, HostSwitch};
 use consortium_committee::MemberId;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -36,7 +36,7 @@ const STACK_BYTES: usize = 8 << 20;
 /// A member's startup, which can be observed and cancelled.
 pub struct Launch {
     progress: Arc<Progress>,
-    entrance: Arc<Entrance>,
+    host_switch: Arc<HostSwitch>,
 }
 
 impl Launch {
@@ -59,7 +59,7 @@ impl Launch {
         };
         let hosts = api::AllowedHosts::new(Settings::load_beside_config(&options.dir)?.api_hosts);
         Ok(Self {
-            entrance: Arc::new(Entrance::for_hosts(Arc::new(starting_member), hosts)),
+            host_switch: Arc::new(HostSwitch::for_hosts(Arc::new(starting_member), hosts)),
             progress,
         })
     }
@@ -70,8 +70,8 @@ impl Launch {
     }
 
     /// Returns the backend for the HTTP server, which can be served before the member has started.
-    pub fn entrance(&self) -> Arc<Entrance> {
-        Arc::clone(&self.entrance)
+    pub fn entrance(&self) -> Arc<HostSwitch> {
+        Arc::clone(&self.host_switch)
     }
 
     /// Starts the member and connects the HTTP backend to it. Returns `None` if `cancelled`
@@ -117,7 +117,7 @@ impl Launch {
                 Ok(None)
             }
             Ok(node) => {
-                self.entrance.open(Arc::new(node.handle()));
+                self.host_switch.open(Arc::new(node.handle()));
                 Ok(Some(node))
             }
             Err(NodeError::Ended) => Ok(None),
@@ -159,9 +159,12 @@ pub async fn run(
     let closing = async move {
         closed.await.ok(); // an error also means that the member has stopped
     };
-    let entrance = launch.entrance();
+    let host_switch = launch.entrance();
     let server = tokio::spawn(api::serve_from_start_with(
-        listener, entrance, idle, closing,
+        listener,
+        host_switch,
+        idle,
+        closing,
     ));
     let node = launch.start(options, signalled()).await;
     if let Ok(Some(node)) = &node {

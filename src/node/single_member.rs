@@ -193,7 +193,7 @@ impl SingleMember {
                 Some(self.files.keys.answer(&chain, identity, call)?)
             }
             Event::View(view) => Some(self.files.keys.enter(&view)?),
-            Event::Submitted(_, refused) => {
+            Event::Submitted(.., refused) => {
                 refused.expect("the transaction must be admitted");
                 None
             }

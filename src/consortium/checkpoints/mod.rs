@@ -107,7 +107,7 @@ impl Checkpoints {
         }
         let need = view.sizes().q;
         let votes = tally.into_values().find(|votes| votes.len() >= need)?;
-        Checkpoint::assemble(&view, votes).map(Body::Checkpoint)
+        Checkpoint::assemble(view, votes).map(Body::Checkpoint)
     }
 
     /// Records an applied checkpoint. Returns our own snapshot, if it is at the same height.

@@ -57,12 +57,12 @@ impl Consortium {
         read_bytes: usize,
         out: &mut Out,
     ) {
-        let digest = submission.1.digest;
+        let Group { digest, client, .. } = submission.1;
         let result = match self.recall(&submission.1) {
             Some(_) => Ok(()), // The driver has already sent the remembered results.
             None => self.admit(now, submission, read_bytes, out),
         };
-        out.emit(Event::Submitted(digest, result));
+        out.emit(Event::Submitted(digest, client, result));
     }
 
     fn admit(

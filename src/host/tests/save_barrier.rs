@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consortium_committee::Height;
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, PublicKey};
 use consortium_machine::{Time, To};
 use consortium_replica::log_records::{self, Name};
 use consortium_replica::{Event, Message, Record};
@@ -24,7 +24,7 @@ fn bulk() -> Message {
 }
 
 fn event(byte: u8) -> Event {
-    Event::Submitted(Digest([byte; 32]), Ok(()))
+    Event::Submitted(Digest([byte; 32]), PublicKey(Digest::ZERO), Ok(()))
 }
 
 fn saved(text: &'static str, offset: u32) -> Released<u32> {

@@ -18,12 +18,14 @@ pub enum Due<K, E> {
     Event(E),
 }
 
+type Queued<K, E> = Due<(K, u64), E>;
+
 /// Virtual time for nodes that are numbered from 0, with timers of type `K` and events of type `E`.
 pub struct Timeline<K, E> {
     now: Time,
     /// A timer is queued with a serial number. It stays in the queue if it is cancelled or armed
     /// again, and is skipped then because `armed` no longer has that number.
-    queue: Queue<(usize, Due<(K, u64), E>)>,
+    queue: Queue<(usize, Queued<K, E>)>,
     armed: Vec<BTreeMap<K, u64>>,
     serial: u64,
 }

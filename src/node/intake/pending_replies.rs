@@ -209,10 +209,16 @@ impl PendingReplies {
 
     /// Sends a rejection to every client that is waiting for this group of transactions, because
     /// the replica did not admit the group.
-    pub(crate) fn denied(&self, digest: &Digest, why: Denied) {
+    pub(crate) fn denied(&self, digest: &Digest, client: &PublicKey, why: Denied) {
         let mut state = self.state();
         for id in state.by_digest.get(digest).cloned().unwrap_or_default() {
-            if let Some(pending_reply) = state.take(id) {
+            // Another client may have signed identical transactions, which have the same digest.
+            if state
+                .pending_replies
+                .get(&id)
+                .is_some_and(|one| one.client == *client)
+                && let Some(pending_reply) = state.take(id)
+            {
                 pending_reply.reply.send(Err(why.into())).ok();
             }
         }
@@ -380,5 +386,33 @@ fn remove<K: std::hash::Hash + Eq>(map: &mut HashMap<K, Vec<u64>>, key: &K, id: 
         if ids.is_empty() {
             map.remove(key);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rejection_does_not_reach_another_client_with_identical_transactions() {
+        let pending = PendingReplies::default();
+        let digest = Digest([7; 32]);
+        let [rejected, other] = [1, 2].map(|n| PublicKey(Digest([n; 32])));
+        let [mut first, mut second] = [rejected, other].map(|client| {
+            let (reply, response) = oneshot::channel();
+            let group = Group {
+                client,
+                digest,
+                transactions: Vec::new(),
+            };
+            assert!(pending.wait(&group, Promise::Ordered, reply));
+            response
+        });
+        pending.denied(&digest, &rejected, Denied::Busy);
+        assert!(matches!(first.try_recv(), Ok(Err(_))));
+        assert!(matches!(
+            second.try_recv(),
+            Err(oneshot::error::TryRecvError::Empty)
+        ));
     }
 }

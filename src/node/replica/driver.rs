@@ -254,7 +254,7 @@ impl Driver {
                     self.barrier.send(to, message, &mut self.released);
                 }
                 // Clients are not told about admission to the pool, only about later stages.
-                Output::Emit(Event::Submitted(_, Ok(()))) => {}
+                Output::Emit(Event::Submitted(.., Ok(()))) => {}
                 Output::Emit(event) => self.barrier.emit(event, &mut self.released),
                 Output::Arm { timer, after } => self.timers.arm(now, timer, after),
                 Output::Cancel(timer) => self.timers.cancel(&timer),

@@ -118,8 +118,10 @@ impl Notifier {
 
     fn announce(&mut self, event: Event, notes: &mut Vec<TableNote>) {
         match event {
-            Event::Submitted(digest, Err(why)) => self.pending_replies.denied(&digest, why),
-            Event::Submitted(_, Ok(())) => {}
+            Event::Submitted(digest, client, Err(why)) => {
+                self.pending_replies.denied(&digest, &client, why)
+            }
+            Event::Submitted(.., Ok(())) => {}
             Event::Ordered(height, names) => self.pending_replies.ordered(height, &names),
             Event::Applied(applied) => {
                 self.compare_with_anchor(&applied);

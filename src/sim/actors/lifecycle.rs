@@ -368,7 +368,7 @@ impl World {
     fn on_event(&mut self, index: usize, event: Event) {
         match event {
             Event::Execute(block) => self.execute(index, &block),
-            Event::Submitted(group, result) => {
+            Event::Submitted(group, _, result) => {
                 let life = self.members[index].life;
                 self.note(5, index, [brief(&group)]);
                 self.clients

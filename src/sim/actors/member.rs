@@ -206,7 +206,7 @@ impl Running {
             match output {
                 Output::Save(record) => self.barrier.save(record),
                 Output::Send { to, message } => self.barrier.send(to, message, &mut released),
-                Output::Emit(Event::Submitted(_, Ok(()))) if !self.reports_admissions => {}
+                Output::Emit(Event::Submitted(.., Ok(()))) if !self.reports_admissions => {}
                 Output::Emit(event) => {
                     if event == Event::Shorter {
                         self.hinted_at = Some(self.replica.ledger().height());

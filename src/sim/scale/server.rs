@@ -241,7 +241,7 @@ impl Server {
                 self.note_executed(&applied);
             }
             Event::Certified(certificate) => self.answer(certificate.ballot.height, shared),
-            Event::Submitted(group, Err(denied)) => self.refuse(&group, denied, shared),
+            Event::Submitted(group, _, Err(denied)) => self.refuse(&group, denied, shared),
             Event::Serve(member, wanted) => {
                 for answer in serve::answer(&self.disk, &wanted) {
                     self.send(To::One(member), &answer, shared);
@@ -250,7 +250,7 @@ impl Server {
             Event::Changed(Change::Regency(regency, _)) => {
                 shared.regency = shared.regency.max(regency);
             }
-            Event::Submitted(_, Ok(())) | Event::Ordered(..) | Event::Changed(_) => {}
+            Event::Submitted(.., Ok(())) | Event::Ordered(..) | Event::Changed(_) => {}
             // In an experiment the view never ends, nothing is pruned and no bootstrapping member
             // arrives.
             Event::MakeKey(_) | Event::View(_) | Event::Snapshot(_) | Event::Resaved(..) => {}
