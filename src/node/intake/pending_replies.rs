@@ -408,7 +408,7 @@ mod tests {
             assert!(pending.wait(&group, Promise::Ordered, reply));
             response
         });
-        pending.denied(&digest, &rejected, Denied::Busy);
+        pending.denied(&digest, &rejected, Denied::Busy { retry_after_ms: 1 });
         assert!(matches!(first.try_recv(), Ok(Err(_))));
         assert!(matches!(
             second.try_recv(),

@@ -48,7 +48,7 @@ fn prune(world: &World, commits: usize, receipts: u64) -> bool {
 
 /// What is found, but for the snapshot that a member has which prunes, and this one has not.
 fn found(world: &World) -> Vec<String> {
-    let faults = verify(&world).faults.into_iter().map(|fault| fault.what);
+    let faults = verify(world).faults.into_iter().map(|fault| fault.what);
     faults
         .filter(|what| !what.contains("are pruned, but no snapshot covers them"))
         .collect()
