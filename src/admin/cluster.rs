@@ -29,8 +29,8 @@ pub struct LedgerOptions {
 }
 
 impl LedgerOptions {
-    /// Returns the settings of `dev`, whose members sign unsigned JSON operations so that `curl` is
-    /// enough to submit. `tables` names the storage engine.
+    /// Returns the settings that the `dev` command uses. Its members sign JSON operations on behalf
+    /// of clients, so that users can submit with `curl`. `tables` names the storage engine.
     pub fn new(members: u16, tables: &str) -> Self {
         Self {
             name: "dev".into(),
@@ -133,7 +133,7 @@ impl Cluster {
         Self::scan(dir)
     }
 
-    /// Builds the list from the members' directories.
+    /// Builds the list of members by reading each member's directory in `dir`.
     fn scan(dir: &Path) -> Result<Self, AdminError> {
         let dir = dir.canonicalize().map_err(FileError::at(dir))?;
         let genesis = dir.join(GENESIS_FILE);

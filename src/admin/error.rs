@@ -1,4 +1,4 @@
-//! The errors of creating and running a test ledger.
+//! Errors that can occur while creating or running a test ledger.
 
 use std::io;
 use std::path::PathBuf;

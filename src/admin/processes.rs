@@ -50,7 +50,7 @@ pub struct Processes {
     pub dir: PathBuf,
     pub cluster: Cluster,
     running: Vec<Process>,
-    /// Shows the user a message about something that does not stop the ledger.
+    /// Shows the user a message about a problem or event that does not stop the ledger.
     notify: fn(String),
 }
 

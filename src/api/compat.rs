@@ -1,4 +1,4 @@
-//! Old names, and the types that richer ones have replaced. They keep existing programs compiling.
+//! Old names and superseded types, which exist only to keep existing programs compiling.
 
 use consortium_blocks::{Header, time};
 use consortium_committee::{Certificate, MemberId};

@@ -62,8 +62,8 @@ impl Bound {
         Ok(())
     }
 
-    /// Reads a field that has a four-byte length prefix. The limits are checked before the end of
-    /// the input, which decides the error for a field that is both too long and truncated.
+    /// Reads a field that has a four-byte length prefix. If the field is both too long and
+    /// truncated, the error says that it is too long.
     pub(crate) fn read<'a>(&self, cursor: &mut Cursor<'a>) -> Result<&'a [u8], ReadError> {
         let length = cursor.u32()? as usize;
         self.check(length)?;

@@ -1,4 +1,4 @@
-//! The errors of a measurement.
+//! Errors that can end a benchmark run.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use tokio::task::JoinError;
 use crate::Step;
 use crate::etcd_client::EtcdError;
 
-/// Why a measurement could not be completed. A failed write is counted instead.
+/// Why a measurement could not be completed. A failed write is only counted, and is not an error.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     #[error(transparent)]

@@ -74,7 +74,8 @@ impl<'a> Ledger<'a> {
         sequences.max().ok_or(BenchError::NoMember)
     }
 
-    /// Returns how often each transaction in `committed` occurs from sequence number `first` on.
+    /// Reads the ledger's events, starting at sequence number `first`, and returns how often each
+    /// transaction in `committed` occurs in them.
     async fn read_back(
         &self,
         first: u64,

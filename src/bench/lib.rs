@@ -4,8 +4,8 @@
 //! Versus Closed", 2006). A ledger's transactions are read back afterwards, to check that every
 //! acknowledged one executed exactly once.
 //!
-//! The measuring functions return boxed futures. The body of an `async fn` is compiled in the crate
-//! that awaits it, and the command line is not optimised enough to generate load.
+//! The measuring functions return boxed futures, so that they are compiled in this crate. An `async
+//! fn` would be compiled in the command-line crate, which is not optimised enough to generate load.
 
 #![expect(missing_docs, reason = "only the command line uses this crate")]
 

@@ -26,7 +26,7 @@ pub const SIZE_BYTES_MIN: usize = FRAME_BYTES + 1;
 const WARM_UP_SHARE: u32 = 5;
 const WARM_UP_MAX: Duration = Duration::from_secs(2);
 
-/// Receives the elapsed and the total milliseconds of a measurement, at most once per millisecond.
+/// A callback that takes the elapsed and total time in ms. It runs at most once per millisecond.
 pub type Progress<'a> = Box<dyn FnMut(u64, u64) + 'a>;
 
 /// The load to apply.
@@ -37,9 +37,9 @@ pub struct Load {
     pub length: Duration,
     /// The size of each encoded operation.
     pub size_bytes: usize,
-    /// The maximum number of the ledger's transactions that share one signature.
+    /// The maximum number of transactions that share one signature. It does not apply to etcd.
     pub batch_signature: usize,
-    /// The guarantee that each of the ledger's transactions waits for.
+    /// The stage that a transaction must reach to be acknowledged. It does not apply to etcd.
     pub wait: Wait,
     /// The timeout of each write.
     pub timeout: Duration,

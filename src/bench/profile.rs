@@ -17,7 +17,7 @@ use crate::{BenchError, TempDir};
 /// Samples call stacks at 499 Hz. The odd rate avoids sampling in step with periodic timers.
 const RECORD: [&str; 7] = ["record", "-F", "499", "-e", "cpu-clock", "-g", "-o"];
 
-/// A run of an external program.
+/// A step in making a flame graph. Each step runs an external program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Records samples or exports them.

@@ -106,7 +106,7 @@ pub struct Ratios {
 }
 
 impl Report {
-    /// `executions` says how often each acknowledged transaction was found on the ledger.
+    /// Builds the report. `executions` counts how often each acknowledged transaction executed.
     pub(crate) fn of<T>(
         members: usize,
         size_bytes: usize,

@@ -54,7 +54,7 @@ pub(super) fn write_proof(path: &Path, proof: &Proof, targets: &Targets) -> Resu
     written.map_err(|error| Failure::file(path, &error))
 }
 
-/// Prints `value` as JSON or else as `text`, in both cases with the error probability, if any.
+/// Prints `value` as JSON, or prints `text`. Adds the error probability, if there is one.
 pub(super) fn print(
     common: &Common,
     value: impl Serialize,

@@ -44,8 +44,8 @@ fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
                            checkpoint-blocks checkpoint-bytes segment-bytes";
             let why = "because the ledger in --dir already exists";
             ignore(options, ledger.is_some(), why);
-            // `dev` rejects a `--members` that differs from the existing ledger, unless it has the
-            // default value. That value is ignored, and therefore needs a note.
+            // `dev` normally rejects a `--members` that differs from the existing ledger. If the
+            // value equals the default, `dev` ignores it instead, so the user needs a note.
             let is_default =
                 value::<u16>(given, "members").map(usize::from) == Some(MEMBERS_DEFAULT);
             let differs = ledger.is_some_and(|it| it.founders.len() != MEMBERS_DEFAULT);

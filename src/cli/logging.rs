@@ -110,7 +110,7 @@ fn filter(log_level: &str) -> Result<EnvFilter, ParseError> {
             None => ("", format!("={directive}")),
         })
         .collect();
-    // Of two directives for one module the later applies, so the most specific must come last.
+    // If two directives match a module, the later one wins, so put the most specific last.
     directives.sort_by_key(|(prefix, _)| prefix.len());
     let mut rewritten = vec![given.clone()];
     for (module, target) in TARGETS {

@@ -290,7 +290,7 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
             Operation::Move(Motion::Rules(args.rules(&found.parameters)?))
         }
     };
-    // Every member of a `dev` ledger can vote in turn, but other operations concern one member.
+    // In a `dev` ledger, a vote is cast for each member in turn. Other operations use one member.
     let folders = if matches!(operation, Operation::Move(_) | Operation::Reject(_)) {
         folders(common)?
     } else {

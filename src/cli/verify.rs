@@ -197,7 +197,7 @@ pub(crate) fn run(common: &Common, args: &VerifyArgs) -> Result<(), Failure> {
     })
 }
 
-/// Returns the path in `--genesis`. A genesis file from the data under test could not be trusted.
+/// Returns the path in `--genesis`. The genesis file in the data being verified is not trusted.
 pub(super) fn trusted_genesis(common: &Common) -> Result<&Path, Failure> {
     common.genesis.as_deref().ok_or_else(|| {
         Failure::usage(

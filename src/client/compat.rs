@@ -1,5 +1,4 @@
-//! Old names, and the methods that return the types that richer ones have replaced. They keep
-//! existing programs compiling.
+//! Old names and superseded methods, which exist only to keep existing programs compiling.
 
 use std::time::Duration;
 

@@ -170,7 +170,7 @@ impl Core {
         Scene { core, now, out }
     }
 
-    /// Checks the invariants after an input. The decided prefix was `decided_before` before it.
+    /// Checks the invariants after an input. `decided_before` is the decided height before it.
     pub(super) fn assert_invariants(&self, decided_before: Height) {
         assert!(
             self.decided >= decided_before || self.last == Some(self.decided),

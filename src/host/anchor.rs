@@ -18,23 +18,23 @@ pub struct WrongChain {
     want: Digest,
 }
 
-/// The anchor, until our chain has reached it.
+/// The block that a quorum signed during state sync. It is kept until our chain reaches it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Anchor(Option<Link>);
 
 impl Anchor {
-    /// Starts with the anchor that state sync has stored, if there is one.
+    /// Takes the quorum-signed block that state sync has stored, if there is one.
     pub fn new(stored: Option<Link>) -> Self {
         Self(stored)
     }
 
-    /// Returns the height that our chain has yet to reach.
+    /// Returns the height of the quorum-signed block, unless our chain has already reached it.
     pub fn height(&self) -> Option<Height> {
         self.0.map(|anchor| anchor.height)
     }
 
-    /// Takes note of one of our own blocks. Returns `true` if this block reaches the anchor, in
-    /// which case the caller deletes the stored anchor.
+    /// Compares one of our blocks with the anchor (the block that a quorum signed). Returns `true`
+    /// once our chain reaches the anchor's height. The caller then deletes the stored anchor.
     ///
     /// # Errors
     ///
@@ -50,9 +50,9 @@ impl Anchor {
         }
     }
 
-    /// Returns whether to follow the peers' advice that a checkpoint is faster to fetch than our
-    /// missing blocks. The advice is ignored if this member retains old blocks, or if it is still
-    /// catching up from the previous checkpoint.
+    /// Returns whether this member may fetch a checkpoint instead of its missing blocks, when peers
+    /// say that this is faster. It may not if it retains old blocks, or if it is still catching up
+    /// from the previous checkpoint that it fetched.
     pub fn allows_skipping(&self, retention: Retention) -> bool {
         self.0.is_none() && retention.blocks == Some(0)
     }

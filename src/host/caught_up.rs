@@ -77,8 +77,8 @@ pub struct CaughtUpNotice {
 }
 
 impl CaughtUpNotice {
-    /// Creates the notice of member `me`. `admission` is the consensus key with which the member
-    /// has applied to join, if that application is pending.
+    /// Creates the state for member `me`. If the member has a pending request to join, `admission`
+    /// is the consensus key in that request.
     pub fn new(me: MemberId, admission: Option<PublicKey>) -> Self {
         Self {
             me,
@@ -87,8 +87,8 @@ impl CaughtUpNotice {
         }
     }
 
-    /// Returns the operation to submit now, if the ledger is waiting for one from us and none of
-    /// our `attempts` is pending. The operation quotes the newest block digest in `marks` as proof.
+    /// Returns a "caught up" operation if the ledger is waiting for one from us and a new attempt
+    /// is due. As proof, the operation quotes the newest of the recent block digests in `marks`.
     /// Both `marks` and the membership list `register` come from the state at `height`.
     pub fn poll(
         &mut self,

@@ -1,10 +1,9 @@
 //! The decisions that a member's process makes around its replica, without any I/O.
 //!
-//! The replica orders and executes blocks. The process that hosts it decides when an output may
-//! leave, how to recover after a crash, which snapshots to delete, and how to fetch a checkpoint. A
-//! mistake in these decisions loses data as surely as a mistake in consensus, so they are in this
-//! crate, which both `node` and `sim` use. The simulator therefore tests the code that runs in
-//! production.
+//! The replica orders and executes blocks. The process that hosts it decides when a message may be
+//! sent, how to recover after a crash, which snapshots to delete, and how to fetch a checkpoint. A
+//! mistake in these decisions can lose data, just like a mistake in consensus. They are therefore
+//! in this crate, which both `node` and `sim` use, so that the simulator tests the production code.
 //!
 //! This crate uses no clock, file, socket or thread. The time comes in as a value, and stored data
 //! is read through small traits such as [`StoredChain`], which `node` and `sim` each implement. The

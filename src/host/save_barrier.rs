@@ -35,7 +35,7 @@ const BUFFERED_MAX: usize = 256;
 /// clients then wait in their own bounded queues until the log catches up.
 pub const HELD_MAX: usize = 65_536;
 
-/// An output that the barrier has released. `P` is the position of a record in the log.
+/// An output that no longer has to wait for a log write. `P` is a record's position in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Released<P> {
     /// A message to send.
@@ -63,7 +63,7 @@ pub struct Group {
 pub struct SaveBarrier<P> {
     held: VecDeque<Waiting<P>>,
     buffered: Vec<Record>,
-    /// When the buffered records must be written even though no output is waiting for them.
+    /// The deadline for writing the buffered records, even if no output is waiting for them.
     lingers_until: Option<Time>,
     /// Whether an output is waiting for the buffered log records to become durable.
     is_awaited: bool,

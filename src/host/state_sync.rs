@@ -7,8 +7,8 @@
 //!
 //! Invariants:
 //! - The member may crash between any two actions, and then resumes from the data on disk.
-//! - A snapshot is listed only after it has been verified, and gets its proof only after that.
-//! - The request to fetch a checkpoint is withdrawn last, when everything else is durable.
+//! - A snapshot is verified first, then added to the catalog, and only then given its proof.
+//! - The marker that requests state sync is deleted last, when everything else is durable.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -60,19 +60,19 @@ pub enum Write {
     Step(Box<Step>),
     /// Delete the reconfiguration blocks that start this view and all later views.
     ForgetSteps(ViewId),
-    /// Store the choice of the snapshot to download.
+    /// Record which snapshot has been chosen for download.
     Target(Box<Target>),
-    /// Store a page of that snapshot's manifest.
+    /// Store a page of the chosen snapshot's manifest.
     Page(Box<Page>),
-    /// Delete the choice of snapshot and its pages, but keep the segments.
+    /// Forget which snapshot was chosen and delete its manifest pages, but keep its segments.
     ForgetTarget,
-    /// Sync the downloaded segments, and then list the snapshot.
+    /// Sync the downloaded segments to disk, and then add the snapshot to the catalog.
     Snapshot(Box<Taken>, Arc<Manifest>),
-    /// Store the proof of the listed snapshot.
+    /// Store the proof of the snapshot that was just added to the catalog.
     Proof(Box<Proof>),
     /// Store the recent block that our chain must reach (see [`crate::anchor`]).
     Anchor(Link),
-    /// Withdraw the request to fetch a checkpoint. State sync is then complete.
+    /// Delete the marker that says that a checkpoint must be fetched. This completes state sync.
     Finish,
 }
 
@@ -114,8 +114,8 @@ pub struct StateSync {
 }
 
 impl StateSync {
-    /// Prepares to run `machine`. `local` and `verifier` must be the values in its options.
-    /// `overlay` is `None` if the member uses plain broadcast.
+    /// Prepares to run `machine`, which must have been created with the same `local` height and
+    /// `verifier`. `overlay` is `None` if the member uses plain broadcast.
     pub fn new(
         machine: Bootstrap,
         overlay: Option<NewcomerOverlay>,
@@ -174,7 +174,7 @@ impl StateSync {
         self.drive(now, Input::Command(command));
     }
 
-    /// Handles a message, which does not have to be verified.
+    /// Handles a message from a peer. The caller does not need to verify it first.
     pub fn on_message(&mut self, now: Time, from: MemberId, message: Message) {
         if let Message::Bootstrap(message) = message {
             let message = *message;
@@ -267,7 +267,7 @@ impl StateSync {
     }
 
     fn send(&mut self, to: To<MemberId>, message: Message) {
-        // Neither the bootstrap nor an overlay ever broadcasts.
+        // The bootstrap state machine and the overlay only ever send to single peers.
         if let To::One(peer) = to {
             self.actions.push_back(Action::Send(peer, message));
         }
@@ -284,8 +284,8 @@ impl StateSync {
                 let step = step.expect("a verified reconfiguration block must decode");
                 let view = step.body.next;
                 let stored = stock.step(view).map_err(SyncError::Storage)?;
-                // A different stored block comes from a chain that conflicts with the view that the
-                // operator has pinned.
+                // If we have stored a different block for this view, that block belongs to a chain
+                // that conflicts with the view that the operator has pinned as trusted.
                 if stored.is_some_and(|stored| stored.header != step.header) {
                     if self.local > Height(0) {
                         return Err(SyncError::OwnLog { view });

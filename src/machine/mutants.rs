@@ -114,7 +114,7 @@ plants! {
     /// A member follows its peers' advice to fetch a checkpoint even if its own chain is already
     /// past that checkpoint.
     PassedHint = "passed-hint",
-    /// The save barrier lets a message leave before the log records in front of it are durable.
+    /// A message is sent before the log records that precede it are durable.
     SendOvertakesSave = "send-overtakes-save",
     /// A start skips the log record of a vote if the local database is newer than that record,
     /// although the database does not contain votes.

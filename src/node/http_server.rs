@@ -1,7 +1,7 @@
 //! Runs a member's HTTP server as a task.
 //!
 //! The functions that serve HTTP are generic and asynchronous, so they are compiled in the crate
-//! that calls them. Spawning them here keeps the server out of the less optimised command line.
+//! that calls them. They are called here because the command-line crate is less optimised.
 
 use std::sync::Arc;
 use std::time::Duration;

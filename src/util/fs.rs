@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 pub enum FileMode {
     /// The permissions of the file that is replaced, or the default ones if there is no such file.
     Inherit,
-    /// Mode 0600, which is set when the draft is created so that no other user can ever open it.
+    /// Mode 0600. It is set when the file is created, so that no other user can ever open it.
     OwnerOnly,
 }
 
-/// Writes `bytes` to `draft`, renames it to `path`, and returns when the change is durable.
+/// Writes `bytes` to the temporary file `draft`, and durably renames that file to `path`.
 ///
 /// Both paths must be in the same directory. A failed write leaves the draft behind, and the next
 /// write overwrites it. Writers that can run at the same time must use different drafts.
@@ -61,7 +61,7 @@ pub fn create_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     replace_file(path, bytes)
 }
 
-/// Returns the path of the draft that [`replace_file`] uses to write `path`.
+/// Returns the path of the temporary file that [`replace_file`] uses to write `path`.
 pub fn draft_path(path: &Path) -> PathBuf {
     path.with_added_extension("tmp")
 }

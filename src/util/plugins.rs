@@ -109,12 +109,12 @@ macro_rules! plugin_registry {
     };
 }
 
-/// Returns the name in a choice of the form `NAME` or `NAME:PARAMETER=VALUE,...`.
+/// Returns `NAME` from a plug-in setting of the form `NAME` or `NAME:PARAMETER=VALUE,...`.
 pub fn choice_name(choice: &str) -> &str {
     choice.split_once(':').map_or(choice, |(name, _)| name)
 }
 
-/// Returns the names and values of the parameters in a choice, in the order written.
+/// Returns the parameters of a plug-in setting such as `snowball:k=20,beta=12`, in written order.
 ///
 /// # Errors
 ///

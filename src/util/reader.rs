@@ -34,7 +34,7 @@ impl<'a> Reader<'a> {
 }
 
 impl<'a, E: Clone> Reader<'a, E> {
-    /// Returns a reader that fails with `truncated`.
+    /// Returns a reader that fails with the error `truncated` if the input ends too early.
     pub fn with_error(bytes: &'a [u8], truncated: E) -> Self {
         Self {
             rest: bytes,

@@ -75,7 +75,7 @@ type Alike<'a> = Vec<&'a Snapshot>;
 
 /// Compares the snapshots of one height, assuming that up to `faulty_max` members are faulty.
 ///
-/// Returns `None` if fewer than two members have one.
+/// Returns `None` if fewer than two members have a snapshot at that height.
 pub(super) fn judge(copies: &[Snapshot], faulty_max: usize) -> Option<Judged> {
     if count_members(copies) < 2 {
         return None;
@@ -204,7 +204,7 @@ impl Dispute {
     }
 }
 
-/// Lists each version of the snapshot with its members and its abbreviated digests.
+/// Lists each version of the snapshot, with the members that have it and its shortened digests.
 impl fmt::Display for Dispute {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let claims = self.copies.iter().map(|claim| {

@@ -28,10 +28,10 @@ pub struct Comparison {
     /// The members that responded.
     pub members: Vec<String>,
     pub faults: Vec<Difference>,
-    /// The heights at which members differ and too few agree to on_page which one is wrong.
+    /// The heights at which snapshots differ and too few members agree to tell which is wrong.
     pub disputed: Vec<Dispute>,
     pub uncompared: Vec<Uncompared>,
-    /// The names of members that deleted a snapshot during the comparison, with its height.
+    /// The member's name and the height of each snapshot that was deleted during the comparison.
     #[serde(skip)]
     pub deleted: Vec<(String, Height)>,
     /// Whether fewer than two different members responded.
@@ -50,7 +50,7 @@ pub struct Uncompared {
     pub remedy: Remedy,
 }
 
-/// The snapshots that one member lists, and what its status says.
+/// One member's list of snapshots, together with some details from its status.
 pub struct Listing {
     pub id: MemberId,
     pub name: String,

@@ -1,7 +1,7 @@
 //! The table of routes, and the middleware that every request passes through.
 //!
-//! One router serves the member both while it starts and afterwards. It is built from the table
-//! that a test compares with `openapi.json`, so the routes cannot drift from their description.
+//! The same router is used during and after the member's startup. It is built from a table of
+//! routes, which a test compares with `openapi.json` to keep the two consistent.
 
 use std::sync::Arc;
 
@@ -24,7 +24,6 @@ pub(super) struct Route {
     handler: fn() -> MethodRouter<Arc<AppState>>,
 }
 
-/// All routes.
 pub(super) const ROUTES: &[Route] = &[
     route("/v1/transactions", || post(submit::submit)),
     route("/v1/status", || get(status::status)),
@@ -80,8 +79,8 @@ async fn unknown_method(_: Member, request: Request) -> Problem {
     Problem::unknown_method(request.method().as_str(), request.uri().path())
 }
 
-/// Rejects requests from foreign web pages, reports each response's status to the member's metrics,
-/// and bounds the memory of large responses.
+/// Rejects requests that another site's web page makes through a browser. Also counts each
+/// response's status code in the metrics, and limits the memory that large responses use.
 async fn guard(
     State(state): State<Arc<AppState>>,
     Extension(caller): Extension<Caller>,

@@ -76,7 +76,7 @@ impl Default for Limits {
     }
 }
 
-/// The host that currently responds to requests.
+/// The backend that responds to requests, which depends on whether the member has started.
 pub(super) enum Phase {
     Starting(Arc<dyn StartupHost>),
     Running(Arc<dyn Host>),
@@ -95,7 +95,7 @@ impl HostSwitch {
         Self::for_hosts(startup, AllowedHosts::default())
     }
 
-    /// Like [`HostSwitch::new`], but checks every request against `allowed_hosts`.
+    /// Like [`HostSwitch::new`], but checks each request's host name against `allowed_hosts`.
     #[doc(hidden)]
     pub fn for_hosts(startup: Arc<dyn StartupHost>, allowed_hosts: AllowedHosts) -> Self {
         Self {
@@ -188,7 +188,8 @@ impl Member {
         WithChance::new(answer, self.host.chance())
     }
 
-    /// Combines [`AppState::read`] and [`Member::with_chance`] into a JSON response.
+    /// Awaits `answer` with the read timeout, and returns it as JSON. Adds the error probability if
+    /// the ledger's finality is probabilistic.
     pub(super) async fn read_with_chance<T>(
         &self,
         answer: Answer<'_, T>,

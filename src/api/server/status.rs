@@ -1,4 +1,4 @@
-//! Handlers for the status, health checks and metrics, which also work while the member starts.
+//! Handlers for the status, health and metrics routes. They also work while the member starts.
 
 use std::sync::Arc;
 

@@ -58,7 +58,7 @@ pub(crate) struct Pacing {
     proposed_bytes: usize,
     /// When a block of ours last completed.
     answered_at: Time,
-    /// How many bytes were ready to be proposed at that moment.
+    /// How many bytes were ready to be proposed when a block of ours last completed.
     waiting_bytes: usize,
     laps: LapTimes,
 }

@@ -114,12 +114,12 @@ impl Gate {
         context.witnessed.get(emitted).filter(|_| is_ready).cloned()
     }
 
-    /// Returns the newest certificate that the announcements have made agreed, if there is one.
+    /// Returns the newest certificate that has become agreed through members' announcements.
     pub(crate) fn next_agreed(&self, context: &Context<'_>) -> Option<Certificate> {
         context.newest_above(self.newest.agreed, |held| self.is_agreed(block_of(held)))
     }
 
-    /// Returns the newest certificate that the announcements have made final, if there is one.
+    /// Returns the newest certificate that has become final through members' announcements.
     pub(crate) fn next_final(&self, context: &Context<'_>) -> Option<Certificate> {
         context.newest_above(self.newest.settled, |held| self.may_pass(held, 0, context))
     }

@@ -87,7 +87,7 @@ impl Gate {
         }
     }
 
-    /// Returns the newest certificate that some member, but not enough, has reported as final.
+    /// Returns the newest certificate that has been reported as final, but by too few members.
     pub(crate) fn unconfirmed(&self, context: &Context<'_>) -> Option<Certificate> {
         let is_vouched = |held: &Certificate| !self.tally.vouchers(block_of(held)).is_empty();
         context.newest_above(self.newest.settled, is_vouched)

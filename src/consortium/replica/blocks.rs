@@ -1,11 +1,11 @@
 //! Takes a block from its proposal to its execution.
 //!
-//! The leader builds a proposal from the pool, and the other members validate it. Once it is
-//! decided and all its batches are here, the application executes it. The replica then saves the
-//! block and updates all its parts.
+//! The leader builds a proposal from the transaction pool, and the other members validate it. Once
+//! the block is decided and we have all its batches, the application executes it. The replica then
+//! saves the block and updates its own components.
 //!
 //! Invariants:
-//! - A block is saved before it is reported as applied, and before we sign PERSIST for it.
+//! - A block is saved before it is reported as applied, and before we sign its header.
 //! - If our header differs from the certified one, the member halts.
 
 use consortium_blocks::{BatchRef, Body, FORMAT_VERSION, PROPOSAL_BYTES_MAX, Proposal};
@@ -117,7 +117,7 @@ impl Consortium {
         if let Some(certificate) = proposal.carried.clone() {
             self.on_certificate(now, vouch(certificate), out);
         }
-        // A proposal that may already have been decided is never checked against the clock.
+        // Skip the clock check if the proposal may already have been decided in an earlier term.
         let (leader, time_us) = (self.leader(), proposal.timestamp_us);
         if !self.ordering.is_bound(height) && !self.wall.accepts(now, leader, time_us) {
             let verdict = fsm::Command::Checked(height, payload.digest, false);

@@ -1,8 +1,8 @@
 //! Connects the catch-up machine to the replica.
 //!
-//! This module reports events to the machine together with the replica's position, and executes the
-//! machine's outputs in order. It decides only which ranges of fetched blocks to accept and how far
-//! ahead to fetch batches.
+//! This module passes events and the replica's progress to the catch-up state machine, and executes
+//! its outputs in order. The module itself decides only which ranges of fetched blocks to accept
+//! and how far ahead to fetch batches.
 
 use std::collections::BTreeSet;
 
@@ -227,7 +227,7 @@ impl Consortium {
         self.catch_up(now, Input::More, out);
     }
 
-    /// Handles a message from a member that is in another view.
+    /// Handles a message from a member that is in a different view (membership epoch) than we are.
     pub(super) fn on_elsewhere(&mut self, now: Time, from: MemberId, view: ViewId, out: &mut Out) {
         let ours = self.view.id();
         if view > ours {

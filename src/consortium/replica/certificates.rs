@@ -5,7 +5,7 @@
 //! the block final.
 //!
 //! Invariants:
-//! - A PERSIST vote is sent only after its block is saved.
+//! - Our signature on a header (a PERSIST vote) is sent only after its block is saved.
 //! - A certificate is accepted only if it matches our own header.
 
 use consortium_blocks::codec;

@@ -1,5 +1,5 @@
-//! Runs the consensus engines that are plug-ins: the finality engine, and the engine of a
-//! leaderless committee. The `gate` module runs a finality engine that needs agreement.
+//! Runs the plug-in consensus engines: one makes certified blocks final, and one orders blocks
+//! without a leader. If finality needs agreement among the members, `gate` runs that engine.
 
 use consortium_blocks::codec;
 use consortium_committee::{Certificate, Height};

@@ -1,5 +1,5 @@
-//! Connects the finality gate to the replica: passes it messages, certificates and fetched blocks,
-//! and certifies the blocks that it releases. The crate's `gate` module describes the protocol.
+//! Connects the replica to the finality gate, which holds back certified blocks until all members
+//! have run consensus on them. The crate's top-level `gate` module describes the protocol.
 
 use bytes::Bytes;
 use consortium_committee::{Certificate, Height, MemberId, ViewId};
@@ -22,7 +22,7 @@ impl Consortium {
         self.gate.as_mut().expect(NO_GATE)
     }
 
-    /// Returns the gate together with the state that it reads.
+    /// Returns the finality gate, together with the parts of the replica's state that it reads.
     fn gate(&mut self) -> (&mut Gate, Context<'_>) {
         let context = Context {
             certified: self.certified(),
@@ -169,7 +169,7 @@ impl Consortium {
         }
     }
 
-    /// Records that a block is agreed, or halts if it conflicts with an earlier agreed block.
+    /// Records a block that the members agreed on. Halts if it conflicts with an earlier one.
     fn agree(&mut self, now: Time, certificate: &Certificate, out: &mut Out) {
         let (height, digest) = block_of(certificate);
         let (gate, context) = self.gate();

@@ -1,8 +1,8 @@
-//! The replica, which routes every input to its parts and coordinates them.
+//! The replica, which routes every input to the right component and coordinates the components.
 //!
-//! Each part, such as the pool, the chain or the finality gate, keeps its fields private and
-//! receives the state that it reads as parameters. Only this module and its children see all parts,
-//! so only they contain steps that change several parts.
+//! Each component, such as the pool, the chain or the finality gate, keeps its fields private and
+//! receives any other state as parameters. Only this module and its children can access all
+//! components, so every step that changes several of them is implemented here.
 //!
 //! After each message, timer or command, `settle` does whatever the input has made possible, for
 //! example applying or proposing the next block.

@@ -1,4 +1,5 @@
-//! Creates the replica from its log, writes its state to the log again, and answers queries.
+//! Restores the replica from its log, answers queries about its state, and saves that state again
+//! so that old log files can be deleted.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Orders the control blocks of view changes and checkpoints, and enters the next view.
+//! Orders the blocks that carry out view changes and checkpoints, and enters the next view (epoch).
 //!
 //! The `views` and `checkpoints` modules describe the protocols and hold their state.
 

@@ -19,7 +19,7 @@ use super::Database;
 /// The records that the scan has found. `P` is the position of a record in the log.
 #[derive(Debug)]
 pub struct LogScan<P> {
-    /// The position of the last record that the database covers.
+    /// The position of the last log record that the local database has processed.
     saved: P,
     top: Height,
     unindexed: Vec<(Name, P)>,
@@ -88,11 +88,11 @@ impl<P: Copy + Ord> LogScan<P> {
         next > self.top
     }
 
-    /// Drops the records that a database does not need if it was restored from the snapshot at
-    /// height `base`. `read` reads the record at a position again.
+    /// Drops the scanned records that are obsolete because the database was restored from the
+    /// snapshot at height `base`. `read` must return the log record at a given position.
     ///
-    /// Returns the batches that only blocks at or below `base` use. They no longer count as waiting
-    /// to be ordered.
+    /// Returns the batches that are used only by blocks at or below `base`. These batches are no
+    /// longer waiting to be ordered.
     ///
     /// # Errors
     ///

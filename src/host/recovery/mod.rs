@@ -4,9 +4,9 @@
 //! from the log. The log is the source of truth: the votes and locks in it are restored even if the
 //! database and the snapshots have been lost.
 //!
-//! Recovery has two steps. [`prepare`] chooses the starting state that needs the least work and
-//! leaves no blocks missing, and scans the log. The caller then indexes the scanned records, and
-//! [`Replay`] re-executes the blocks.
+//! Recovery has two steps. First, [`prepare`] scans the log and chooses the cheapest starting state
+//! that leaves no gap in the chain. The caller indexes the scanned records. Second, [`Replay`]
+//! re-executes the blocks.
 
 mod log_scan;
 mod replay;
@@ -19,9 +19,9 @@ pub use self::replay::{Replay, ReplayError, Replayed};
 /// How far the local database has been written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Database<P> {
-    /// The height of its state, or `None` if it is empty.
+    /// The height of the state in the database, or `None` if the database is empty.
     pub height: Option<Height>,
-    /// The position of the last log record that it covers, or a position before all records.
+    /// The last log position that the database has processed, or else one before all records.
     pub saved: P,
 }
 
@@ -35,8 +35,8 @@ pub trait Storage {
     /// Returns how far the local database has been written.
     fn database(&self) -> Database<Self::Position>;
 
-    /// Deletes all rows from a database that counts as empty. An interrupted restore may have left
-    /// some.
+    /// Deletes any leftover rows from a database that records no height. An interrupted restore can
+    /// leave such rows behind.
     fn clear_database(&mut self) -> Result<(), Self::Error>;
 
     /// Returns the height of the newest certified snapshot.

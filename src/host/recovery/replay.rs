@@ -19,7 +19,7 @@ use consortium_replica::{Applied, Block, Decided, Ledger, Restored};
 use super::LogScan;
 use crate::{StoredChain, execute};
 
-/// The reason why the log cannot be replayed. `node` has the messages for operators.
+/// The reason why the log cannot be replayed. The `node` crate turns it into an error message.
 #[derive(Debug)]
 pub enum ReplayError<E> {
     /// The stored chain could not be read.
@@ -54,7 +54,7 @@ impl<E> From<E> for ReplayError<E> {
 pub struct Replayed {
     /// The block and its results.
     pub applied: Applied,
-    /// Whether the committee signs its header.
+    /// Whether the block gets its own certificate, instead of being covered by a later one.
     pub is_sealed: bool,
 }
 
@@ -74,9 +74,9 @@ pub struct Replay<'a, C> {
 }
 
 impl<'a, C: StoredChain> Replay<'a, C> {
-    /// Prepares to replay the blocks above `ledger`. `chain` must already contain the records of
-    /// `scan`. `open` has the batches that the database knows and that are not in any of its
-    /// blocks, and `snapshot` is the height of the newest certified snapshot.
+    /// Prepares to replay the blocks that follow the state `ledger`. `chain` must already contain
+    /// the records of `scan`. `open` lists the database's batches that are not in a block yet.
+    /// `snapshot` is the height of the newest certified snapshot.
     pub fn new<P: Copy + Ord>(
         chain: &'a C,
         founders: &'a View,
@@ -218,7 +218,7 @@ impl<'a, C: StoredChain> Replay<'a, C> {
         Ok(batches)
     }
 
-    /// Returns the summary that the replica needs of each block from the newest certified one on.
+    /// Returns a summary of the newest certified block and of each later block, for the replica.
     /// Blocks at or below a snapshot's height may be missing from the log, and are then skipped.
     fn recent(&self) -> Result<Vec<(Height, Digest, bool)>, ReplayError<C::Error>> {
         let (tip, base) = (self.ledger.height(), self.base);

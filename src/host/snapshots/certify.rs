@@ -11,10 +11,10 @@ use consortium_replica::ledger::Effect;
 use super::{Catalog, Proof};
 use crate::StoredChain;
 
-/// Decides which certificates are a reason to look for new proofs and to prune.
+/// Decides, for each new certificate, whether to look for snapshot proofs and prune old data.
 ///
-/// These are the certificates that cover a checkpoint block, which proves a snapshot, or the block
-/// after it, whose header makes that snapshot usable for new members.
+/// That work is due when a checkpoint block is certified, because that proves a snapshot. It is due
+/// again when the next block is certified, because new members can then use the snapshot.
 #[derive(Debug)]
 pub struct CheckpointWatch {
     due: BTreeSet<Height>,
@@ -28,7 +28,7 @@ impl CheckpointWatch {
         Self { due }
     }
 
-    /// Takes note of an applied block.
+    /// Records an applied block. If it is a checkpoint block, watches it and the next block.
     pub fn on_applied(&mut self, applied: &Applied) {
         if applied.effect == Some(Effect::Checkpointed) {
             let height = applied.block.header.height;
@@ -36,26 +36,26 @@ impl CheckpointWatch {
         }
     }
 
-    /// Takes note of a certificate, and returns whether the caller must look for proofs and prune.
+    /// Records a certificate. Returns whether to look for snapshot proofs and prune old data.
     pub fn on_certified(&mut self, height: Height) -> bool {
         let later = self.due.split_off(&height.next());
         !std::mem::replace(&mut self.due, later).is_empty()
     }
 
-    /// Makes the next certificate due, because the caller could not act on the one at `height`.
+    /// Postpones the work for the certificate at `height` until the next certificate arrives.
     pub fn retry(&mut self, height: Height) {
         self.due.insert(height);
     }
 }
 
-/// A checkpoint block for the height of one of our snapshots that has no proof yet.
+/// One of our uncertified snapshots, paired with the checkpoint block that could certify it.
 #[derive(Clone, Copy, Debug)]
 pub struct Unproved {
     /// The height of the checkpoint block.
     pub block: Height,
     /// The snapshot that the block describes.
     pub theirs: Taken,
-    /// Our own snapshot. If it differs, our state has diverged from the other members.
+    /// Our own snapshot. If it differs from `theirs`, this member's state has diverged.
     pub ours: Taken,
 }
 

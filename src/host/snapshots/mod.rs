@@ -1,9 +1,9 @@
-//! Keeps track of a member's snapshots: which are certified, which are served, and which may go.
+//! Tracks which of a member's snapshots are certified, which are served, and which can be deleted.
 //!
 //! A snapshot is first stored without a proof, and the member votes for it. When a checkpoint block
-//! with a quorum of such votes is certified, the proof is stored with the snapshot (`certify`).
-//! Older snapshots and blocks can then be deleted (`retention`), unless a new member may still need
-//! them (`serve`). The caller owns the files, and mirrors them in a [`Catalog`].
+//! with a quorum of such votes is certified, `certify` builds the snapshot's proof. `retention`
+//! then decides which older snapshots and blocks can be deleted, and `serve` offers the rest to new
+//! members. The caller owns the files, and keeps a [`Catalog`] that lists them.
 
 mod certify;
 mod retention;
@@ -52,9 +52,9 @@ impl Proof {
 /// A snapshot that is stored completely.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredSnapshot {
-    /// The description that members vote on.
+    /// The summary of the snapshot that members vote on.
     pub taken: Taken,
-    /// The list of its segments.
+    /// The list of the snapshot's segments.
     pub manifest: Manifest,
     /// `None` until its checkpoint block is certified.
     pub proof: Option<Proof>,
@@ -143,8 +143,8 @@ impl Catalog {
         self.all().find(|stored| stored.taken.manifest == *manifest)
     }
 
-    /// Returns the snapshot that `proof` certifies with the proof attached, or `None` if we do not
-    /// have that snapshot. The caller makes the proof durable and then inserts the result.
+    /// Returns a copy of the snapshot that `proof` certifies, with the proof attached, or `None` if
+    /// we lack that snapshot. The caller makes the proof durable and then inserts the copy.
     pub fn proved_by(&self, proof: &Proof) -> Option<StoredSnapshot> {
         let taken = proof.body.taken();
         let stored = self.at(taken.height).filter(|one| one.taken == taken)?;
@@ -173,8 +173,8 @@ impl Catalog {
         self.0.remove(&height);
     }
 
-    /// Returns the digests of the segments that some snapshot uses. Snapshots share the segments
-    /// that did not change between them, so only other segments may be deleted.
+    /// Returns the digests of all segments that are still in use. Snapshots share unchanged
+    /// segments, so a segment may be deleted only if it is not in this set.
     pub fn segments(&self) -> BTreeSet<Digest> {
         let leaves = self.all().flat_map(|stored| stored.manifest.leaves());
         leaves.map(|leaf| leaf.digest).collect()

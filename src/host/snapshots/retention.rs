@@ -42,8 +42,8 @@ pub struct Retained {
 }
 
 impl Retention {
-    /// Returns what must be retained, given our newest `certified` header and the height of the
-    /// oldest `leased` snapshot.
+    /// Returns the snapshots and blocks to retain. `certified` is our newest certified header, and
+    /// `leased` is the height of the oldest snapshot that a new member is downloading.
     pub fn apply(
         self,
         catalog: &Catalog,

@@ -15,7 +15,7 @@ use consortium_replica::Block;
 
 use super::Catalog;
 
-/// The stored data, apart from the [`Catalog`], that new members ask for.
+/// Read access to the blocks and snapshot segments that new members request.
 pub trait Stock {
     /// The reason why a read failed.
     type Error;
@@ -33,8 +33,8 @@ pub trait Stock {
     fn segment(&self, leaf: &Leaf) -> Option<Bytes>;
 }
 
-/// Returns the snapshot that must be leased to the sender of `ask`. A new member keeps asking
-/// whether we have the snapshot while it downloads, which renews the lease.
+/// Returns the snapshot to protect from deletion (to *lease*) for the sender of `ask`. While a new
+/// member downloads a snapshot, it keeps asking whether we have it, which renews the lease.
 pub fn leased_by(ask: &Ask, catalog: &Catalog) -> Option<Taken> {
     let Ask::Holding(manifest) = ask else {
         return None;

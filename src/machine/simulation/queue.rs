@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-/// The length of a time slice. In microseconds, it is somewhat longer than a typical message delay.
+/// The length of a time slice. Read as microseconds, it is a little over a typical message delay.
 const SLICE: u64 = 1 << 14;
 
 /// An event's time, its serial number and its index in `Queue::events`.

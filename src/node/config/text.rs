@@ -90,7 +90,7 @@ pub(super) fn merged(
     Ok(settings)
 }
 
-/// Adds a comment above each line of `text` whose key has an explanation and `is_wanted`.
+/// Adds an explanatory comment above each key in `text` that has one and passes `is_wanted`.
 pub(crate) fn explain(text: &str, is_wanted: impl Fn(&str) -> bool) -> String {
     let mut explained = String::new();
     for line in text.lines() {

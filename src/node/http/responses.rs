@@ -177,7 +177,7 @@ fn page_of(
     page: api::Page,
 ) -> Result<(u32, Vec<BlockTransaction>), LookupError> {
     let kept = parts.index.results(block.header.height)?;
-    // A group's digest does not cover its client, so two clients' groups may have the same one.
+    // Two clients' transaction groups can have the same digest, because it omits the client.
     let results: HashMap<_, &StoredResult> = kept
         .iter()
         .filter_map(|one| Some(((one.client, one.place?), one)))

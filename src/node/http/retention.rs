@@ -1,7 +1,7 @@
 //! Reports which snapshots and blocks a member retains, and how much disk space they use.
 //!
 //! It also distinguishes data that was pruned from data that never existed, so that a client knows
-//! whether to ask another member. The pruning itself is done by `store::checkpointer`.
+//! whether to ask another member. The pruning itself is done by `replica::checkpointer`.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Describes the current view and this member's seat in it, for the member's status.
+//! Describes the current view and this member's place on the committee, for the member's status.
 
 use consortium_api::{SeatEntry, ViewStatus};
 use consortium_committee::MemberId;

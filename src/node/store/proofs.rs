@@ -118,7 +118,7 @@ pub(crate) fn transaction(
         .map_err(|error| LookupError::absent(format!("its path: {error}")))?;
     let block = index.block_at(executed.height)?;
     let block = block.ok_or_else(|| LookupError::absent("its block"))?;
-    // A group's digest does not cover its client, so two clients' groups may have the same one.
+    // Two clients' transaction groups can have the same digest, because it omits the client.
     let mut groups = groups(index, &block)?.into_iter();
     let group = groups.find(|group| group.client == client && group.digest() == receipt.group);
     let outcome = whole_result(index, &kept.executed)?;

@@ -3,9 +3,9 @@
 //! This happens during startup, before the replica exists. The view chain, the segments and the
 //! checkpoint's proof go to the snapshot store. Meanwhile the member serves other new members.
 //!
-//! The directory `bootstrap/` contains `wanted` (our own height) until the bootstrap is complete,
-//! the description of the snapshot being fetched, and `anchor`, which is the recent block that our
-//! chain must reach.
+//! The directory `bootstrap/` has three main files. `wanted` contains our own height and exists
+//! until state sync is complete. `target` describes the snapshot being fetched. `anchor` identifies
+//! the recent block that our chain must reach.
 
 mod files;
 

@@ -43,7 +43,7 @@ impl Announcement {
         }
     }
 
-    /// Ends the pending attempt if it is the rejected group of transactions.
+    /// Ends the pending attempt if its transaction is in the rejected transaction group `group`.
     pub(crate) fn on_rejected(&mut self, group: &Digest) {
         if self.last.take_if(|last| last.group == *group).is_some() {
             self.attempts.on_response();

@@ -96,8 +96,8 @@ impl Disk {
     pub(crate) fn prune(&mut self, retained: &Retained) {
         self.snapshot_store.retain(&retained.snapshots);
         self.floor = self.floor.max(retained.floor.unwrap_or_default());
-        // A real member writes its database up to the pruned blocks first. The simulator writes it
-        // only at a start, so it discards an outdated one, and the next start restores a snapshot.
+        // A real member updates its database before it prunes. The simulator does so only at
+        // startup, so it discards an outdated database, and the next start restores a snapshot.
         self.tables
             .take_if(|tables| tables.ledger.height() < self.floor);
     }

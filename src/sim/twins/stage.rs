@@ -36,7 +36,7 @@ struct Wire {
     message: Message,
 }
 
-/// One machine with its decisions.
+/// One consensus state machine, and the blocks that it has decided.
 struct Node {
     seat: Seat,
     machine: Ordering,
@@ -51,7 +51,7 @@ pub(super) struct Stage {
     wires: VecDeque<Wire>,
     /// The ACCEPTs that are held back for the next round.
     accepts: VecDeque<Wire>,
-    /// Only timers take time. Messages wait in `wires` instead.
+    /// The clock and the timers. Messages take no virtual time, and wait in `wires` instead.
     timeline: Timeline<Timer, Infallible>,
     may_lead: bool,
     broken: Option<String>,
