@@ -4,7 +4,6 @@
 //! the copying. This module adds the output and the polling and retries of `--follow`.
 
 use std::path::Path;
-use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Args;
@@ -161,4 +160,12 @@ impl Done {
             round.height, round.member_height, round.written, round.bytes
         )
     }
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the command polls, and any signal ends it"
+)]
+fn sleep(duration: Duration) {
+    std::thread::sleep(duration);
 }

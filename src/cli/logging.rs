@@ -29,8 +29,8 @@ const CLEAR_LINE: &[u8] = b"\r\x1b[2K";
 const TARGETS: &[(&str, &str)] = &[
     ("consortium_admin::orphans", "consortium::cli::process"),
     ("consortium_api", "consortium::api"),
+    ("consortium_api::server::allowed_hosts", "consortium::api::allowed_hosts"),
     ("consortium_application", "consortium::application"),
-    ("consortium_host", "consortium::node"),
     ("consortium_net", "consortium::net"),
     ("consortium_node", "consortium::node"),
     ("consortium_node::http::group_proof", "consortium::node::binding"),
@@ -56,7 +56,6 @@ const TARGETS: &[(&str, &str)] = &[
     ("consortium_node::sync::prefetched_blocks", "consortium::node::deferred"),
     ("consortium_node::sync::state_sync", "consortium::node::bootstrap"),
     ("consortium_node::sync::state_sync::files", "consortium::node::bootstrap::folder"),
-    ("consortium_offline", "consortium::node"),
     ("consortium_replica", "consortium::consortium"),
     ("consortium_replica::replica::certificates", "consortium::consortium::seal"),
     ("consortium_storage", "consortium::storage"),

@@ -7,7 +7,7 @@
 //! has too few members' addresses to compare answers. Its result is not marked if the answering
 //! member reports that it can reach a quorum.
 //!
-//! [`Freshest`] implements this rule without I/O, and [`read`] sends the requests.
+//! [`Freshest`] implements this rule without I/O, and `read` sends the requests.
 
 use std::time::{Duration, SystemTime};
 

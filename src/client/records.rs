@@ -151,7 +151,7 @@ impl Members {
     ///
     /// # Errors
     ///
-    /// Fails like [`Members::request`], and with [`AskError::Malformed`] if no proof is valid.
+    /// Fails if no member responds, and with [`AskError::Malformed`] if no proof is valid.
     pub async fn query(&self, query: Query, rules: &Rules) -> Result<Page, AskError> {
         self.query_since(Height(0), query, rules).await
     }

@@ -23,7 +23,7 @@ pub struct Limits {
     pub queue_messages_max: usize,
     /// The maximum number of bytes that are queued for one peer on one lane (class of traffic).
     pub queue_bytes_max: usize,
-    /// The maximum number of received bytes per connection that the caller may hold as [`Inbound`]
+    /// The maximum number of received bytes per connection that the caller may hold as `Inbound`
     /// values. At this limit, we stop reading from the connection until the caller drops some of
     /// those values.
     pub inbound_bytes_max: usize,
@@ -66,7 +66,7 @@ pub enum Listen {
     Bound(TcpListener),
 }
 
-/// The options for starting a [`Net`].
+/// The options for starting a `Net`.
 pub struct Options {
     /// Our identity key, which signs the handshakes.
     pub identity: SecretKey,

@@ -52,6 +52,7 @@ pub struct World {
 }
 
 impl World {
+    #[expect(clippy::new_without_default, reason = "it creates a directory")]
     pub fn new() -> Self {
         Self::with(ViewRules::default())
     }

@@ -243,8 +243,8 @@ impl Objects {
 
     /// Installs a hook that is called before each operation.
     #[cfg(any(test, feature = "testing"))]
-    pub fn tell_before(&mut self, text: impl Fn(&'static str, &str) + Send + Sync + 'static) {
-        self.before = Some(Box::new(text));
+    pub fn tell_before(&mut self, hook: impl Fn(&'static str, &str) + Send + Sync + 'static) {
+        self.before = Some(Box::new(hook));
     }
 
     /// Lists the objects under `folder` recursively, sorted by name.

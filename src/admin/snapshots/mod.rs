@@ -75,7 +75,7 @@ pub enum Remedy {
 pub enum Mismatch<'a> {
     #[error("{0}")]
     Differs(&'a Difference),
-    #[error("too few members agree to on_page which snapshot is wrong: {0}")]
+    #[error("too few members agree to tell which snapshot is wrong: {0}")]
     Disputed(&'a Dispute),
     #[error("only one member responded, so there is nothing to compare")]
     Alone,
@@ -106,6 +106,7 @@ pub async fn compare(
     let entries = shared.values().flatten();
     let total = entries.map(|(_, entry)| u64::from(entry.segments)).sum();
     let mut done = 0;
+    progress(done, total);
     let mut paired = BTreeSet::new();
     for holders in shared.values() {
         let mut copies = Vec::new();

@@ -222,14 +222,9 @@ impl<H: Handler> Application for Handled<H> {
     fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
         let (Self { handler, kv }, mut index) = (self, 0);
         kv.execute_by(block, |kv, operation| {
+            let signer = signers.of(index);
             index += 1;
-            apply(
-                handler,
-                kv,
-                operation,
-                block.timestamp_us,
-                signers.of(index),
-            )
+            apply(handler, kv, operation, block.timestamp_us, signer)
         })
     }
 
@@ -364,6 +359,39 @@ mod tests {
         );
         assert_eq!(keys(&application), ["b", "d"]);
         assert!(application.drain_changes().is_empty());
+    }
+
+    /// Returns the name of its operation's signer.
+    struct WhoSigned;
+
+    impl Handler for WhoSigned {
+        type Operation = ();
+
+        fn apply(&self, (): (), state: &mut State<'_>) -> Result<Bytes, Outcome> {
+            Ok(state.signer().name().unwrap_or_default().into())
+        }
+    }
+
+    #[test]
+    fn each_operation_is_executed_with_its_own_signer() {
+        let member = |name: &str| Signer::Member {
+            key: consortium_crypto::PublicKey(Digest::ZERO),
+            member: name.into(),
+        };
+        let signers = Signers::new(vec![member("alice"), member("bob")], Default::default());
+        let block = Block {
+            height: 1,
+            timestamp_us: 0,
+            operations: &[b"null", b"null"],
+            sealed: true,
+        };
+        let done = Handled::new(WhoSigned).execute_signed(&block, &signers);
+        let names: Vec<_> = done
+            .results
+            .into_iter()
+            .map(|outcome| outcome.bytes)
+            .collect();
+        assert_eq!(names, ["alice", "bob"]);
     }
 
     /// Returns its operation, which is any JSON value.

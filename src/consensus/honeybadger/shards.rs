@@ -24,7 +24,7 @@ pub(super) struct Shards {
     code: Option<ReedSolomon>,
     /// The shards for each proposer and Merkle root. Once enough have arrived to determine the
     /// codeword, the entry holds the whole codeword.
-    endorsements: BTreeMap<(Index, [u8; 32]), Vec<Shard>>,
+    codewords: BTreeMap<(Index, [u8; 32]), Vec<Shard>>,
 }
 
 impl Shards {
@@ -32,7 +32,7 @@ impl Shards {
         Self {
             me: group.me,
             code: ReedSolomon::new(group.n() - 2 * group.f(), 2 * group.f()).ok(),
-            endorsements: BTreeMap::new(),
+            codewords: BTreeMap::new(),
         }
     }
 
@@ -47,28 +47,28 @@ impl Shards {
             return true;
         };
         let (n, shard) = (code.total_shard_count(), proof.value().as_slice());
-        let endorsement = self.endorsements.entry((proposer, *proof.root_hash()));
-        let endorsement = endorsement.or_insert_with(|| vec![None; n]);
-        if let Some(known) = &endorsement[at] {
+        let codeword = self.codewords.entry((proposer, *proof.root_hash()));
+        let codeword = codeword.or_insert_with(|| vec![None; n]);
+        if let Some(known) = &codeword[at] {
             return **known == *shard;
         }
-        let is_as_long = endorsement
+        let is_as_long = codeword
             .iter()
             .flatten()
             .all(|held| held.len() == shard.len());
         if !is_as_long || proof.index() != at || !proof.validate(n) {
             return false;
         }
-        endorsement[at] = Some(shard.into());
-        if endorsement.iter().flatten().count() == code.data_shard_count() {
-            let filled = code.reconstruct_shards(endorsement);
+        codeword[at] = Some(shard.into());
+        if codeword.iter().flatten().count() == code.data_shard_count() {
+            let filled = code.reconstruct_shards(codeword);
             filled.expect("there must be enough non-empty shards of equal length to decode");
         }
         true
     }
 
     pub(super) fn held_bytes(&self) -> usize {
-        let all = self.endorsements.values().flatten();
+        let all = self.codewords.values().flatten();
         all.map(|shard| size_of::<Shard>() + shard.as_deref().map_or(0, <[u8]>::len))
             .sum()
     }

@@ -26,7 +26,7 @@ const LONG_FILES: u64 = 2;
 /// Returns the height of the snapshot `taken`, if fetching the snapshot would be much faster than
 /// fetching blocks. The blocks in question run from the height `from` to the snapshot.
 ///
-/// The snapshot counts as faster if those blocks fill at least [`LONG_FILES`] log files, and the
+/// The snapshot counts as faster if those blocks fill at least `LONG_FILES` log files, and the
 /// files are together more than twice as large as the snapshot. Each file has `file_bytes` bytes.
 /// The callback `file` returns the number of the log file that contains a block, or `None` if the
 /// block is not stored.

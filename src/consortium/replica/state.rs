@@ -131,7 +131,7 @@ const RESAVED_BYTES: usize = 8 << 20;
 
 impl Consortium {
     /// Creates a replica from the recovered state. It is inactive until it receives
-    /// [`Command::Start`].
+    /// `Command::Start`.
     ///
     /// # Errors
     ///

@@ -197,7 +197,7 @@ fn dealing_point(context: &Digest, dealer: u16, parts: &Parts<'_>) -> G2 {
     tc::hash_g2(hasher.finish().0)
 }
 
-/// Derives the one-time pad for `receiver` from the Diffie-Hellman secret `shared_secret`.
+/// Derives the one-time pad for `receiver` from the Diffie-Hellman secret `shared`.
 fn pad(context: &Digest, dealer: u16, receiver: &Receiver, shared: &[u8]) -> Digest {
     let mut hasher = hasher(Purpose::Pad, context);
     hasher.update(&dealer.to_le_bytes());

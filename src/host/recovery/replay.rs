@@ -19,6 +19,9 @@ use consortium_replica::{Applied, Block, Decided, Ledger, Restored};
 use super::LogScan;
 use crate::{StoredChain, execute};
 
+/// A block's height and header digest, and whether the committee signs that header.
+type RecentBlock = (Height, Digest, bool);
+
 /// The reason why the log cannot be replayed. The `node` crate turns it into an error message.
 #[derive(Debug)]
 pub enum ReplayError<E> {
@@ -220,7 +223,7 @@ impl<'a, C: StoredChain> Replay<'a, C> {
 
     /// Returns a summary of the newest certified block and of each later block, for the replica.
     /// Blocks at or below a snapshot's height may be missing from the log, and are then skipped.
-    fn recent(&self) -> Result<Vec<(Height, Digest, bool)>, ReplayError<C::Error>> {
+    fn recent(&self) -> Result<Vec<RecentBlock>, ReplayError<C::Error>> {
         let (tip, base) = (self.ledger.height(), self.base);
         let mut recent = Vec::new();
         // Start at the first block in the log, or just after the snapshot. Without this, the loop

@@ -1,7 +1,7 @@
 //! A bottom-k sketch, which gives both a uniform sample of the ids seen and an estimate of their
 //! number.
 //!
-//! It keeps the [`SKETCH_MAX`] ids with the lowest secret hash (Bar-Yossef et al., 2002), so
+//! It keeps the `SKETCH_MAX` ids with the lowest secret hash (Bar-Yossef et al., 2002), so
 //! neither repetition nor order can bias it. Brahms (section 3.1) uses a separate hash function for
 //! each slot of the sample. A single function is equally uniform, yields no duplicates, and costs
 //! one hash per id.
@@ -47,7 +47,7 @@ impl Sketch {
         }
     }
 
-    /// Estimates the number of distinct ids seen. The result is exact below [`SKETCH_MAX`].
+    /// Estimates the number of distinct ids seen. The result is exact below `SKETCH_MAX`.
     pub fn estimate(&self) -> f64 {
         match self.lowest.get(SKETCH_MAX - 1) {
             Some((rank, _)) => (SKETCH_MAX - 1) as f64 * u64::MAX as f64 / (*rank).max(1) as f64,

@@ -39,7 +39,7 @@ const PERIOD: OverlayParameter = OverlayParameter {
     range: 20..=60_000,
 };
 
-/// A protocol that chooses neighbours and reports them with [`Post::attach`] and [`Post::detach`].
+/// A protocol that chooses neighbours and reports them with `Post::attach` and `Post::detach`.
 ///
 /// Both ends of an edge must eventually agree that it exists. An id passed as an argument is always
 /// a known peer, but ids inside a message have not been checked.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::text::{explain, merged, refused};
+use super::text::{Scope, explain, merged, refused};
 use super::{Config, ConfigError, text_in};
 
 /// The largest allowed idle timeout, which is one day.
@@ -75,11 +75,16 @@ impl Settings {
         Self::parse(&place, &text, |name| std::env::var(name).ok())
     }
 
-    /// Like [`Settings::load`], but does not check the ranges of the values in `config`. A program
+    /// Like [`Settings::load`], but leaves `config` at its defaults. A program
     /// can start a member with a [`Config`] of its own, which then replaces those values.
     pub(crate) fn load_beside_config(dir: &Path) -> Result<Self, ConfigError> {
         let (place, text) = text_in(dir)?;
-        Self::read(&place, &text, |name| std::env::var(name).ok())
+        Self::read(
+            &place,
+            &text,
+            |name| std::env::var(name).ok(),
+            Scope::BesideConfig,
+        )
     }
 
     /// Parses and checks `text`. See [`Config::parse`] for the arguments.
@@ -88,7 +93,7 @@ impl Settings {
         text: &str,
         variable: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, ConfigError> {
-        let settings = Self::read(place, text, variable)?;
+        let settings = Self::read(place, text, variable, Scope::All)?;
         settings.config.check(place)?;
         Ok(settings)
     }
@@ -97,8 +102,9 @@ impl Settings {
         place: &str,
         text: &str,
         variable: impl Fn(&str) -> Option<String>,
+        scope: Scope,
     ) -> Result<Self, ConfigError> {
-        let mut settings = merged(place, text, &variable)?;
+        let mut settings = merged(place, text, &variable, scope)?;
         let mut hosts_place = place;
         if let Some(list) = variable(API_HOSTS_VARIABLE).filter(|list| !list.is_empty()) {
             settings.api_hosts = Some(list.split(',').map(|name| name.trim().into()).collect());

@@ -6,7 +6,7 @@ use consortium_blocks::lookalike;
 use consortium_bootstrap::Pin;
 use toml::{Table, Value};
 
-use super::{ConfigError, Settings, VARIABLE_PREFIX};
+use super::{Config, ConfigError, Settings, VARIABLE_PREFIX};
 
 /// Explanations for the keys whose names are not self-explanatory.
 const MEANINGS: [(&str, &str); 7] = [
@@ -43,12 +43,21 @@ const MEANINGS: [(&str, &str); 7] = [
     ),
 ];
 
+/// Which settings to read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    All,
+    /// Only those outside [`Config`].
+    BesideConfig,
+}
+
 /// Returns all settings. Each comes from the environment (`variable`), or else from `text`, or else
 /// from the defaults. `place` names the source of the text in errors.
 pub(super) fn merged(
     place: &str,
     text: &str,
     variable: impl Fn(&str) -> Option<String>,
+    scope: Scope,
 ) -> Result<Settings, ConfigError> {
     let given: Table = toml::from_str(text).map_err(|error| refused(place, at(text, &error)))?;
     let has_api_hosts = given.contains_key("api_hosts");
@@ -83,6 +92,9 @@ pub(super) fn merged(
             let typed = typed(value, &given);
             *value = typed.ok_or_else(|| refused(&name, format!("'{given}' is {wanted}")))?;
         }
+    }
+    if scope == Scope::BesideConfig {
+        table.extend(Table::try_from(Config::default()).expect("the defaults must be valid TOML"));
     }
     let read: Result<Settings, toml::de::Error> = table.clone().try_into();
     let mut settings = read.map_err(|error| refused(place, blamed(&table, &error)))?;

@@ -65,7 +65,7 @@ pub struct StoredResult {
     /// The sequence number that the client chose.
     pub(crate) client_sequence: u64,
     /// Where the transaction executed, and its result. If the result is truncated,
-    /// [`Index::whole_result`] returns all of it.
+    /// `Index::whole_result` returns all of it.
     pub executed: Executed,
     /// The digest of the group of transactions that the client signed, and this transaction's index
     /// in that group. It is `None` for a duplicate of an earlier transaction.
@@ -453,7 +453,7 @@ impl Index {
     }
 
     /// Returns whether this member has the whole result of the transaction `executed`. Unlike
-    /// [`Index::whole_result`], this avoids loading the result if it can.
+    /// `Index::whole_result`, this avoids loading the result if it can.
     pub(crate) fn has_whole_result(&self, executed: &Executed) -> Result<bool, IndexError> {
         let digest = &executed.outcome_digest;
         let is_known = !is_truncated(executed) || self.read().long_results.contains_key(digest);

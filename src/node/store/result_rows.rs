@@ -5,7 +5,7 @@
 //! and then takes about 41 bytes. Every row can be decoded on its own, and rows in the old format
 //! can still be read.
 //!
-//! Numbers are little-endian. A row starts with [`SECOND`], the height and the highest expiry in
+//! Numbers are little-endian. A row starts with `SECOND`, the height and the highest expiry in
 //! the row, each in 8 bytes. A transaction consists of a byte of flags, the client's sequence
 //! number, the operation's digest, and the fields that the flags do not imply.
 
