@@ -1,8 +1,10 @@
-//! Fuzzes the objects of an archive (extents, their proofs and the tail) and what they contain.
+//! Fuzzes the parsers of a chain archive. An archive has three kinds of object: an *extent* holds a
+//! range of blocks, a *proof* holds its certificate, and the *tail* holds the newest blocks.
 //!
-//! The first byte selects how the rest is used. A digest protects each object, and headers bind
-//! bodies, so plain mutation would rarely get far. The target therefore recomputes these digests,
-//! as anyone who can write to the archive could.
+//! The input's first byte selects the kind of object. Each object ends with a digest of its
+//! content, and each header contains the hash of its block's body, so most mutations would fail a
+//! hash check. The target therefore recomputes these hashes, as could anyone with write access to
+//! the archive.
 
 use bytes::Bytes;
 use consortium::blocks::{BatchRef, Body, CheckedBatch, Header, codec};
@@ -15,7 +17,8 @@ use crate::budget::{Budget, Cost};
 use crate::fixture::{self, GENESIS};
 use crate::{Run, Target, input};
 
-// These two files are private to their crate, but use only its public types.
+// These two modules are private to `consortium-offline`, so their source files are included
+// directly. This works because they depend only on public types.
 #[path = "../../src/offline/archive/extent.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod extent;
@@ -23,11 +26,11 @@ mod extent;
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod proof;
 
-/// Extents, proofs and tails of an archive.
+/// The fuzz target that parses archived blocks and their certificates.
 pub const ARCHIVES: Target = Target {
     name: "archives",
     budget: Budget {
-        // A body may claim a list of any length, for which serde reserves up to 1 MiB.
+        // A short block body can declare a long list, for which serde reserves up to 1 MiB.
         fixed: Cost {
             peak_bytes: 4 << 20,
             allocated_bytes: 8 << 20,
@@ -39,16 +42,18 @@ pub const ARCHIVES: Target = Target {
     body,
 };
 
-/// An extent without its closing digest.
+/// The input is a range of blocks (an extent). The target appends the trailing digest.
 const EXTENT: u8 = 0;
-/// A proof without its closing digest.
+/// The input is a proof object, which holds a certificate. The target appends the trailing digest.
 const PROOF: u8 = 1;
-/// A whole tail.
+/// The input is a complete `tail` object, which holds the archive's newest blocks.
 const TAIL: u8 = 2;
-/// Items from which the target builds an extent with correct headers.
+/// The input lists block bodies and batches. The target builds a range of blocks with valid headers
+/// from them.
 const BLOCKS: u8 = 3;
 
-/// The tags of those items: an encoded body, or a batch that gets a block of its own.
+/// In a [`BLOCKS`] input, each item is tagged as an encoded block body (`BODY`) or as a batch of
+/// transactions that gets a block of its own (`BATCH`).
 const BODY: u8 = 0;
 const BATCH: u8 = 1;
 
@@ -67,7 +72,8 @@ fn body(input: &[u8]) -> Run {
     }
 }
 
-/// Decodes an extent, and makes the checks that `verify` makes before it executes the blocks.
+/// Decodes an archived range of blocks, and validates the blocks as the `verify` command does
+/// before it executes them. Returns whether decoding succeeded.
 fn check_extent(bytes: &Bytes) -> bool {
     let Ok(extent) = Extent::decode(bytes) else {
         return false;
@@ -161,7 +167,8 @@ fn seeds() -> Vec<Vec<u8>> {
         });
     }
     for (name, body) in vectors(include_str!("../../tests/golden/vectors.txt")) {
-        // The golden body of transactions has an inline batch, which an archive never contains.
+        // Skip the test vector for a block of transactions. Its body embeds a batch, whereas an
+        // archived body refers to batches only by digest.
         if name.starts_with("encoded.body.") && !name.ends_with("transactions") {
             let mut seed = vec![BLOCKS];
             input::push(&mut seed, BATCH, &fixture::batch(&GENESIS.chain(), 1));
@@ -172,7 +179,7 @@ fn seeds() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Returns the names and values in a golden file.
+/// Parses a file of test vectors, in which each line is a name and a value in hex.
 pub(crate) fn vectors(file: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
     let lines = file.lines().filter_map(|line| line.split_once(' '));
     lines.map(|(name, digits)| (name, hex::decode(digits).expect("a golden value is hex")))

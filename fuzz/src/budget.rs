@@ -1,10 +1,12 @@
-//! Limits the time and memory that an input may cost for each of its bytes.
+//! Limits the time and memory that a fuzz input may use, in proportion to its length.
 //!
-//! A small request that makes a member allocate or compute a lot is as harmful as a crash, and
-//! libFuzzer's own limits are absolute, so they miss it on short inputs. Three costs are measured
-//! on the current thread: the peak of live heap memory, the sum of all allocations (which exposes
-//! repeated copying and is the same on every run), and processor time (which exposes repeated
-//! hashing and searching, and unlike clock time does not grow when the machine is busy).
+//! A small request that makes a member allocate or compute a lot is as harmful as a crash.
+//! libFuzzer's own limits do not depend on the input's length, so they miss such requests.
+//!
+//! Three costs are measured on the current thread. The first is the peak heap usage. The second is
+//! the sum of all allocations, which exposes repeated copying and is the same on every run. The
+//! third is processor time, which exposes repeated hashing and searching. Unlike wall-clock time,
+//! it does not grow when the machine is busy.
 
 use std::time::Duration;
 
@@ -18,35 +20,37 @@ pub(crate) struct Cost {
     pub(crate) time_ns: u64,
 }
 
-/// What a target may spend. The times are for the instrumented build, which is 10 to 100 times
-/// slower than a release build.
+/// The memory and time that a fuzz target may use on one input. The time limits are set for the
+/// instrumented build, which is 10 to 100 times slower than a release build.
 pub(crate) struct Budget {
-    /// Covers the target's own setup, and buffers of a fixed size.
+    /// The amount that every input may use, for the target's own setup and for fixed-size buffers.
     pub(crate) fixed: Cost,
     pub(crate) per_byte: Cost,
 }
 
-/// Costs that an input is known to cause beyond its length.
+/// Extra budget for work that an input is known to cause out of proportion to its length.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Allowance {
     /// Bytes that the target generated from the input, for example by repeating an operation. A
     /// sender would have to transmit them, so they are budgeted like input bytes.
     pub(crate) generated_bytes: u64,
-    /// Bytes of stored values that operations may copy or hash without paying for them. They raise
-    /// the limits on time and on the sum of allocations, but not the limit on the peak.
+    /// The total size of the stored values that the input's operations may copy or hash. A short
+    /// operation can read a large value, so these bytes raise the limits on time and on the sum of
+    /// allocations, but not the limit on peak memory.
     pub(crate) reread_bytes: u64,
 }
 
-/// A stored value is copied at most this often when it is read and written again: once for each
-/// layer between the tree's page and the operation.
+/// The maximum number of times that a stored value is copied when an operation reads and rewrites
+/// it. Each layer of code between the B+ tree and the operation may make one copy.
 const COPIES_PER_REREAD_BYTE: u64 = 16;
 
 /// The time to copy and hash one byte of a stored value.
 const TIME_PER_REREAD_BYTE_NS: u64 = 200;
 
 impl Budget {
-    /// The budget of a parser that keeps no state and checks no signatures. The memory per byte is
-    /// what a `serde_json::Value` needs for its densest input, an array of one-entry objects.
+    /// The budget of a parser that keeps no state and checks no signatures. The memory allowed per
+    /// input byte is what `serde_json::Value` needs in its worst case, an array of one-entry
+    /// objects.
     pub(crate) const PARSER: Self = Self {
         fixed: Cost {
             peak_bytes: 64 << 10,
@@ -95,7 +99,7 @@ impl Cost {
     }
 }
 
-/// Runs `work`, and returns its result with what it cost.
+/// Runs `work`, and returns its result together with the memory and processor time that it used.
 pub(crate) fn measure<T>(work: impl FnOnce() -> T) -> (T, Cost) {
     let mut result = None;
     let start = thread_time();

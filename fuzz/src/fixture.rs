@@ -1,4 +1,4 @@
-//! The keys and the genesis document of the ledger that the targets attack.
+//! The keys and the genesis file of the test ledger that the fuzz targets run against.
 
 use std::sync::LazyLock;
 
@@ -39,7 +39,7 @@ impl Keys {
     }
 }
 
-/// The founders, the newcomer and the client.
+/// The keys of the four founding members, of a party that may ask to join, and of a client.
 pub(crate) static KEYS: LazyLock<Vec<Keys>> = LazyLock::new(|| {
     let keys = |index: u8| Keys {
         identity: SecretKey::from_seed([0x10 + index; 32]),
@@ -48,7 +48,8 @@ pub(crate) static KEYS: LazyLock<Vec<Keys>> = LazyLock::new(|| {
     (0..6).map(keys).collect()
 });
 
-/// The founders are called `a` to `d`, so that the fuzzer can change one name into another.
+/// The test ledger's genesis file. The founding members are named `a` to `d`, so that the fuzzer
+/// can turn one valid name into another by changing a single byte.
 pub(crate) static GENESIS: LazyLock<Genesis> = LazyLock::new(|| {
     let founder = |(name, keys): (char, &Keys)| Founder {
         name: name.into(),
@@ -83,7 +84,7 @@ pub(crate) fn put(key: &[u8], value: &[u8]) -> Vec<u8> {
     operation.to_bytes().expect("a valid operation")
 }
 
-/// Executes a block as a member's executor does.
+/// Runs the operations of `block` in `application`, as a real member does.
 pub(crate) fn execute(application: &mut dyn Application, block: &Execute) -> Execution {
     let operations: Vec<&[u8]> = block.operations.iter().map(|bytes| &bytes[..]).collect();
     let input = application::Block {

@@ -1,9 +1,12 @@
 //! Fuzzes the frames that members send each other, and what a real replica does with them.
 //!
-//! The first byte selects the overlay and the group engine. Each following item is a frame from one
-//! of three peers, or lets time pass. Frames pass the same checks as in a running member. One peer
-//! is Byzantine: the target signs its votes again after the fuzzer has changed them, so that they
-//! reach the replica. Signatures inside overlay and engine messages are not renewed.
+//! The input's first byte selects the gossip overlay and the engine that finalises blocks. The rest
+//! is a sequence of items, each of which delivers a frame from one of three peers or advances the
+//! clock. Frames go through the same validation as in a running member.
+//!
+//! One peer is Byzantine. After the fuzzer has mutated that peer's votes, the target signs them
+//! again, so that they pass the signature check and reach the replica. It does not do this for
+//! signatures inside overlay and engine messages.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -25,17 +28,17 @@ use crate::{Run, Target, input};
 
 mod seeds;
 
-/// Frames between members, with their effect on a replica.
+/// The fuzz target that delivers network frames to a running replica.
 pub const FRAMES: Target = Target {
     name: "frames",
     budget: Budget {
-        // A frame may claim a list of any length, for which serde reserves up to 1 MiB.
+        // A short frame can declare a long list, for which serde reserves up to 1 MiB.
         fixed: Cost {
             peak_bytes: 6 << 20,
             allocated_bytes: 8 << 20,
             time_ns: 300_000_000,
         },
-        // The densest input is a list of signatures, 64 bytes each.
+        // The slowest input per byte is a list of signatures, each 64 bytes long.
         per_byte: Cost {
             time_ns: 50_000,
             ..Budget::PARSER.per_byte
@@ -48,16 +51,19 @@ pub const FRAMES: Target = Target {
 const OVERLAYS: [&str; 5] = ["full-gossip", "swim", "hyparview", "brahms", "basalt"];
 const ENGINES: [&str; 3] = ["certified", "quorum-broadcast", "snowball"];
 
-/// The founder whose replica is fuzzed. An item with this tag lets [`TICK`] pass.
+/// The index of the member whose replica is fuzzed. An input item's tag normally selects the sender
+/// of a frame. If the tag selects this member, the item advances the clock by [`TICK`] instead.
 const VICTIM: usize = 0;
 const TICK: Span = Span::from_ms(200);
-/// Keeps one run short. Later items are ignored.
+/// The maximum number of items processed from one input. The rest are ignored to keep a run short.
 const ITEMS_MAX: usize = 200;
-/// A tick is budgeted like this many bytes, because timers make the replica sign and send.
+/// Each clock tick earns the same budget as this many input bytes, because expiring timers make the
+/// replica sign and send messages.
 const TICK_BYTES: u64 = 200;
-/// Known cost: serde reserves up to 1 MiB for each of the nested lists whose length a frame claims,
-/// before it finds that their elements are missing. The memory is never written and is freed at
-/// once, so it counts towards the sum of allocations but not towards a growing peak.
+/// The extra allowance for each frame. A frame can declare long nested lists, and serde reserves up
+/// to 1 MiB for each before it finds that the elements are missing. That memory is never written
+/// and is freed at once, so each frame adds to the sum of allocations without raising the peak
+/// further.
 const RESERVED_BYTES: u64 = 256 << 10;
 
 fn body(input: &[u8]) -> Run {
@@ -91,7 +97,7 @@ fn genesis(setup: u8) -> Genesis {
     genesis
 }
 
-/// A replica with a driver whose disk and application answer immediately.
+/// A real replica in a minimal harness, which discards disk writes and executes blocks immediately.
 struct Member {
     replica: Consortium,
     application: Kv,
@@ -152,7 +158,8 @@ impl Member {
         member
     }
 
-    /// Returns the index of the Byzantine peer: the first leader that is not the victim.
+    /// Returns the index of the Byzantine peer: the first member in the leader rotation, not
+    /// counting the member that is being fuzzed.
     fn byzantine(&self) -> usize {
         let view = self.replica.view();
         let leaders = (0..).map(|regency| view.leader(Regency(regency)));
@@ -161,7 +168,8 @@ impl Member {
         indices.find(|index| *index != VICTIM).expect("four seats")
     }
 
-    /// Returns `frame` with a valid signature of `signer`, if it is a kind that carries one.
+    /// Signs the message in `frame` again with the key of `signer`, and returns the new frame.
+    /// Returns `None` if the frame is malformed or is not a signed consensus message.
     fn sign_as(&self, signer: usize, frame: &[u8]) -> Option<Bytes> {
         let (view, key) = (self.replica.view(), &KEYS[signer].consensus);
         let sign = |vote: &mut Vote| {
@@ -188,7 +196,7 @@ impl Member {
         Some(message.to_bytes())
     }
 
-    /// Returns whether the frame passed its checks and reached the replica.
+    /// Delivers a frame, and returns whether it passed validation and reached the replica.
     fn receive(&mut self, from: MemberId, frame: &[u8]) -> bool {
         let checker = self.replica.frame_checker();
         match checker.hear(&from, frame) {

@@ -10,7 +10,7 @@ pub(crate) struct Item<'a> {
     pub(crate) payload: &'a [u8],
 }
 
-/// Appends an item to a seed.
+/// Appends one item (a marker, `tag` and `payload`) to `seed`, an initial input for the fuzzer.
 pub(crate) fn push(seed: &mut Vec<u8>, tag: u8, payload: &[u8]) {
     seed.extend_from_slice(MARKER);
     seed.push(tag);

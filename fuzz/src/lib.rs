@@ -1,8 +1,8 @@
-//! The bodies of the fuzz targets, with their seed inputs.
+//! Implements the fuzz targets, and provides the valid inputs (seeds) from which they start.
 //!
 //! Each [`Target`] gives arbitrary bytes to one family of parsers and to the code that uses the
-//! parsed values. An input is a finding if it causes a panic, breaks a property that the target
-//! asserts, or costs more time or memory than its length pays for (see [`budget`]).
+//! parsed values. An input reveals a bug if it causes a panic, breaks a property that the target
+//! asserts, or uses more time or memory than the [`budget`] allows for an input of its length.
 //!
 //! This file is compiled twice. `fuzz/run` builds it with libFuzzer, and the main package builds it
 //! as the test `fuzz_seeds`, which runs every target on its seeds so that the targets keep working.
@@ -22,7 +22,7 @@ mod pgoutput;
 mod proofs;
 mod rows;
 
-/// Every target. `fuzz_targets/` has a program of the same name for each.
+/// All fuzz targets. Each has a program of the same name in `fuzz/fuzz_targets/`.
 pub const TARGETS: [&Target; 6] = [&OPERATIONS, &PROOFS, &ROWS, &FRAMES, &ARCHIVES, &PGOUTPUT];
 
 pub use self::archives::ARCHIVES;
@@ -48,7 +48,7 @@ struct Run {
     /// Whether the code under test accepted the input. Every seed must be accepted, because the
     /// fuzzer reaches little from a seed that is rejected at its first bytes.
     is_accepted: bool,
-    /// Known costs of this input beyond its length.
+    /// Extra budget for work that this input is known to cause out of proportion to its length.
     allowance: Allowance,
 }
 
@@ -76,7 +76,7 @@ impl Target {
         }
     }
 
-    /// Processes one input, and panics if it is a finding.
+    /// Processes one input, and panics if it breaks an assertion or exceeds the target's budget.
     pub fn fuzz(&self, input: &[u8]) {
         let (run, cost) = budget::measure(|| (self.body)(input));
         let limit = self.budget.limit(input.len(), run.allowance);
@@ -89,7 +89,7 @@ impl Target {
 mod tests {
     use super::*;
 
-    /// Runs `target` as the fuzzer does, except that tests never assert on time.
+    /// Runs `target` as the fuzzer does, but without the time limit, which would make tests flaky.
     fn is_accepted(target: &Target, input: &[u8]) -> bool {
         let (run, cost) = budget::measure(|| (target.body)(input));
         let limit = target.budget.limit(input.len(), run.allowance);

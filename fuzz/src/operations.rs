@@ -1,9 +1,11 @@
-//! Fuzzes operations together with their execution: those of `kv`, of `records` and of the ledger.
+//! Fuzzes the decoding and execution of operations. It covers the `kv` and `records` applications
+//! and the ledger's own operations, such as membership changes.
 //!
 //! The first byte selects the application and the ledger's format. Each following item is an
-//! operation or a query. Operations are ordered without admission checks, as a Byzantine leader
-//! could order them, and run through the real [`Ledger`]. The target asserts that an operation has
-//! one encoding, that every proof verifies, and that the final state can be stored and loaded.
+//! operation or a query. Operations go into blocks without the usual admission checks, because a
+//! Byzantine leader could skip those checks too. The real [`Ledger`] then executes the blocks. The
+//! target asserts that an operation has exactly one encoding, that every proof verifies, and that
+//! the final state can be stored and loaded.
 
 use bytes::Bytes;
 use consortium::application::records::{self, Query};
@@ -23,7 +25,7 @@ use crate::{Run, Target, input};
 
 mod seeds;
 
-/// Operations of `kv`, `records` and the ledger, with their execution.
+/// The fuzz target that decodes and executes application and membership operations.
 pub const OPERATIONS: Target = Target {
     name: "operations",
     budget: Budget {
@@ -42,27 +44,30 @@ pub const OPERATIONS: Target = Target {
     body,
 };
 
-// Bits of the first byte.
+// Flags in the input's first byte, which select the application and the ledger's format.
 const USES_KV: u8 = 1;
 const USES_FORMAT_1: u8 = 2;
 
-// Bits of an item's tag.
-/// The index of the signer in [`KEYS`]. A higher value makes the item a query.
+// Fields of the tag byte that precedes each operation or query in the input.
+/// These bits hold the signer's index in [`KEYS`]. If the index is out of range, the item is a
+/// query instead of an operation.
 const SIGNER: u8 = 0b111;
 const ENDS_BLOCK: u8 = 1 << 3;
-/// Lets 40 days pass, which is longer than versions are retained by default.
+/// Advances the clock by 40 days, so that old versions of keys pass their default retention time.
 const WAITS: u8 = 1 << 4;
-/// If all of these bits are set, the operation is ordered [`REPEATS`] times. Amplification needs
-/// many operations, and more of the same operation gives the fuzzer no new coverage to aim for.
+/// If all of these bits are set, the operation is ordered [`REPEATS`] times. Some excessive costs
+/// appear only after many operations. The fuzzer would not build such an input by itself, because
+/// repeating an operation gives it no new coverage.
 const IS_REPEATED: u8 = 0b111 << 5;
 
 const REPEATS: usize = 64;
 const WAIT_US: u64 = 40 * 86_400 * 1_000_000;
-/// Keeps one run short. Later operations are ignored.
+/// Once an input has submitted this many operations, the rest are ignored to keep the run short.
 const OPERATIONS_MAX: u64 = 512;
-/// What a transaction adds to its operation on the wire: sequence, expiry and length.
+/// The size of an encoded transaction's sequence number, expiry height and length prefix.
 const TRANSACTION_BYTES: u64 = 24;
-/// Every block and every query costs its sender at least a signature or an HTTP request.
+/// Each block or query earns the same budget as this many input bytes, because a real sender would
+/// have to transmit at least a signature or an HTTP request for it.
 const REQUEST_BYTES: u64 = 100;
 
 fn genesis(flags: u8) -> Genesis {
@@ -158,9 +163,9 @@ impl Member {
         self.stored_bytes_max += count * (length + TRANSACTION_BYTES);
         self.value_bytes_max = self.value_bytes_max.max(length);
         self.allowance.generated_bytes += count * (length + TRANSACTION_BYTES) - length;
-        // Known cost: an operation that names a key may copy or hash the key's whole value, for
-        // example a `get`, a failed compare-and-set or a transaction's condition. Charging for
-        // that needs a new rule of the chain.
+        // A short operation may copy or hash the whole stored value of each key that it names.
+        // Examples are a `get`, a failed compare-and-set and a transaction's condition. The budget
+        // allows for this, because limiting that work would change the ledger's execution rules.
         self.allowance.reread_bytes += count * keys_named(&operation) * self.value_bytes_max;
     }
 
@@ -168,12 +173,12 @@ impl Member {
     fn query(&mut self, request: &[u8]) {
         self.end_block();
         self.allowance.generated_bytes += REQUEST_BYTES;
-        // Known cost: a short query may return a page of stored data of up to 1 MiB.
+        // A short query may return up to 1 MiB of stored data, so the budget must allow for that.
         self.allowance.reread_bytes += 8 * self.stored_bytes_max.min(1 << 20);
         let Ok(answer) = self.application.query(request) else {
             return;
         };
-        // A `records` state that was never written has no tree to prove anything from.
+        // Before its first write, `records` has no Merkle tree, so there is no proof to verify.
         let is_written = self.application.entries().next().is_some();
         let (Some(root), true) = (self.ledger.tip().state, is_written) else {
             return;
@@ -190,7 +195,8 @@ impl Member {
         }
     }
 
-    /// Orders the pending operations, and then the view change that they made due, if any.
+    /// Executes the pending operations as one block. If they trigger a committee change, this also
+    /// executes the blocks that carry out the change.
     fn end_block(&mut self) {
         if self.pending.is_empty() {
             return;
@@ -210,8 +216,8 @@ impl Member {
         }
     }
 
-    /// Returns a seat with a new key. Its signatures are blank, because the ledger relies on the
-    /// ordering protocol to check them.
+    /// Returns the entry for `member` in the next committee, with a new consensus key. The key's
+    /// signatures are all zeros, which works because only the ordering protocol verifies them.
     fn fresh_seat(&self, member: MemberId) -> NextSeat {
         let key = sha256(&[member.0.as_bytes(), self.ledger.tip_digest().as_bytes()]);
         let fresh = Some(KeyProof {
@@ -247,7 +253,8 @@ impl Member {
         }
     }
 
-    /// Asserts that a restart and a checkpoint both bring back the same state.
+    /// Asserts that the state is unchanged after it is restored from a snapshot, and after it is
+    /// loaded from its stored entries as in a restart.
     fn check_storage(&self) {
         let (application, register) = (&self.application, self.ledger.register());
         let mut restored = (self.make)();
@@ -274,7 +281,7 @@ fn keys_named(operation: &[u8]) -> u64 {
     (all.conditions.len() + all.changes.len()) as u64
 }
 
-/// Asserts that a valid operation has one encoding, and that its JSON form loses nothing.
+/// Asserts that a valid operation has exactly one encoding, and survives a round trip through JSON.
 fn check_encoding(application: &dyn Application, bytes: &[u8]) {
     if let Ok(operation) = register::Operation::from_bytes(bytes) {
         assert_eq!(operation.to_bytes(), bytes);

@@ -3,12 +3,13 @@
 use crate::budget::Budget;
 use crate::{Run, Target};
 
-// The parser is private to its crate and depends on nothing else in it.
+// The parser is private to `consortium-postgres`, so its source file is included directly. This
+// works because it uses nothing else from that crate.
 #[path = "../../src/postgres/pgoutput.rs"]
 #[allow(dead_code, reason = "only the parser is fuzzed")]
 mod parser;
 
-/// Messages of a logical replication stream.
+/// The fuzz target that parses messages of PostgreSQL's logical replication stream.
 pub const PGOUTPUT: Target = Target {
     name: "pgoutput",
     budget: Budget::PARSER,
@@ -16,7 +17,7 @@ pub const PGOUTPUT: Target = Target {
     body: |input| Run::accepted_if(parser::Message::read(input).is_ok()),
 };
 
-/// Returns one message of each kind. The project has no encoder for this format.
+/// Returns one message of each kind, written by hand because we have no encoder for this format.
 fn seeds() -> Vec<Vec<u8>> {
     let messages: [&[u8]; 8] = [
         b"B\0\0\0\0\0\0\0\x09\0\0\0\0\0\x0f\x42\x40",

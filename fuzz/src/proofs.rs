@@ -1,7 +1,8 @@
 //! Fuzzes the proofs that a client accepts from a member that it does not trust.
 //!
-//! The first byte selects the kind of proof, and the rest is the proof. It is verified against a
-//! fixed ledger. Whatever verifies must be true of that ledger, so a forged proof is a finding.
+//! The first byte selects the kind of proof, and the rest is the proof. The target verifies the
+//! proof against a fixed test ledger. If verification succeeds but the proved statement is false
+//! for that ledger, the fuzzer has forged a proof and the target panics.
 
 use std::sync::LazyLock;
 
@@ -20,17 +21,19 @@ use crate::budget::{Budget, Cost};
 use crate::fixture::put;
 use crate::{Run, Target};
 
-/// Proof files, view changes, and proofs of values, queries and receipts.
+/// The fuzz target that verifies proof files, committee changes, and Merkle proofs of values,
+/// queries and receipts.
 pub const PROOFS: Target = Target {
     name: "proofs",
     budget: Budget {
-        // A step may claim a list of any length, for which serde reserves up to 1 MiB.
+        // An encoded committee change can declare a long list, for which serde reserves up to 1
+        // MiB.
         fixed: Cost {
             peak_bytes: 4 << 20,
             allocated_bytes: 8 << 20,
             time_ns: 200_000_000,
         },
-        // The densest input is a list of signatures, 64 bytes each.
+        // The slowest input per byte is a list of signatures, each 64 bytes long.
         per_byte: Cost {
             time_ns: 50_000,
             ..Budget::PARSER.per_byte
@@ -52,10 +55,11 @@ const FILES: [&str; 3] = [
     include_str!("../../tests/golden/view-2.proof.json"),
 ];
 
-/// The number of keys and of receipts. It is large enough that the ordered tree has several pages.
+/// The number of keys, and also of receipts, in the test ledger. It is large enough that the B+
+/// tree of the `records` application has several nodes.
 const ENTRIES: u8 = 100;
 
-/// What a proof file shows, without the parts that only lead there.
+/// The statement that a proof file proves, without the certificates and Merkle paths that prove it.
 #[derive(Debug, PartialEq)]
 enum Shown {
     Transaction(Proved),
@@ -137,7 +141,8 @@ fn verify_file(proof: &Proof, genesis: &Genesis) -> Option<Shown> {
 }
 
 fn check_file(text: &[u8]) -> bool {
-    // `from_json` rejects every layout but one, which would hide verification from most mutations.
+    // `from_json` accepts only one exact JSON layout, so most mutated inputs would never reach
+    // verification. Fall back to a lenient parser for those inputs.
     let strict = str::from_utf8(text).ok().map(Proof::from_json);
     let strict = strict.and_then(Result::ok);
     let proof = strict.or_else(|| serde_json::from_slice(text).ok());
@@ -183,8 +188,8 @@ fn prove_query(query: &Query) -> Vec<u8> {
     TRUTH.records.query(&request).expect("a valid query")
 }
 
-/// Tries `path` as a proof that receipt `index` is in the log of `size` receipts, and as a proof
-/// that this log extends its first `index` receipts.
+/// Returns whether `path` verifies as either of two Merkle proofs for the log of `size` receipts:
+/// an inclusion proof for receipt `index`, or a consistency proof with the first `index` receipts.
 fn check_receipts(index: u8, size: u8, path: &[u8]) -> bool {
     let (tree, leaf) = (&TRUTH.receipts, leaf_hash(&[index]));
     let (index, size) = (u64::from(index), u64::from(size));

@@ -1,8 +1,11 @@
-//! Fuzzes what `apply` reads from another member's shared tables: keys, positions, schemas, rows.
+//! Fuzzes the parsers with which the `apply` command reads another member's PostgreSQL tables from
+//! the ledger: keys, replication positions, schemas and rows.
 //!
 //! Each item of the input is one change of a transaction, written as a key, a newline and a value.
-//! The tag selects the effect that the ledger reports for it. The transaction is parsed as an
-//! event, and each row is then read under the transaction's schema for its table.
+//! The item's tag selects the result that the ledger reports for the change: created, updated,
+//! deleted or unchanged. The target parses the transaction as `apply` would receive it from the
+//! event stream. It then decodes each row with the schema that the same transaction gives for the
+//! row's table.
 
 use bytes::Bytes;
 use consortium::api::{DetailedEvent, Event, Outcome};
@@ -15,7 +18,7 @@ use consortium::tables::{Part, Place, Position, Row, Schema, join_key, split_key
 use crate::budget::Budget;
 use crate::{Run, Target, input};
 
-/// Keys, positions, schemas and rows of shared tables.
+/// The fuzz target that parses the ledger's copies of PostgreSQL tables.
 pub const ROWS: Target = Target {
     name: "rows",
     budget: Budget::PARSER,
@@ -39,7 +42,8 @@ fn body(input: &[u8]) -> Run {
             assert_eq!(split_key(&joined), values, "a key survives a round trip");
             if let (Some(schema), Some(json)) = (part.schemas.get(&change.table), &change.row) {
                 run.is_accepted |= check_row(schema, json);
-                // Known cost: a row omits its nulls, so a short row is expanded to all columns.
+                // An encoded row omits its nulls. Decoding restores them, so the budget must allow
+                // for every column even if the row is short.
                 run.allowance.generated_bytes += schema.columns.len() as u64;
             }
         }
@@ -82,7 +86,7 @@ fn event(input: &[u8]) -> Option<DetailedEvent> {
 
 fn check_schema(schema: &Schema) {
     assert_eq!(schema.key_places().len(), schema.key.len());
-    // `apply` puts a column's type into SQL without quoting it.
+    // `apply` puts a column's type into SQL unquoted, so the type must not allow SQL injection.
     for column in &schema.columns {
         let kind = column.kind.replace("\"bit\"", "").replace("\"char\"", "");
         let is_harmless = |c: char| c.is_ascii_alphanumeric() || " _(),[]+-".contains(c);
@@ -91,7 +95,8 @@ fn check_schema(schema: &Schema) {
     }
 }
 
-/// Returns whether `json` is a row of `schema`.
+/// Returns whether `json` is a valid row for `schema`. If so, asserts that it survives a round
+/// trip.
 fn check_row(schema: &Schema, json: &str) -> bool {
     let Some(row) = Row::read(schema, json.as_bytes()) else {
         return false;

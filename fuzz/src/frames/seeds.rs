@@ -1,4 +1,5 @@
-//! Records what one of four real replicas receives, and adds the frames that such a run lacks.
+//! Builds the initial inputs of the `frames` target. It runs four real replicas, records the frames
+//! that one of them receives, and adds the kinds of message that do not occur in such a run.
 
 use consortium::blocks::codec::{self, ENCODED_BYTES_MAX};
 use consortium::committee::{Height, Taken, ViewId, Voter};
@@ -28,8 +29,9 @@ pub(super) fn all() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Returns the victim's inputs while the founders order one batch. The proposals of a `silent`
-/// leader are dropped, which makes the others replace it.
+/// Runs four members while they order one batch, and returns the fuzzed member's frames and clock
+/// ticks as a fuzz input. If `silent` names the leader, its proposals are dropped, so that the
+/// other members replace it.
 fn record(setup: u8, silent: Option<usize>) -> Vec<u8> {
     let start = |index| Member::start(index, setup);
     let mut members: Vec<Member> = (0..FOUNDERS).map(start).collect();

@@ -1,4 +1,5 @@
-//! Sequences of operations that all succeed, and that together use most kinds of operation.
+//! Builds the initial inputs of the `operations` target. Every operation in them succeeds, and
+//! together they cover most kinds of operation.
 
 use consortium::application::kv;
 use consortium::application::records::{
@@ -25,7 +26,7 @@ pub(super) fn all() -> Vec<Vec<u8>> {
     seeds
 }
 
-/// A seed under construction, in which every operation gets its own block.
+/// Builds one initial input for the fuzzer. By default, each operation gets its own block.
 struct Seed(Vec<u8>);
 
 impl Seed {
@@ -50,7 +51,7 @@ impl Seed {
         self.by(signer, &operation.to_bytes())
     }
 
-    /// Adds the two approvals that a motion of member 0 needs to pass.
+    /// Adds approvals by members 1 and 2, which are enough to pass a change that member 0 proposed.
     fn approve(self, ballot: Digest) -> Self {
         self.ledger(1, register::Operation::Approve(ballot))
             .ledger(2, register::Operation::Approve(ballot))
@@ -85,7 +86,8 @@ fn values(flags: u8) -> Vec<u8> {
         .0
 }
 
-/// Reads a large value so often that copying it for each result would exceed the budget.
+/// Returns an input that reads one large value many times. It exceeds the memory budget if the
+/// ledger keeps a separate copy of the value for each result.
 fn large_reads() -> Vec<u8> {
     let get = kv::Operation::Get { key: b"k" }.to_bytes();
     let get = get.expect("a valid operation");
