@@ -54,7 +54,11 @@ export async function* follow(urls, verifier, { from = 0, prefix, signer, signal
   let lie;
   /** The time spent on events that nobody proved, since the stream last made progress. */
   let unprovedMs = 0;
+  /** The members that failed to deliver event `next` on their last turn. @type {Set<URL>} */
+  const unproved = new Set();
+  let idleTurn = -Infinity;
   const advance = (/** @type {number} */ to) => {
+    if (to > next) unproved.clear();
     [next, failures, refusals, lie, unprovedMs] = [to, 0, 0, undefined, 0];
   };
   for (let turn = 0; !signal?.aborted; turn++) {
@@ -79,11 +83,14 @@ export async function* follow(urls, verifier, { from = 0, prefix, signer, signal
           await verifier.verifyExists(member, due - 1);
           advance(due);
         }
-        waitingSince = undefined;
         const ending = batch.find((fields) => fields.event === "error");
+        waitingSince = ending ? performance.now() : undefined;
         if (ending) throw refusalOf(503, ending.data);
         if (batch.some((fields) => "" in fields)) {
-          advance(next);
+          unproved.delete(member);
+          refusals = 0;
+          // If a correct member has failed to deliver the event, the ledger is not idle.
+          if (unproved.size <= verifier.faults) advance(next);
           // An idle member may be one that is cut off from the others.
           isIdle = urls.length > 1;
           if (isIdle) break;
@@ -99,8 +106,12 @@ export async function* follow(urls, verifier, { from = 0, prefix, signer, signal
       wishedMs = urls.length === 1 && error instanceof LedgerError ? error.retryAfterMs : 0;
     }
     const round = Math.floor(failures / urls.length);
-    if (!isIdle) failures++;
-    if (lie && failures >= urls.length) throw lie;
+    if (waitingSince) unproved.add(member);
+    else unproved.delete(member);
+    if (isIdle) idleTurn = turn;
+    else failures++;
+    // `failures` can outlast a keep-alive, so it alone does not show that every member has failed.
+    if (lie && failures >= urls.length && turn - idleTurn >= urls.length) throw lie;
     await pause(backoffMs(round, wishedMs), signal);
     if (waitingSince) unprovedMs += performance.now() - waitingSince;
   }

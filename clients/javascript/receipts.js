@@ -77,6 +77,11 @@ export class EventVerifier {
     this.#witnesses = new Witnesses(urls, verifier.genesis.chain);
   }
 
+  /** The number of members that may be faulty. It is at least 1, even in a small committee. */
+  get faults() {
+    return Math.max(faultsOf(Math.max(this.#seats, this.#urls.length)), 1);
+  }
+
   /** Throws unless the member serves our ledger. @param {URL} url @param {number} limitMs */
   async checkChain(url, limitMs) {
     const { chain } = await this.#ask(url, "v1/status", limitMs);
@@ -290,8 +295,7 @@ export class EventVerifier {
 
   /** @param {URL} url @param {Event} claim */
   #askWitnesses(url, claim) {
-    const needed = Math.max(faultsOf(Math.max(this.#seats, this.#urls.length)), 1);
-    return this.#witnesses.compare(url, claim, needed);
+    return this.#witnesses.compare(url, claim, this.faults);
   }
 
   /** @param {import("./proofs.js").Certified} certified */

@@ -84,6 +84,9 @@ pub struct Tail {
     /// For each member, the verification error if it sent a false event. Such members are not used
     /// again.
     liars: Vec<Option<AskError>>,
+    /// For each member, whether it has sent an event that failed verification since the last
+    /// progress.
+    unproved: Vec<bool>,
     /// The member that was last asked whether it has more events.
     last_checked: usize,
     /// When the reader began waiting without making progress on any stream.
@@ -146,6 +149,7 @@ impl Tail {
     ) -> Self {
         Self {
             liars: vec![None; hedge.count()],
+            unproved: vec![false; hedge.count()],
             source,
             hedge,
             limit,
@@ -231,11 +235,13 @@ impl Tail {
             if let Some(step) = self.ready.pop_front() {
                 self.next = step.last() + 1;
                 (self.stuck_since, self.failures, self.trouble) = (None, 0, None);
+                self.unproved.fill(false);
                 return Ok(step);
             }
             if let Err(error) = self.advance().await {
                 let lie = self.liars.iter().flatten().next().cloned();
                 self.liars.fill(None);
+                self.unproved.fill(false);
                 return Err(lie.filter(|_| !error.is_rejection()).unwrap_or(error));
             }
         }
@@ -252,10 +258,8 @@ impl Tail {
             match verdict {
                 Ok(steps) => self.ready = steps,
                 Err(rejected) => {
-                    if matches!(rejected, Rejected::False(_)) {
-                        self.liars[current.member] = Some(rejected.clone().into());
-                    }
-                    self.fail(rejected.into()).await?;
+                    let member = current.member;
+                    self.reject(member, rejected).await?;
                 }
             }
             return Ok(());
@@ -298,10 +302,7 @@ impl Tail {
         // A rejection is final only if enough members agree on it. Otherwise one faulty member
         // could end the stream by rejecting the request faster than the others respond.
         let is_final = if error.is_rejection() {
-            let listed = self.hedge.count();
-            let faults = self.verifier.as_ref().map_or(1, |it| it.faults());
-            let faults = faults.max(Sizes::of(listed).f);
-            refusals.load(Ordering::Relaxed) >= listed.min(faults + 1)
+            refusals.load(Ordering::Relaxed) >= self.enough_members()
         } else {
             !self.has_begun
         };
@@ -310,6 +311,35 @@ impl Tail {
         }
         self.failures = self.hedge.count();
         self.fail(error).await
+    }
+
+    /// Returns how many members must report something before we believe it. That is f + 1, or all
+    /// of them if fewer are listed.
+    fn enough_members(&self) -> usize {
+        let listed = self.hedge.count();
+        let faults = self.verifier.as_ref().map_or(1, |it| it.faults());
+        listed.min(faults.max(Sizes::of(listed).f) + 1)
+    }
+
+    /// Returns whether so many members have offered the next event without a proof that the ledger
+    /// cannot be idle.
+    fn is_stalled(&self) -> bool {
+        self.unproved.iter().filter(|it| **it).count() >= self.enough_members()
+    }
+
+    /// Drops the current stream, because the events that `member` sent on it failed verification.
+    async fn reject(&mut self, member: usize, rejected: Rejected) -> Result<(), AskError> {
+        if matches!(rejected, Rejected::False(_)) {
+            self.liars[member] = Some(rejected.clone().into());
+        }
+        let was_stalled = self.is_stalled();
+        self.unproved[member] = true;
+        if self.is_stalled() && !was_stalled {
+            // Restart the timeout a last time, because a faulty member may have started it long
+            // ago, while the ledger was idle.
+            self.stuck_since = None;
+        }
+        self.fail(rejected.into()).await
     }
 
     /// Drops the current stream, and returns `error` if it is time to give up.
@@ -324,7 +354,9 @@ impl Tail {
             let worked_until = current.unverified_since.unwrap_or_else(Instant::now);
             let has_worked =
                 current.is_replacement || worked_until - current.opened > ROUND_PAUSE * 4;
-            since = has_worked.then(Instant::now);
+            // In a stall, a stream that was silent for a while has not worked, because an event
+            // was due.
+            since = (has_worked && !self.is_stalled()).then(Instant::now);
         }
         // Do not time out while a member is starting up. Startup can take a long time, but the
         // member will serve events afterwards.

@@ -13,6 +13,13 @@ fn its_checks_agree_with_the_vectors() {
 }
 
 #[test]
+fn its_follower_times_out_only_if_no_member_delivers() {
+    if has_node("the JavaScript follower") {
+        run(&[], "clients/javascript/test/events.js");
+    }
+}
+
+#[test]
 fn it_writes_reads_and_follows_real_members() {
     if has_node("the JavaScript client") {
         run(&[], "clients/javascript/test/ledger.js");

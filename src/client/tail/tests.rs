@@ -316,3 +316,52 @@ async fn one_member_that_refuses_does_not_end_a_tail() {
         }
     }
 }
+
+/// Gives `tail` a stream of `member` that looks as if it worked, and then fails on a proof.
+async fn offer_unproved(
+    tail: &mut Tail,
+    member: usize,
+    is_replacement: bool,
+) -> Result<(), AskError> {
+    let stream = EventStream::new(tail.position(), stream::pending().boxed());
+    tail.current = Some(Current::new(member, stream, is_replacement));
+    let silence_ms = if is_replacement { 250 } else { 1_100 };
+    sleep(Duration::from_millis(silence_ms)).await;
+    let rejected = Rejected::Unsupported("no proof".into());
+    tail.reject(member, rejected).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn unproved_events_end_a_tail_only_if_enough_members_offer_them() {
+    for (listed, offering, ends) in [
+        (1, 1, true),
+        (2, 1, false),
+        (2, 2, true),
+        (4, 1, false),
+        (4, 3, true), // The fourth member sends only keep-alives.
+    ] {
+        for is_replacement in [true, false] {
+            let mut tail = World::new(&[(0, Waits); 4][..listed]).tail(0);
+            let offers = async {
+                for member in (0..offering).cycle() {
+                    offer_unproved(&mut tail, member, is_replacement).await?;
+                }
+                Ok::<(), AskError>(())
+            };
+            let outcome = timeout(Duration::from_secs(60), offers).await.ok();
+            let expected = ends.then(|| Err(AskError::Malformed("no proof".into())));
+            assert_eq!(outcome, expected, "{offering} of {listed} members");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_lie_does_not_shorten_the_wait_for_a_late_proof() {
+    let mut tail = World::new(&[(1, Waits); 4]).tail(0);
+    assert_eq!(offer_unproved(&mut tail, 0, true).await, Ok(()));
+    sleep(Duration::from_secs(3_600)).await;
+    assert_eq!(offer_unproved(&mut tail, 1, false).await, Ok(()));
+    assert!(tail.is_stalled());
+    read(&mut tail, 1).await;
+    assert!(!tail.is_stalled());
+}

@@ -1,0 +1,86 @@
+// Checks when a follower of events gives up, against mock members on loopback.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import { test } from "node:test";
+
+import { follow } from "../events.js";
+import { EventVerifier } from "../receipts.js";
+
+const CHAIN = "00".repeat(32);
+const TIMEOUT_MS = 100;
+/** A follower that has opened this many streams at each member is taken to go on forever. */
+const ROUNDS_MAX = 6;
+
+const IDLE = ":\n\n";
+const FAILS = 'event: error\ndata: {"code": "damaged"}\n\n';
+const UNPROVED = 'data: {"sequence": 0, "height": 1, "client_sequence": 1}\n\n';
+const LIES = "id: 7\n\n";
+/** The member drops the connection. */
+const DOWN = "";
+
+/**
+ * Follows mock members, and returns the code or name of the error, or "waits" if there is none.
+ * Each member sends the next text of its script on each stream, and then repeats the last one.
+ * @param {string[][]} scripts
+ */
+async function outcomeOf(scripts) {
+  const stop = new AbortController();
+  const opened = scripts.map(() => 0);
+  const server = createServer((request, response) => {
+    const [, place, , route] = String(request.url).split(/[/?]/);
+    if (route === "status") return void response.end(JSON.stringify({ chain: CHAIN }));
+    if (route !== "events") return void response.writeHead(503).end("There is no proof.");
+    const [script, round] = [scripts[Number(place)], opened[Number(place)]++];
+    if (round === ROUNDS_MAX) stop.abort();
+    const text = script[Math.min(round, script.length - 1)];
+    if (text === DOWN) response.destroy();
+    else response.end(text);
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
+  const urls = scripts.map((_, place) => new URL(`http://127.0.0.1:${port}/${place}/`));
+  const following = { signal: stop.signal };
+  // No member serves a proof, so only the chain id is needed.
+  const proofs = /** @type {any} */ ({ genesis: { chain: CHAIN } });
+  const verifier = new EventVerifier(urls, proofs, urls.length, following);
+  try {
+    const { done } = await follow(urls, verifier, following, TIMEOUT_MS).next();
+    return done ? "waits" : "accepts an unproved event";
+  } catch (error) {
+    const { code, name } = /** @type {Error & {code?: string}} */ (error);
+    return code ?? name;
+  } finally {
+    server.close();
+    server.closeAllConnections();
+  }
+}
+
+/** @type {[string, string[][], string][]} */
+const CASES = [
+  ["the only member ends every stream with an error", [[FAILS]], "damaged"],
+  ["all members end their streams with an error", [[FAILS], [FAILS], [FAILS], [FAILS]], "damaged"],
+  ["three members fail and one is idle", [[FAILS], [FAILS], [FAILS], [IDLE]], "damaged"],
+  [
+    "three members have no proof and one is idle",
+    [[UNPROVED], [UNPROVED], [UNPROVED], [IDLE]],
+    "unreachable",
+  ],
+  ["all members lie", [[LIES], [LIES]], "ProofError"],
+  ["one of two members has no proof", [[UNPROVED], [IDLE]], "waits"],
+  ["one of four members has no proof", [[UNPROVED], [IDLE], [IDLE], [IDLE]], "waits"],
+  ["one of four members fails", [[FAILS], [IDLE], [IDLE], [IDLE]], "waits"],
+  [
+    "one member has no proof while the others restart in turn",
+    [[UNPROVED], [FAILS, IDLE], [IDLE, FAILS, IDLE], [IDLE]],
+    "waits",
+  ],
+  ["one member lies and another stops", [[LIES], [FAILS, DOWN], [FAILS, IDLE], [IDLE]], "waits"],
+];
+
+for (const [name, scripts, expected] of CASES) {
+  test(`a follower ${expected === "waits" ? "waits" : "gives up"} if ${name}`, async () => {
+    assert.equal(await outcomeOf(scripts), expected);
+  });
+}
