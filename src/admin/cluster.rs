@@ -187,6 +187,9 @@ impl Cluster {
         dir: &Path,
         change: impl Fn(Option<u32>) -> Option<u32>,
     ) -> Result<(), AdminError> {
+        // Members that start together would otherwise overwrite each other's change. The ids are
+        // only informative, so a directory that cannot be locked is not an error.
+        let _lock = std::fs::File::open(folder).and_then(|dir| dir.lock().map(|()| dir));
         let Some(mut cluster) = Self::read(folder)? else {
             return Ok(());
         };

@@ -82,7 +82,7 @@ impl Accusation {
 /// signer's id. Envelopes put their [`Kind`] (0 to 2) at the same position, so an accusation cannot
 /// be mistaken for an envelope.
 const ACCUSES: u8 = 3;
-/// The byte that marks a signed statement as one made by [`Seal::sign_statement`], for domain separation.
+/// The byte that marks a signed statement as one made by [`Seal::sign_statement`].
 const SAYS: u8 = 4;
 /// The byte that marks a signed statement as an operator's request to send a user event.
 const ORDERS: u8 = 5;
@@ -185,7 +185,7 @@ impl Seal {
         self.identity.sign(&self.statement_bytes(&self.me, bytes))
     }
 
-    /// Verifies a signature that member `who`, whose key is `key`, made with [`Seal::sign_statement`].
+    /// Verifies a signature that member `who` made with [`Seal::sign_statement`] and `key`.
     pub(super) fn is_signed_by(
         &self,
         who: &MemberId,
