@@ -306,7 +306,8 @@ impl TransactionProof {
 impl StateProof {
     /// Verifies the header and its certificate against `genesis`, and returns the state root.
     ///
-    /// The caller must then have the application verify `map` for `key` against that root.
+    /// The caller must then ask the application to verify the Merkle proof in the field `map`
+    /// against that root.
     pub fn verify(
         &self,
         genesis: &Genesis,

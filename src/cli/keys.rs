@@ -298,7 +298,7 @@ pub(crate) fn new_genesis(
         successor_of: None,
     };
     let checked = genesis.check().and_then(|()| genesis.check_addresses());
-    let next = "ask that founder for a corrected public file, or leave it out";
+    let next = "ask that founder for a corrected public file, or omit that file from the command";
     checked.map_err(|error| Failure::refused(error, next))?;
     Ok(genesis)
 }

@@ -249,7 +249,7 @@ fn successor(
         successor_of: Some(legacy.predecessor),
         ..joined
     };
-    let next = "ask that founder for a corrected public file, or leave it out";
+    let next = "ask that founder for a corrected public file, or omit that file from the command";
     genesis
         .check()
         .map_err(|error| Failure::refused(error, next))?;

@@ -109,8 +109,8 @@ impl Spaces {
         Ok(space)
     }
 
-    /// Removes the space with this `prefix`, if `signer` may. `was_written` says whether it has
-    /// entries.
+    /// Removes the space with this `prefix`, if `signer` may. `was_written` says whether the space
+    /// has entries.
     pub(super) fn remove(
         &mut self,
         prefix: &[u8],

@@ -77,8 +77,8 @@ pub struct Replay<'a, C> {
 }
 
 impl<'a, C: StoredChain> Replay<'a, C> {
-    /// Prepares to replay the blocks that follow the state `ledger`. `chain` must already contain
-    /// the records of `scan`. `open` lists the database's batches that are not in a block yet.
+    /// Prepares to replay the blocks above the height of `ledger`. The log records that `scan` found
+    /// must already be in `chain`. `open` names the stored batches that are in no block yet.
     /// `snapshot` is the height of the newest certified snapshot.
     pub fn new<P: Copy + Ord>(
         chain: &'a C,
