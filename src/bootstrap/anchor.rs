@@ -88,7 +88,7 @@ impl Bootstrap {
         }
     }
 
-    /// Sends the request to `who` if it is on the committee and has not responded.
+    /// Sends the request to the peer `who` if that peer is on the committee and has not responded.
     pub(super) fn seek_from(&mut self, _now: Time, who: MemberId, out: &mut Out) {
         let State::Anchor(seek) = &self.state else {
             return;

@@ -84,7 +84,7 @@ impl Bootstrap {
         self.open_gather(now, target, pages, out);
     }
 
-    /// Saves `target` and starts downloading its snapshot.
+    /// Saves which snapshot was chosen (`target`), and starts downloading that snapshot.
     pub(super) fn begin_gather(&mut self, now: Time, target: Box<Target>, out: &mut Out) {
         out.save(Record::Target(target.clone()));
         self.open_gather(now, target, Vec::new(), out);
@@ -205,8 +205,8 @@ impl Bootstrap {
         self.begin_walk(now, out);
     }
 
-    /// Returns the assembler if we are downloading the snapshot with `manifest`. Responses about
-    /// any other snapshot are late.
+    /// Returns the assembler if we are downloading the snapshot whose manifest has this digest.
+    /// Responses about any other snapshot are late.
     fn gathers(&mut self, manifest: &Digest) -> Option<&mut Assembler> {
         match &mut self.state {
             State::Gather(gather) if gather.target.body.manifest == *manifest => {

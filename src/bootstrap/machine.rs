@@ -67,9 +67,9 @@ pub(super) type Out = Outbox<Bootstrap>;
 /// The state machine that brings a new or lagging member up to a recent snapshot.
 pub struct Bootstrap {
     pub(super) options: Options,
-    /// The verified views (epochs). It normally begins with the views that an earlier run saved. If
-    /// the operator pinned a later view as trusted, the saved views go into `aside` instead, and
-    /// this chain starts with only view 0.
+    /// The verified views (epochs). This chain normally begins with the views that an earlier run
+    /// saved. If the operator pinned a later view as trusted, the saved views go into the field
+    /// `aside` instead, and this chain starts with only view 0.
     pub(super) chain: ViewChain,
     /// The views from genesis to the pinned view, once a peer has supplied them.
     pub(super) trail: Option<ViewChain>,
@@ -106,8 +106,7 @@ impl Bootstrap {
     ///
     /// # Errors
     ///
-    /// Fails if the genesis document or the saved steps are invalid, or the steps contradict the
-    /// pin.
+    /// Fails if the genesis document or the saved view chain is invalid or contradicts the pin.
     pub fn new(options: Options, held: Held) -> Result<Self, HeldError> {
         let root = ViewChain::of(&options.genesis)?;
         let mut chain = root.clone();
@@ -250,7 +249,7 @@ impl Bootstrap {
         out.arm(timer, TICK);
     }
 
-    /// Bans `who`, so that it gets no more requests and its messages are ignored.
+    /// Bans the peer `who`, so that it gets no more requests and its messages are ignored.
     pub(super) fn ban(&mut self, now: Time, who: MemberId, misdeed: Misdeed, out: &mut Out) {
         if self.banned.len() < MEMBERS_MAX {
             self.banned.insert(who);
@@ -292,7 +291,7 @@ impl Bootstrap {
         }
     }
 
-    /// Frees the slot of `who` and lets the current stage reassign its requests.
+    /// Frees the slot of the peer `who`, and lets the current stage reassign that peer's requests.
     pub(super) fn leave(&mut self, now: Time, who: MemberId, out: &mut Out) {
         if let Some(peer) = self.peers.remove(&who) {
             self.away.insert(who, peer);
@@ -366,7 +365,7 @@ impl Bootstrap {
         gives_way.is_some()
     }
 
-    /// Queues `who` for a slot. If the queue is full, it is ignored until it reconnects.
+    /// Queues the member `who` for a slot, or ignores it until it reconnects if the queue is full.
     pub(super) fn wait(&mut self, who: MemberId) {
         if self.waiting.len() < MEMBERS_MAX {
             self.waiting.insert(who);

@@ -48,7 +48,7 @@ pub(super) struct Guide {
 }
 
 impl Guide {
-    /// Scales the first round's time limit `first` to the current round.
+    /// Scales a time limit of the first round (`first`) to the current round.
     fn patience(&self, first: Span) -> Span {
         Span(first.0 << self.rounds.min(DOUBLINGS_MAX))
     }

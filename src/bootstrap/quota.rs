@@ -94,7 +94,7 @@ impl Quota {
         Err(Span(u64::try_from(wait).unwrap_or(u64::MAX).max(1)))
     }
 
-    /// Charges `who` for a response of `bytes` bytes to a request for `things` items.
+    /// Charges the member `who` for a response. `things` is the number of items that it requested.
     pub fn spend(&mut self, who: &MemberId, things: usize, bytes: usize) {
         if let Some(share) = self.shares.get_mut(who) {
             let price = bytes.max(things.max(1).saturating_mul(ASK_BYTES));
@@ -180,9 +180,9 @@ impl Leases {
         Self::default()
     }
 
-    /// Takes or renews a lease for `who`. The lease protects the local snapshot with the given
-    /// height and size from pruning. Returns whether the lease is in force. A member has at most
-    /// one lease, so a lease on a newer snapshot replaces its previous one.
+    /// Takes or renews a lease for the joining member `who`. The lease protects the local snapshot
+    /// with the given height and size from pruning. Returns whether the lease is in force. A member
+    /// has at most one lease, so a lease on a newer snapshot replaces its previous one.
     pub fn hold(&mut self, now: Time, who: MemberId, snapshot: (Height, u64)) -> bool {
         let (height, bytes) = snapshot;
         // Remove only the leases that were not renewed in time. A lease that has reached
@@ -233,8 +233,8 @@ impl Leases {
         Some(now)
     }
 
-    /// Returns the height of the lowest snapshot that a joining member still needs. It and all
-    /// later blocks must not be pruned.
+    /// Returns the height of the lowest snapshot that a joining member still needs. That snapshot
+    /// and all later blocks must not be pruned.
     pub fn floor(&self, now: Time) -> Option<Height> {
         let alive = self.held.values().filter(|lease| lease.is_alive(now));
         alive.map(|lease| lease.height).min()

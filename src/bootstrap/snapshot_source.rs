@@ -51,7 +51,7 @@ pub trait SnapshotSource {
     fn segment(&self, manifest: &Digest, index: u32) -> Option<Bytes>;
 }
 
-/// Returns the responses to `ask`, of which there may be none.
+/// Returns the responses to a joining member's request. There may be none.
 pub fn answer(source: &dyn SnapshotSource, ask: &Ask) -> Vec<Message> {
     let answers = match ask {
         Ask::Steps(view, opened) => vec![steps_for(source, *view, opened)],
@@ -97,9 +97,9 @@ pub fn anchor(
     }))))
 }
 
-/// Returns the reconfiguration blocks that follow `view`. `opened` identifies the block that
-/// started `view` on the requester's chain. If a different block started it on our chain, the
-/// function instead returns our blocks up to `view`, so that the requester can find the fork.
+/// Returns the reconfiguration blocks that follow `view`. `opened` is the digest of the block that
+/// started the view on the requester's chain. If a different block started the view on our chain,
+/// returns our blocks up to that view instead, so that the requester can find the fork.
 fn steps_for(source: &dyn SnapshotSource, view: ViewId, opened: &Digest) -> Answer {
     if source.opened(view) == Some(*opened) {
         return steps(source, view.next(), source.newest());

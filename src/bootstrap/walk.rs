@@ -134,7 +134,7 @@ impl Bootstrap {
         }
     }
 
-    /// Asks `who` for the next reconfiguration blocks.
+    /// Asks the peer `who` for the next reconfiguration blocks.
     fn pull(&mut self, now: Time, who: MemberId, out: &mut Out) {
         if let State::Walk(walk) = &mut self.state {
             walk.puller = Some(who);
@@ -162,8 +162,8 @@ impl Bootstrap {
         self.walk_on(now, out);
     }
 
-    /// Asks `who` for the reconfiguration blocks after `view`, unless a recent request to it is
-    /// outstanding.
+    /// Asks the peer `who` for the reconfiguration blocks after `view`, unless a recent request to
+    /// that peer is outstanding.
     pub(super) fn ask_steps(&mut self, now: Time, who: MemberId, view: ViewId, out: &mut Out) {
         let Some(opened) = self.chain.opened(view) else {
             return;
@@ -289,7 +289,7 @@ impl Bootstrap {
         Found::Walked
     }
 
-    /// Records that `from` knows of no newer view.
+    /// Records that the peer `from` knows of no newer view.
     fn agree(&mut self, now: Time, from: MemberId, out: &mut Out) {
         let State::Walk(walk) = &mut self.state else {
             return;
@@ -303,8 +303,8 @@ impl Bootstrap {
         }
     }
 
-    /// Continues fetching the view chain from the new view. Other peers are asked before `from`,
-    /// because a faulty peer could otherwise delay us by slowly supplying one view at a time.
+    /// Continues fetching the view chain from the new view. Other peers are asked before the sender
+    /// (`from`), because a faulty peer could otherwise delay us by supplying one view at a time.
     fn walked(&mut self, now: Time, from: MemberId, out: &mut Out) {
         self.fill_places(now, out);
         let mut next = Walk::new();

@@ -295,8 +295,8 @@ fn tree(hashes: &[Digest]) -> Digest {
     row.first().copied().unwrap_or(Digest::ZERO)
 }
 
-/// Returns the Merkle path for the hash at index `place`, in the tree whose leaves are `row`. The
-/// lowest sibling comes first.
+/// Returns the Merkle path for the leaf at index `place`, lowest sibling first. `row` contains the
+/// hashes of all leaves of the tree.
 fn path(row: &[Digest], mut place: usize) -> Vec<Digest> {
     let (mut row, mut path) = (row.to_vec(), Vec::new());
     while row.len() > 1 {

@@ -2,8 +2,8 @@
 //! a snapshot that the signer has taken. An anchor tells a joining member which block is the
 //! signer's latest.
 //!
-//! Neither constrains how the signer votes later. They can therefore be signed repeatedly, and need
-//! no log record before they are sent.
+//! Neither statement constrains how the signer votes later. Both can therefore be signed
+//! repeatedly, and need no log record before they are sent.
 
 use consortium_crypto::{Check, Digest, SignBytes, Signature, Tag};
 use serde::{Deserialize, Serialize};

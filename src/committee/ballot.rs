@@ -80,7 +80,7 @@ impl Ballot {
         is_regency_right && self.height > Height(0)
     }
 
-    /// Returns the statement to sign on the ledger `chain`.
+    /// Returns the statement to sign. `chain` is the ID of the ledger.
     pub fn sign_bytes(&self, chain: &Digest) -> SignBytes {
         SignBytes::new(self.kind.tag(), chain)
             .u64(self.view.0)

@@ -219,7 +219,7 @@ impl Certificate {
         Ok(checks)
     }
 
-    /// Returns the vote of `seat`, if it is one of the signers.
+    /// Returns the vote of the committee member at index `seat`, if that member signed.
     pub fn vote_of(&self, seat: Seat) -> Option<Vote> {
         let place = self.signers.iter().position(|signer| signer == seat)?;
         Some(Vote {

@@ -154,7 +154,7 @@ impl Candidates {
     }
 }
 
-/// Returns the index of the candidate in `free` that has the lowest position on `ring`.
+/// Returns the index in `free` (the unselected candidates) with the lowest position on `ring`.
 fn earliest(seed: &Digest, ring: u32, free: &[Candidate]) -> usize {
     let place = |candidate: &Candidate| {
         let own = positions(seed, ring, &candidate.member);

@@ -64,7 +64,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Takes a snapshot of `voter`, whose latest block certificate is at height `certified`.
+    /// Copies what the voter has signed. `certified` is the height of its latest block certificate.
     pub fn of(voter: &Voter, certified: Height) -> Self {
         Self {
             floor: voter.floor().max(certified.next()),

@@ -145,8 +145,9 @@ pub struct View {
 }
 
 impl View {
-    /// Validates `seats` and creates view `id` of `chain`. `seed` determines the leader rotation,
-    /// and comes from the block that started the view.
+    /// Validates the committee (`seats`) and creates view number `id` of the ledger with ID
+    /// `chain`. `seed` determines the leader rotation, and comes from the block that started the
+    /// view.
     pub fn new(
         id: ViewId,
         chain: Digest,
@@ -186,7 +187,7 @@ impl View {
         })
     }
 
-    /// Returns the view with `opening` as the block that started it.
+    /// Records which block started the view, and returns the view.
     pub fn opened_by(self, opening: Opening) -> Self {
         Self { opening, ..self }
     }
@@ -216,8 +217,8 @@ impl View {
         &self.seats
     }
 
-    /// Returns the consensus key of `seat`, or `None` if that committee index has no key or does
-    /// not exist.
+    /// Returns the consensus key of the committee member at index `seat`, or `None` if that member
+    /// has no key or does not exist.
     pub fn key(&self, seat: Seat) -> Option<PublicKey> {
         self.seats.get(seat.index())?.key
     }
@@ -227,7 +228,7 @@ impl View {
         Some(self.seats.get(seat.index())?.member)
     }
 
-    /// Returns the index of `member` in the committee, if it is on it.
+    /// Returns the index of `member` in the committee, or `None` if it is not a committee member.
     pub fn seat_of(&self, member: &MemberId) -> Option<Seat> {
         self.seats
             .iter()
@@ -235,7 +236,7 @@ impl View {
             .map(seat_at)
     }
 
-    /// Returns the leader of `regency`. The committee members that have a key take turns in a
+    /// Returns the leader of the given term. The committee members that have a key take turns in a
     /// pseudorandom order that is fixed for the view.
     pub fn leader(&self, regency: Regency) -> Seat {
         assert!(

@@ -64,7 +64,7 @@ pub struct StopData {
     pub regency: Regency,
     /// The height of the signer's latest block certificate, or of the block that started the view.
     pub base: Height,
-    /// The digest of the header at `base`, or zero if that is genesis.
+    /// The header digest of the block at height `base`, or zero if that block is genesis.
     pub base_digest: Digest,
     /// The signer's current progress timeout in microseconds.
     pub timeout_us: u64,
@@ -96,7 +96,7 @@ impl StopData {
         })
     }
 
-    /// Returns whether this report is for `regency`.
+    /// Returns whether this report is for the given leader term.
     pub fn is_for(&self, regency: Regency) -> bool {
         self.regency == regency || (mutants::is(Mutant::StopDataReused) && self.regency < regency)
     }
@@ -440,7 +440,7 @@ impl Voter {
 
     /// Signs our report to the new leader (STOP-DATA) and enters the leader term `regency`.
     /// `proofs` contains the certificates for our latest certified block and for each claimed lock
-    /// or decision. A second call for the same term returns the original message.
+    /// or decision. A second call for the same term returns the original report.
     pub fn stop(
         &mut self,
         regency: Regency,

@@ -32,7 +32,7 @@ pub(crate) struct Hosted {
     engine: Option<Box<dyn Engine>>,
     away: Option<Away>,
     has_thread: bool,
-    /// The inputs for the next job. Queued messages are limited per sender through `bytes`. Timers
+    /// The inputs for the next job. The field `bytes` limits each sender's queued messages. Timers
     /// and submissions need no limit here, because the engine and the replica only create a bounded
     /// number.
     waiting: Vec<EngineInput>,

@@ -82,8 +82,8 @@ pub enum Owner {
     Committee = 2,
 }
 
-/// A journal entry, which is stored in a [`Record::Engine`]. `place` is the height at which it may
-/// be dropped.
+/// A journal entry, which is stored in a [`Record::Engine`]. `place` is the height at which the
+/// entry may be dropped.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Entry {
     pub owner: Owner,

@@ -248,8 +248,8 @@ struct LastView {
     ending: Option<(Opening, Box<Reconfiguration>)>,
 }
 
-/// Reads the reconfiguration block at `link`, and returns the view that the block started, together
-/// with the block's body.
+/// Reads the reconfiguration block that `link` identifies, and returns the view that the block
+/// started, together with the block's body.
 fn opened_at(beside: &Beside<'_>, link: Link) -> Result<(View, Reconfiguration), Height> {
     let block = (beside.block)(link.height).ok_or(link.height)?;
     let Body::Reconfiguration(body) = block.body else {
@@ -277,7 +277,7 @@ pub fn recent(block: &Block, parameters: &Parameters) -> (Height, Digest, bool) 
     (height, block.header.digest(), is_sealed)
 }
 
-/// Returns the digests of the batches in `payloads` by height, including inline batches.
+/// Returns the digests of the batches in these proposals by height, including inline batches.
 pub(crate) fn held_by<'a>(
     payloads: impl IntoIterator<Item = &'a (Height, fsm::Payload)>,
 ) -> BTreeMap<Height, Vec<Digest>> {

@@ -49,7 +49,7 @@ impl MemoryUse {
         }
     }
 
-    /// Returns the name of the first part that exceeds its bound in `most`.
+    /// Returns the name of the first part that exceeds its bound. `most` contains the bounds.
     pub fn excess(&self, most: &Self) -> Option<&'static str> {
         let parts = [
             ("heights", self.heights, most.heights),

@@ -316,7 +316,7 @@ pub struct FrameChecker {
 /// A decoded frame that has passed all checks except signature verification.
 #[derive(Debug)]
 pub struct Opened {
-    /// This must not be passed to the replica until `checks` have been verified.
+    /// The message. It must not reach the replica until the signatures in `checks` are verified.
     heard: Heard,
     checks: Vec<Check>,
 }
@@ -342,8 +342,8 @@ impl Opened {
 }
 
 impl FrameChecker {
-    /// Decodes and verifies a frame from `from`. This is expensive, so the driver should call it
-    /// outside the replica's thread.
+    /// Decodes and verifies a frame that the member `from` sent. This is expensive, so the driver
+    /// should call this method outside the replica's thread.
     pub fn hear(&self, from: &MemberId, frame: &[u8]) -> Result<Heard, HearError> {
         let opened = self.open(from, frame)?;
         self.all_valid(&opened.checks)?;
@@ -400,7 +400,7 @@ impl FrameChecker {
         })
     }
 
-    /// Decodes a frame from `from`, and checks everything except its signatures.
+    /// Decodes a frame that the member `from` sent, and checks everything except its signatures.
     pub fn open(&self, from: &MemberId, frame: &[u8]) -> Result<Opened, HearError> {
         self.open_message(from, codec::decode(frame, ENCODED_BYTES_MAX)?)
     }

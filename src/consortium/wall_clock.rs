@@ -30,7 +30,7 @@ pub(crate) struct WallClock {
 }
 
 impl WallClock {
-    /// Records that the wall clock shows `wall` at the input time `now`.
+    /// Records the wall clock time (`wall`) that corresponds to the monotonic time `now`.
     pub(crate) fn set(&mut self, now: Time, wall: Time) {
         let signed = |time: Time| i64::try_from(time.0).unwrap_or(i64::MAX);
         self.ahead_us = signed(wall) - signed(now);

@@ -328,8 +328,8 @@ impl RegencyChange {
         self.start(sync, context).map_or(Handled, Transition)
     }
 
-    /// Validates the new leader's `sync` and starts its term, including the payloads that must be
-    /// proposed again. Returns `None` if `sync` is invalid.
+    /// Validates the new leader's SYNC message and starts that leader's term, including the
+    /// payloads that must be proposed again. Returns `None` if the message is invalid.
     pub(super) fn start(&mut self, sync: Sync, context: &mut Scene<'_>) -> Option<State> {
         let settled = settle(&sync, &context.core.view).ok()?;
         let regency = sync.regency;

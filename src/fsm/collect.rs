@@ -30,8 +30,8 @@ use super::sync::{is_proved, needed};
 pub(super) struct Collected(BTreeMap<Seat, (StopData, Vec<Certificate>)>);
 
 impl Collected {
-    /// Stores `data` if it comes with all of its certificates and is newer than the sender's
-    /// previous STOP-DATA.
+    /// Stores a report (STOP-DATA) if it comes with all of its certificates and is newer than the
+    /// sender's previous report.
     pub(super) fn keep(&mut self, data: &StopData, proofs: &[Certificate], view: &View) {
         let held = self.0.get(&data.seat);
         let is_newer = held.is_none_or(|(held, _)| held.regency < data.regency);
@@ -40,20 +40,19 @@ impl Collected {
         }
     }
 
-    /// Discards the STOP-DATA for leader terms before `regency`.
+    /// Discards the reports (STOP-DATA) for leader terms before the given one.
     pub(super) fn forget_below(&mut self, regency: Regency) {
         self.0.retain(|_, (held, _)| held.regency >= regency);
     }
 
-    /// Returns the stored STOP-DATA of `seat` for `regency` as a message.
+    /// Returns a committee member's stored report (STOP-DATA) for the given term, as a message.
     pub(super) fn message(&self, seat: Seat, regency: Regency) -> Option<Message> {
         let (data, proofs) = self.0.get(&seat)?;
         let is_asked = data.regency == regency;
         is_asked.then(|| Message::StopData(data.clone(), proofs.clone()))
     }
 
-    /// Builds the SYNC for `regency`, or returns `None` until n − f committee members have
-    /// reported.
+    /// Builds the SYNC for the given term, or returns `None` until n − f members have reported.
     pub(super) fn sync(&self, view: &View, regency: Regency) -> Option<Sync> {
         let count = Sync::set_len(view);
         let fitting = self.0.values().filter(|(data, _)| data.is_for(regency));

@@ -170,7 +170,7 @@ impl Core {
         Scene { core, now, out }
     }
 
-    /// Checks the invariants after an input. `decided_before` is the decided height before it.
+    /// Checks the invariants after an input. `decided_before` is the previous decided height.
     pub(super) fn assert_invariants(&self, decided_before: Height) {
         assert!(
             self.decided >= decided_before || self.last == Some(self.decided),
@@ -244,7 +244,7 @@ impl Core {
         self.bound = bound;
     }
 
-    /// Ends the view at the applied reconfiguration block `last`, and discards all state above it.
+    /// Ends the view at its applied reconfiguration block (height `last`), discarding later state.
     pub(super) fn end_at(&mut self, last: Height) {
         assert!(
             last > self.view.opening().height,

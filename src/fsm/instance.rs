@@ -65,8 +65,8 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    /// Adds a payload and returns whether it was added. The payloads in `kept` are never evicted to
-    /// make room.
+    /// Adds a payload and returns whether it was added. `kept` lists the digests of the payloads
+    /// that must not be evicted to make room.
     pub(super) fn add_payload(&mut self, payload: &Payload, kept: &[Digest]) -> bool {
         if self.payload(&payload.digest).is_some() {
             return false;
@@ -160,7 +160,7 @@ impl Instance {
         count(&mut self.accepts, vote)
     }
 
-    /// Returns a WRITE certificate for `regency` if a quorum has voted for one digest.
+    /// Returns a WRITE certificate for the given leader term if a quorum has voted for one digest.
     pub(super) fn written(&self, view: &View, regency: Regency) -> Option<Verified<Certificate>> {
         let need = if mutants::is(Mutant::BlindAccept) {
             1
@@ -208,7 +208,7 @@ impl Instance {
         self.decision.is_none() && (self.proposal.is_some() || voters.count() >= join)
     }
 
-    /// Returns the counted WRITE and ACCEPT of `seat`.
+    /// Returns the counted WRITE and ACCEPT votes of the committee member `seat`.
     pub(super) fn votes_of(&self, seat: Seat) -> impl Iterator<Item = Vote> + '_ {
         let votes = [self.writes.get(&seat), self.accepts.get(&seat)];
         votes.into_iter().flatten().map(|vote| **vote)

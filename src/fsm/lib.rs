@@ -257,7 +257,7 @@ impl Ordering {
         }
     }
 
-    /// Sets whether the committee has a leader. If not, another engine does the ordering, and this
+    /// Sets whether the committee has a leader. If not, another engine orders the blocks, and this
     /// machine only manages roles, the voter and the view.
     #[doc(hidden)]
     pub fn led(mut self, is_led: bool) -> Self {

@@ -36,7 +36,7 @@ impl Presence {
         }
     }
 
-    /// Updates the state of `seat` from a message that it sent.
+    /// Updates whether the committee member `seat` can vote, based on a message that it sent.
     pub(super) fn on_message(&mut self, seat: Seat, message: &Message, now: Time) {
         match message {
             // The sender has just restarted, and cannot vote until it has checked that its log was
@@ -57,7 +57,7 @@ impl Presence {
         }
     }
 
-    /// Records whether `seat`, which may be ours, can vote.
+    /// Records whether the committee member `seat`, which may be this member, can vote.
     pub(super) fn count(&mut self, seat: Seat, is_able: bool, now: Time) {
         let had_quorum = self.has_quorum();
         if is_able {
@@ -80,7 +80,7 @@ impl Presence {
         }
     }
 
-    /// Returns whether the connection to `seat` went down and has not come back.
+    /// Returns whether the connection to the member `seat` went down and has not come back.
     pub(super) fn has_lost(&self, seat: Seat) -> bool {
         self.lost.contains(&seat)
     }

@@ -128,8 +128,8 @@ impl Scene<'_> {
         self.send_to(seat, message);
     }
 
-    /// Forwards the SYNC of our leader term to `seat`. This is rate-limited, because a SYNC is
-    /// large.
+    /// Forwards the SYNC of our leader term to the committee member `seat`. This is rate-limited,
+    /// because a SYNC is large.
     pub(super) fn give_sync(&mut self, seat: Seat) {
         let Some(sync) = &self.core.sync else {
             return;

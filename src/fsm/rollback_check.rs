@@ -149,8 +149,8 @@ impl Core {
         }
     }
 
-    /// Looks in `held` for a statement that has our signature but is not consistent with our log,
-    /// and returns the first one.
+    /// Searches a peer's response (`held`) for a statement that has our signature but is not
+    /// consistent with our log, and returns the first one.
     fn unknown_of(&self, held: &Held) -> Option<Promised> {
         let voter = self.voter.as_ref()?;
         let own = voter.seat();

@@ -29,12 +29,12 @@ impl Stops {
         }
     }
 
-    /// Records a STOP from `seat`, replacing its previous one.
+    /// Records a STOP from the committee member `seat`, replacing that member's previous STOP.
     pub(super) fn record(&mut self, seat: Seat, regency: Regency, now: Time) {
         self.latest.insert(seat, (regency, now));
     }
 
-    /// Returns whether the latest STOP from `seat` was for `regency`.
+    /// Returns whether the latest STOP from the member `seat` asked for the given leader term.
     pub(super) fn has_asked(&self, seat: Seat, regency: Regency) -> bool {
         let stop = self.latest.get(&seat);
         stop.is_some_and(|(said, _)| *said == regency)

@@ -51,7 +51,7 @@ pub(super) enum SyncError {
     Claim(Height),
 }
 
-/// Computes the starting state from `sync`, whose signatures must have been verified.
+/// Computes the starting state from a SYNC message, whose signatures must have been verified.
 pub(super) fn settle(sync: &Sync, view: &View) -> Result<Settled, SyncError> {
     let opening = view.opening().height;
     let base = base_of(sync.set.iter(), &sync.proofs, opening)?;
@@ -84,8 +84,8 @@ pub(super) fn settle(sync: &Sync, view: &View) -> Result<Settled, SyncError> {
     })
 }
 
-/// Selects the certificates from `proofs` that a new leader must include in its SYNC message. These
-/// certificates prove the claims in `set`, the reports that members sent to that leader.
+/// Selects the certificates that a new leader must include in its SYNC message. `set` contains the
+/// reports that members sent to that leader, and `proofs` contains the reports' certificates.
 pub(super) fn needed(set: &[StopData], proofs: &[Certificate], view: &View) -> Vec<Certificate> {
     let mut needed = Vec::new();
     let base = base_of(set.iter(), proofs, view.opening().height);
@@ -103,8 +103,8 @@ pub(super) fn needed(set: &[StopData], proofs: &[Certificate], view: &View) -> V
     needed
 }
 
-/// Returns whether `proofs` has a certificate for everything that `data` reports: its latest
-/// certified block, and each lock and decision.
+/// Returns whether the certificates in `proofs` prove everything in a member's report (`data`): the
+/// member's latest certified block, and each lock and decision.
 pub(super) fn is_proved(data: &StopData, proofs: &[Certificate], view: &View) -> bool {
     let has_base = base_of([data].into_iter(), proofs, view.opening().height).is_ok();
     has_base

@@ -31,7 +31,7 @@ pub struct Attempts {
 }
 
 impl Attempts {
-    /// Creates a series of attempts that are at least `rest_blocks` apart.
+    /// Creates a series of attempts that are at least `rest_blocks` blocks apart.
     pub fn new(parameters: &Parameters, rest_blocks: u64) -> Self {
         Self {
             expiry_blocks: EXPIRY_BLOCKS.min(parameters.expiry_blocks_max.into()),
@@ -88,8 +88,8 @@ impl CaughtUpNotice {
     }
 
     /// Returns a "caught up" operation if the ledger is waiting for one from us and a new attempt
-    /// is due. As proof, the operation quotes the newest of the recent block digests in `marks`.
-    /// Both `marks` and the membership list `register` come from the state at `height`.
+    /// is due. As proof, the operation quotes the newest of the recent block digests (`marks`).
+    /// These digests and the membership list (`register`) come from the state at `height`.
     pub fn poll(
         &mut self,
         now: Time,

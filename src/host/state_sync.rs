@@ -107,15 +107,15 @@ pub struct StateSync {
     linked: BTreeSet<MemberId>,
     /// The blocks above the snapshot, once the snapshot has been chosen.
     prefetched: Option<PrefetchedBlocks>,
-    /// The outputs of `machine` that have not been converted to actions. They are converted one at
-    /// a time, because an output's actions can depend on what earlier actions have written.
+    /// The outputs of the bootstrap machine that are not converted to actions yet. They are
+    /// converted one at a time, because an output's actions can depend on earlier actions' writes.
     outputs: VecDeque<Output<Bootstrap>>,
     actions: VecDeque<Action>,
 }
 
 impl StateSync {
-    /// Prepares to run `machine`, which must have been created with the same `local` height and
-    /// `verifier`. `overlay` is `None` if the member uses plain broadcast.
+    /// Prepares to run a bootstrap machine, which must have been created with the same ledger
+    /// height (`local`) and verifier. `overlay` is `None` if the member uses plain broadcast.
     pub fn new(
         machine: Bootstrap,
         overlay: Option<NewcomerOverlay>,

@@ -76,13 +76,13 @@ impl Bits {
         self.count == 0
     }
 
-    /// Returns whether the set contains `at`.
+    /// Returns whether the set contains the index `at`.
     pub fn contains(&self, at: u32) -> bool {
         let word = self.words.get((at / WORD) as usize);
         word.is_some_and(|word| word & (1 << (at % WORD)) != 0)
     }
 
-    /// Adds `at` and returns whether the set changed. Values outside the range are ignored.
+    /// Adds an index and returns whether the set changed. An index outside the range is ignored.
     pub fn insert(&mut self, at: u32) -> bool {
         let is_new = at < self.len && !self.contains(at);
         if is_new {
@@ -92,7 +92,7 @@ impl Bits {
         is_new
     }
 
-    /// Removes `at` and returns whether it was present.
+    /// Removes the index `at` and returns whether it was present.
     pub fn remove(&mut self, at: u32) -> bool {
         let was = self.contains(at);
         if was {

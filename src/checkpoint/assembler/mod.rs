@@ -83,9 +83,9 @@ pub struct Assembler {
 }
 
 impl Assembler {
-    /// Starts downloading the snapshot that `taken` describes. Segments whose digests are in `held`
-    /// are skipped. `seed` randomizes the first segment that is requested from each server, so that
-    /// members that download at the same time request different segments.
+    /// Starts downloading the snapshot with the description `taken`. `held` contains the digests of
+    /// the segments that are already stored, which are skipped. `seed` randomizes the first segment
+    /// requested from each server, so that concurrent downloads request different segments.
     ///
     /// # Errors
     ///
@@ -171,7 +171,7 @@ impl Assembler {
         self.servers.keys().filter(|who| self.may_give(who)).count()
     }
 
-    /// Returns whether `who` is counted by [`Assembler::hopeful`].
+    /// Returns whether the server `who` is connected and may be able to supply segments.
     #[doc(hidden)]
     pub fn may_give(&self, who: &MemberId) -> bool {
         let may = |server: &Server| server.is_useful() || server.holds == Holds::Unknown;
@@ -213,7 +213,7 @@ impl Assembler {
         }
     }
 
-    /// Removes `who` and prevents it from joining again.
+    /// Removes the server `who` and prevents it from joining again.
     pub fn ban(&mut self, who: MemberId) {
         self.leave(&who);
         if self.banned.len() < MEMBERS_MAX {
@@ -410,7 +410,7 @@ impl Assembler {
         self.wants_but(now, BTreeSet::new())
     }
 
-    /// Like [`Assembler::wants`], but skips the servers in `idle`.
+    /// Like [`Assembler::wants`], but sends no requests to the servers in the set `idle`.
     #[doc(hidden)]
     pub fn wants_but(&mut self, now: Time, idle: BTreeSet<MemberId>) -> Vec<(MemberId, Want)> {
         match self.manifest.clone() {
@@ -521,8 +521,8 @@ impl Assembler {
         Some(chosen)
     }
 
-    /// Returns the segments that are overdue at another server and could also be requested from
-    /// `who`. Segments that were already requested from two servers are left out.
+    /// Returns the segments that are overdue at another server and could also be requested from the
+    /// server `who`. Segments that were already requested from two servers are left out.
     fn slow(&self, now: Time, who: &MemberId) -> Vec<u32> {
         let others = self.servers.iter().filter(|(other, _)| *other != who);
         let mut asked: BTreeMap<u32, u32> = BTreeMap::new();
@@ -546,7 +546,7 @@ impl Assembler {
         }
     }
 
-    /// Adds a server's segments to the rarity counts if `is_in`, and removes them otherwise.
+    /// Adds a server's segments to the rarity counts, or subtracts them if `is_in` is false.
     fn count(&mut self, holds: &Holds, is_in: bool) {
         let Holds::Some(bits) = holds else { return };
         for segment in bits.around(0) {

@@ -142,7 +142,7 @@ impl Chain {
         self.recent.get(&height).map(|block| block.digest)
     }
 
-    /// Returns the applied blocks above `certified` whose headers the committee signs.
+    /// Returns the applied blocks above the height `certified` whose headers the committee signs.
     pub(crate) fn sealed_above(&self, certified: Height) -> Vec<BlockId> {
         let above = self.recent.range(certified.next()..);
         let sealed = above.filter(|(_, block)| block.is_sealed);
@@ -196,8 +196,9 @@ impl Chain {
 
     /// Queues the fetched `blocks` that are neither applied nor executing.
     ///
-    /// A block may replace a proposal that we saw being decided at the same height. It has the same
-    /// body, and it also has a certified header against which we can check our execution.
+    /// A fetched block may replace a proposal that we saw being decided at the same height. The
+    /// block has the same body, and also a certified header against which we can check our
+    /// execution.
     pub(crate) fn queue_fetched(&mut self, blocks: Vec<Block>) {
         for block in blocks {
             let height = block.header.height;
@@ -219,8 +220,8 @@ impl Chain {
         self.under_way.is_none() && !self.has_halted
     }
 
-    /// Asks the application to execute the next block, if there is one. All its batches must be in
-    /// `pool`.
+    /// Asks the application to execute the next block, if there is one. All of that block's batches
+    /// must be in the pool.
     pub(crate) fn begin_next(&mut self, pool: &Pool, view: &View, out: &mut Out) {
         let Some(source) = self.pending.get(&self.height().next()).cloned() else {
             return;

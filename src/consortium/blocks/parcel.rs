@@ -58,7 +58,7 @@ impl Parcel {
 pub(super) struct Gathered {
     /// Consecutive blocks, each with the batches that it names.
     blocks: Vec<(Block, Vec<Bytes>)>,
-    /// The newest certificate, if it belongs to one of `blocks`.
+    /// The newest certificate, if it certifies one of the waiting blocks.
     certificate: Option<Certificate>,
 }
 
@@ -143,7 +143,7 @@ pub(crate) struct PushedBatches {
 }
 
 impl PushedBatches {
-    /// Buffers the batches that `from` pushed.
+    /// Buffers the batches that the member `from` has broadcast.
     pub(crate) fn keep(&mut self, from: MemberId, batches: Vec<Bytes>) {
         for batch in batches {
             let digest = Digest::of(Domain::Batch, &batch);

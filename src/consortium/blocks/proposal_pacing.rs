@@ -64,7 +64,7 @@ pub(crate) struct Pacing {
 }
 
 impl Pacing {
-    /// Records that we proposed a block with `bytes` of batches.
+    /// Records that we proposed a block. `bytes` is the total size of its batches.
     pub(crate) fn proposed(&mut self, height: Height, bytes: usize, now: Time) {
         self.open.insert(height, now);
         self.proposed_at = now;
@@ -109,8 +109,8 @@ impl Pacing {
         rest == Span(0)
     }
 
-    /// Returns how much longer to wait before proposing a backlog of `ready` bytes. The result is
-    /// at most `most`.
+    /// Returns how much longer to wait before proposing. `ready` is the size of the backlog in
+    /// bytes, and `most` is the longest permitted wait.
     fn rest(&self, now: Time, ready: usize, most: Span) -> Span {
         let (bytes, waited) = (self.proposed_bytes, self.waiting_bytes);
         let is_queued = self.laps.queued().0 > self.laps.last().0 / 3;

@@ -54,8 +54,8 @@ impl CheckpointHints {
         }
     }
 
-    /// Records a committee member's advice to fetch the checkpoint at `height`. Returns true when
-    /// the number of hints first exceeds `faulty`.
+    /// Records a committee member's hint to fetch the checkpoint at `height`. Returns true when the
+    /// number of hints first exceeds the fault threshold f (`faulty`).
     pub(crate) fn on_hint(&mut self, from: MemberId, height: Height, faulty: usize) -> bool {
         self.known.insert(from, height);
         let planted = mutants::is(Mutant::LoneHint);

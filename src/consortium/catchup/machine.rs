@@ -61,7 +61,7 @@ pub(crate) enum Input {
     Lacking(BTreeSet<Digest>),
     /// A batch has arrived.
     Batch { digest: Digest, bytes: usize },
-    /// A member has pruned all blocks below `first`.
+    /// A member has pruned all blocks below the height `first`.
     Pruned {
         from: MemberId,
         first: Height,
@@ -96,7 +96,7 @@ pub(crate) struct Surroundings {
     pub(crate) applied: Height,
     /// The height up to which all blocks are applied or pending.
     pub(crate) reach: Height,
-    /// The height of the newest known certificate, or `applied` if that is higher.
+    /// The height of the newest known certificate, or the last applied height if that is higher.
     pub(crate) newest: Height,
     /// The height up to which we expect to learn blocks by taking part in consensus, without
     /// fetching them.
@@ -125,7 +125,7 @@ impl Surroundings {
 pub(crate) struct CatchUp {
     pub(super) peers: Peers,
     pub(super) batches: MissingBatches,
-    /// The peers that have pruned blocks that we need. Its size is bounded by `peers`.
+    /// The peers that have pruned blocks that we need. It has at most one entry per peer.
     pub(super) pruned_peers: PrunedPeers,
     /// The advice to fetch a checkpoint, with at most one hint per committee member.
     pub(super) checkpoint_hints: CheckpointHints,
@@ -153,7 +153,7 @@ pub(crate) struct CatchUp {
 }
 
 impl CatchUp {
-    /// Creates the machine for a view whose committee is `seats`.
+    /// Creates the machine for a view. `seats` lists the view's committee members.
     pub(crate) fn new(me: MemberId, seats: &[MemberId]) -> Self {
         Self {
             peers: Peers::new(me, seats),

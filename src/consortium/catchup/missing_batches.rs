@@ -36,7 +36,7 @@ pub(super) struct MissingBatches {
 }
 
 impl MissingBatches {
-    /// Records that `proposal` waits for `missing`, and forgets the `replaced` proposals.
+    /// Records which batches a proposal lacks, and forgets the evicted proposals (`replaced`).
     pub(super) fn wait(&mut self, proposal: Proposed, missing: &[Digest], replaced: &[Proposed]) {
         replaced.iter().for_each(|gone| {
             self.waiting.remove(gone);
@@ -130,7 +130,7 @@ impl MissingBatches {
         missing
     }
 
-    /// Records that `asked` is being requested.
+    /// Records that the batches with these digests are being requested.
     pub(super) fn ask(&mut self, asked: &[Digest]) {
         let lacking = asked.iter().filter(|one| self.lacking.contains(one));
         self.fetching = lacking.copied().collect();

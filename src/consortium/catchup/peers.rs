@@ -20,7 +20,7 @@ pub(crate) struct Peers {
     seated: BTreeSet<MemberId>,
     /// The connected members.
     connected: BTreeSet<MemberId>,
-    /// The members that the overlay suspects. Its membership list bounds the set.
+    /// The members that the overlay suspects. The overlay's membership list bounds the set.
     suspected: BTreeSet<MemberId>,
     /// The peers to ask, in round-robin order. The list starts with the other committee members.
     /// Members that are in a later view are added, because the whole committee of our view may have
@@ -33,7 +33,7 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    /// Creates the rotation for a view whose committee is `seats`.
+    /// Creates the rotation for a view. `seats` lists the view's committee members.
     pub(crate) fn new(me: MemberId, seats: &[MemberId]) -> Self {
         let others = seats.iter().copied().filter(|member| *member != me);
         let mut order: Vec<MemberId> = others.collect();
@@ -75,7 +75,7 @@ impl Peers {
         self.suspected.intersection(&self.connected)
     }
 
-    /// Adds a connected member that is in a later view to the rotation, because it has the blocks
+    /// Adds a connected member to the rotation. The member is in a later view, so it has the blocks
     /// that we lack.
     pub(super) fn add_ahead(&mut self, member: MemberId) {
         let is_new = self.connected.contains(&member) && !self.order.contains(&member);

@@ -92,8 +92,8 @@ pub struct PrefetchedBlocks {
 }
 
 impl PrefetchedBlocks {
-    /// Creates an empty buffer for the blocks above the height `snapshot`. `views` must reach at
-    /// least that height.
+    /// Creates an empty buffer for the blocks above the height `snapshot`. `views` is the verified
+    /// chain of committees, which must reach at least that height.
     pub fn above(snapshot: Height, views: ViewChain, verifier: Verifier) -> Self {
         Self {
             snapshot,

@@ -74,7 +74,7 @@ pub trait Archive {
     }
 }
 
-/// Returns the response to `wanted`, which is empty if the archive does not have the data.
+/// Returns the response to a request. It is empty if the archive does not have the data.
 pub fn answer(archive: &dyn Archive, wanted: &Wanted) -> Vec<Message> {
     match wanted {
         Wanted::Blocks(from) if *from < archive.first() => {
@@ -150,7 +150,7 @@ fn extent(archive: &dyn Archive, from: Height) -> Option<Extent> {
 }
 
 /// Finds the certificate that ended `view`, by following the links between reconfiguration blocks
-/// backwards from `newest`.
+/// backwards from the block at height `newest`.
 fn end(archive: &dyn Archive, view: ViewId, newest: Height) -> Option<Certificate> {
     let mut at = newest;
     loop {
@@ -167,7 +167,7 @@ fn end(archive: &dyn Archive, view: ViewId, newest: Height) -> Option<Certificat
     }
 }
 
-/// Reads the blocks from `next` to the first certified height. Returns `None` if a block is
+/// Reads the blocks from height `next` to the first certified height. Returns `None` if a block is
 /// missing, or if the blocks do not fit in the response. The response starts at height `from`, and
 /// `bytes` is its size so far.
 fn stretch(

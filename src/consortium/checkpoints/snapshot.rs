@@ -298,8 +298,8 @@ fn share_results(run: &mut [(Name, Executed)]) {
 }
 
 impl Content {
-    /// Checks that this state, together with the `application` digest, is the one that `taken`
-    /// describes.
+    /// Checks that this state and the digest of the application's state (`application`) match the
+    /// snapshot description `taken`.
     ///
     /// # Errors
     ///

@@ -61,7 +61,7 @@ impl Gate {
         self.mark_dirty();
     }
 
-    /// Records that `from` has pruned the blocks below `first`, and so cannot confirm them.
+    /// Records that a member has pruned the blocks below height `first`, so it cannot confirm them.
     pub(crate) fn on_pruned(&mut self, from: MemberId, first: Height) {
         self.tally.pruned.insert(from, first);
     }

@@ -174,8 +174,8 @@ impl Gate {
         certificates
     }
 
-    /// Resets the gate for a new view, whose participants have the identity keys `listed`. Returns
-    /// the frames of that view that arrived early.
+    /// Resets the gate for a new view. `listed` contains the identity keys of the view's
+    /// participants. Returns the frames of that view that arrived early.
     pub(crate) fn enter(&mut self, view: &View, listed: Vec<PublicKey>) -> Vec<(MemberId, Bytes)> {
         let base = (view.opening().height, view.opening().digest);
         let next = Self::new(self.me, view.id(), participants(listed), base, &[]);
@@ -270,7 +270,7 @@ pub(crate) struct Context<'a> {
 }
 
 impl Context<'_> {
-    /// Returns the newest certificate above `block` that satisfies `holds`.
+    /// Returns the newest certificate above `block` for which the predicate `holds` returns true.
     fn newest_above(
         &self,
         block: BlockId,

@@ -51,13 +51,13 @@ impl Tally {
         self.headers.retain(|(at, _), _| *at > height);
     }
 
-    /// Returns the stored headers from `top` downwards, until one is missing.
+    /// Returns the stored headers from the block `top` downwards, until one is missing.
     pub(super) fn below(&self, top: BlockId) -> impl Iterator<Item = &Header> {
         successors(self.headers.get(&top), |one| self.headers.get(&parent(one)))
     }
 
-    /// Returns whether `top` is `block` or a descendant of it. Returns `None` if `top` is lower, or
-    /// if headers are missing.
+    /// Returns whether the block `top` equals or descends from `block`. Returns `None` if `top` has
+    /// the lower height, or if headers are missing.
     pub(super) fn extends(&self, top: BlockId, block: BlockId) -> Option<bool> {
         let mut chain = [top].into_iter().chain(self.below(top).map(parent));
         let there = chain.find(|(height, _)| *height <= block.0)?;

@@ -149,7 +149,7 @@ impl Leaderless {
         true
     }
 
-    /// Notes the height that another member's message is about, unless it is far above `certified`.
+    /// Notes the height that a member's message is about, unless it is far above the certified one.
     pub(crate) fn note_message(&mut self, bytes: &[u8], certified: Height) {
         let height = (self.subsets.height_of)(bytes).map(Height);
         if let Some(height) = height.filter(|height| *height <= certified.plus(2)) {
@@ -172,13 +172,13 @@ impl Leaderless {
         self.agreed = Some(item);
     }
 
-    /// Returns whether to contribute to the height after `certified`. We do so once, if another
-    /// member has started on that height or if `has_work` returns true.
+    /// Returns whether to contribute to the block after the height `certified`. We do so once, if
+    /// another member has started on that block or if the callback `has_work` returns true.
     pub(crate) fn is_due(&self, certified: Height, has_work: impl Fn() -> bool) -> bool {
         self.contributed <= certified && (self.begun > certified || has_work())
     }
 
-    /// Builds our contribution to `height`: the `control` block if there is one, or else batches.
+    /// Builds our contribution to the block at `height`: a control block if given, or else batches.
     pub(crate) fn contribute(
         &mut self,
         height: Height,

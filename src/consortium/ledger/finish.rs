@@ -195,8 +195,8 @@ impl Ledger {
     }
 
     /// Returns the verdict for each transaction in the body, in order. A newly executed transaction
-    /// gets its full result from `executed`. A duplicate gets the stored result of its first
-    /// execution, which may be truncated.
+    /// gets its full result from the list `executed`. A duplicate gets the stored result of its
+    /// first execution, which may be truncated.
     fn answers(&self, judgement: &Judgement, executed: Vec<Executed>) -> Vec<Answer> {
         let recall = |(client, sequence): &Name| {
             let before = self.executed(client, *sequence);

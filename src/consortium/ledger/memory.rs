@@ -57,8 +57,8 @@ struct Ending {
 }
 
 impl Memory {
-    /// Remembers a transaction. If `name` is already present, only extends its expiry, as a
-    /// resubmission of the transaction would.
+    /// Remembers a transaction. If its client and sequence number (`name`) are already present,
+    /// only extends the entry's expiry, as a resubmission of the transaction would.
     pub fn put(&mut self, name: &Name, executed: &Executed) {
         match self.get(name) {
             Some(_) => self.extend(name, executed.expiry),
@@ -82,7 +82,7 @@ impl Memory {
         self.len() - ended.map(|(_, ending)| ending.count).sum::<usize>()
     }
 
-    /// Returns the entry for `name`.
+    /// Returns the entry for this client and sequence number.
     pub(super) fn get(&self, name: &Name) -> Option<&Entry> {
         self.number(name).map(|number| &self.entries[number])
     }
@@ -98,8 +98,8 @@ impl Memory {
         entries.map(|entry| (self.common.name(entry), self.executed(entry)))
     }
 
-    /// Returns a reference to the unpacked entry for `name`. The unpacked copy is cached until the
-    /// table changes.
+    /// Returns a reference to the unpacked entry for this client and sequence number. The unpacked
+    /// copy is cached until the table changes.
     pub(super) fn lend(&self, name: &Name) -> Option<&Executed> {
         self.number(name).map(|number| self.lend_at(number).1)
     }
@@ -123,7 +123,7 @@ impl Memory {
         self.entries[number].next = ending.first.replace(number);
     }
 
-    /// Raises the expiry of `name`, which must be present. An earlier `expiry` is ignored.
+    /// Raises the expiry height of a transaction, which must be present. A lower height is ignored.
     pub(super) fn extend(&mut self, name: &Name, expiry: Height) {
         let number = self.number(name);
         let entry = &mut self.entries
@@ -230,8 +230,8 @@ pub trait Entries {
     ///
     /// # Errors
     ///
-    /// Fails if `belongs` rejects an entry, if an entry is a duplicate, or if there are more than
-    /// `most` entries. The error is that entry's client and sequence number.
+    /// Fails if the predicate `belongs` rejects an entry, if an entry is a duplicate, or if there
+    /// are more than `most` entries. The error is that entry's client and sequence number.
     fn into_memory(self, most: usize, belongs: impl Fn(&Executed) -> bool) -> Result<Memory, Name>;
 }
 

@@ -318,8 +318,8 @@ impl Ledger {
     ///
     /// # Panics
     ///
-    /// Panics if another block has begun, or if `decided` does not have the next height and the
-    /// current view.
+    /// Panics if another block has begun, or if the decided proposal is not for the next height and
+    /// the current view.
     pub fn begin(&mut self, decided: Decided) -> Execute {
         let tip = &self.parts.tip;
         assert!(
@@ -373,8 +373,8 @@ impl Ledger {
 
 impl Applied {
     /// Returns the entries that this block added to or updated in the duplicate detection table. A
-    /// store must first delete the entries in `forgotten`, and then write these. A repeated
-    /// transaction can appear more than once, with the same value.
+    /// store must first delete the expired entries (the field `forgotten`), and then write these. A
+    /// repeated transaction can appear more than once, with the same value.
     pub fn entries(&self) -> impl Iterator<Item = (Name, Executed)> {
         self.answers.iter().filter_map(|answer| {
             let name = (answer.client, answer.sequence);
@@ -396,8 +396,8 @@ fn timestamp(previous_us: u64, proposed_us: u64) -> u64 {
         .max(proposed_us.min(TIMESTAMP_US_MAX))
 }
 
-/// Returns the form in which `executed` is remembered. The result is truncated to
-/// [`OUTCOME_BYTES_MAX`], but its digest still covers all of it.
+/// Returns the form in which an executed transaction is remembered. The result is truncated to
+/// [`OUTCOME_BYTES_MAX`], but the digest still covers the whole result.
 pub fn remembered(executed: &Executed) -> Executed {
     let Outcome { code, bytes } = &executed.outcome;
     Executed {

@@ -51,8 +51,8 @@ pub struct Base {
     pub register: Arc<Register>,
 }
 
-/// Returns how many bytes `group` counts towards the next snapshot: its operations plus a fixed
-/// overhead for each.
+/// Returns how many bytes a transaction group counts towards the next snapshot: its operations plus
+/// a fixed overhead for each.
 pub(super) fn weigh(group: &Group) -> u64 {
     let bytes = group
         .transactions
@@ -62,8 +62,8 @@ pub(super) fn weigh(group: &Group) -> u64 {
 }
 
 impl Snapshots {
-    /// Advances the schedule past the block at `link`, whose transactions count as `bytes` towards
-    /// the next snapshot.
+    /// Advances the schedule past the block that `link` identifies. `bytes` is how much the block's
+    /// transactions count towards the next snapshot.
     pub(super) fn apply(&mut self, link: Link, body: &Body, bytes: u64, rules: &CheckpointRules) {
         if matches!(body, Body::Checkpoint(_) | Body::Reconfiguration(_)) {
             self.open = None;

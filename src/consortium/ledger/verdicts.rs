@@ -166,7 +166,7 @@ impl Bench<'_> {
         Fate::Executes
     }
 
-    /// Returns the entry for `name`, unless it expires before this block.
+    /// Returns the entry for this client and sequence number, unless it expires before this block.
     fn remembered(&self, name: &Name) -> Option<&Entry> {
         let entry = self.ledger.memory.get(name);
         entry.filter(|entry| entry.expiry >= self.height)

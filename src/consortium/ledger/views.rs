@@ -216,14 +216,14 @@ impl Views {
         })
     }
 
-    /// Returns whether `seats` matches the announced committee.
+    /// Returns whether the members listed in `seats` are the announced committee.
     fn is_named(&self, seats: &[NextSeat]) -> bool {
         let seats = seats.iter().map(|seat| &seat.member);
         let announced = self.announced.as_ref();
         announced.is_some_and(|announced| seats.eq(&announced.committee))
     }
 
-    /// Applies the body of the block at `link`, which must have passed [`Ledger::effective`].
+    /// Applies a block's body, which must have passed [`Ledger::effective`].
     pub(super) fn apply(&mut self, link: Link, body: &Body) -> Option<Effect> {
         match body {
             Body::Freeze(_) => {

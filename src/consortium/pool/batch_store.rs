@@ -103,7 +103,7 @@ impl BatchStore {
         self.adopted
     }
 
-    /// Returns the total weight of `origin`'s batches.
+    /// Returns the total weight of the batches that count against this member's quota.
     pub(super) fn used(&self, origin: &MemberId) -> Weight {
         self.used.get(origin).copied().unwrap_or_default()
     }
@@ -168,7 +168,7 @@ impl BatchStore {
         }
     }
 
-    /// Moves a batch to the quota of `origin`.
+    /// Moves a batch to the quota of the member `origin`.
     pub(super) fn hand_over(&mut self, digest: &Digest, origin: MemberId) {
         if let Some(entry) = self.entries.get_mut(digest) {
             let weight = Weight::of_batch(&entry.batch);

@@ -29,7 +29,7 @@ use super::weight::{GROUP_EXTRA_BYTES, Weight, cost};
 use super::{BATCH_BYTES_TARGET, CLIENT_SHARE, CROWDED, FAIR_SHARE, NEW_SHARE, RETRY_AFTER_MS};
 use crate::Denied;
 
-/// Returns the last height at which any transaction of `group` can execute.
+/// Returns the last height at which any of these transactions can execute.
 pub(super) fn expiry(group: &Group) -> Height {
     let expiries = group.transactions.iter().map(|t| t.expiry);
     expiries.max().unwrap_or_default()
@@ -39,7 +39,7 @@ pub(super) fn expiry(group: &Group) -> Height {
 /// clients can sign the same bytes.
 pub(super) type GroupName = (PublicKey, Digest);
 
-/// Returns the identifier of `group`.
+/// Returns the identifier of a transaction group.
 pub(super) fn name(group: &Group) -> GroupName {
     (group.client, group.digest)
 }
@@ -158,7 +158,7 @@ impl Admitted {
         self.sent() + self.queue.before(class, &group.client, cost)
     }
 
-    /// Returns whether `client` may add `weight` to what it already has here.
+    /// Returns whether this client may add transactions of the given weight to the pool.
     fn has_room(&self, class: Class, client: &PublicKey, weight: Weight) -> bool {
         let tally = self.tally(class);
         let used = tally.clients.get(client).copied();

@@ -116,7 +116,7 @@ impl Dissemination {
         }
     }
 
-    /// Retransmits and acknowledges some of the batches in `own`, in case they were lost. The
+    /// Retransmits and acknowledges some of our batches (`own`), in case they were lost. The
     /// receivers acknowledge them again. The delay doubles with each round until a block commits.
     pub(crate) fn spread_more(
         &mut self,

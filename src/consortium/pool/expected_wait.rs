@@ -71,7 +71,7 @@ impl ExpectedWait {
         }
     }
 
-    /// Records an applied block of the given `cost`. `left` is the cost of the remaining backlog.
+    /// Records an applied block. `cost` is its estimated work, and `left` is the work that remains.
     pub(super) fn applied(&mut self, now: Time, cost: u64, left: u64) {
         self.done = self.done.saturating_add(cost);
         let Some(stretch) = &mut self.stretch else {

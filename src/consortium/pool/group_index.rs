@@ -19,7 +19,7 @@ const PLACES_MAX: usize = 8;
 pub(super) struct GroupIndex(Lookup<GroupName, Vec<Digest>>);
 
 impl GroupIndex {
-    /// Returns the batches that contain `group`.
+    /// Returns the batches that contain this transaction group.
     pub(super) fn of(&self, group: &Group) -> &[Digest] {
         self.0.get(&name(group)).map_or(&[], Vec::as_slice)
     }

@@ -174,10 +174,9 @@ pub struct Pool {
     /// The batches that we expect the leader to order, in arrival order: our own, and those that a
     /// quorum has acknowledged.
     work: BTreeMap<u64, Time>,
-    /// The subset of `work` that is not in any open proposal.
+    /// The batches from the field `work` that are not in any open proposal.
     left_out: BTreeMap<u64, Time>,
-    /// Other members' batches that no quorum has acknowledged, and that are therefore not in
-    /// `work`.
+    /// Other members' batches that no quorum has acknowledged, so the leader need not order them.
     unheld: Unheld,
     open_proposals: OpenProposals,
     /// Batches that are known only because they are inline in a proposal that is not applied yet.
@@ -391,8 +390,8 @@ impl Pool {
         }
     }
 
-    /// Adds a batch that `origin` sent. If an open proposal names it, it is accepted even if the
-    /// origin is over its quota or the batch was committed before, because we need it to vote.
+    /// Adds a batch that the member `origin` sent. If an open proposal names the batch, we need it
+    /// to vote, so we accept it even if it was committed before or its sender is over quota.
     pub fn add(&mut self, origin: MemberId, batch: Verified<CheckedBatch>, now: Time) -> Taken {
         let digest = batch.digest;
         if self.batch_store.get(&digest).is_some() {

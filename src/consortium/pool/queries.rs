@@ -23,7 +23,7 @@ impl Pool {
         }
     }
 
-    /// Returns the `digests` that are not in the pool, without duplicates.
+    /// Returns the given digests whose batches are not in the pool, without duplicates.
     pub fn missing(&self, digests: &[Digest]) -> Vec<Digest> {
         let mut missing: Vec<Digest> = Vec::new();
         for digest in digests {

@@ -22,8 +22,8 @@ pub(super) struct Waiting {
     pub(super) is_inline: bool,
 }
 
-/// One sender's batches, in arrival order. Those in `ready` are held by a quorum and are proposed
-/// by digest. Those in `small` are not, and can only be included inline.
+/// One sender's batches, in arrival order. The `ready` queue has those that a quorum holds, which
+/// are proposed by digest. The `small` queue has the others, which can only be included inline.
 #[derive(Clone, Debug, Default)]
 struct Line {
     ready: BTreeMap<u64, Waiting>,
@@ -110,9 +110,9 @@ impl ReadyBatches {
         self.lines.values().any(|line| !line.ready.is_empty())
     }
 
-    /// Selects up to `count_max` batches within `bytes_target`, although the first may exceed it.
-    /// Inline batches total at most [`INLINE_BYTES_MAX`]. Batches for which `idle` returns true are
-    /// skipped. No batch is removed from its queue.
+    /// Selects up to `count_max` batches that total at most `bytes_target` bytes, although the
+    /// first may be larger. Inline batches total at most [`INLINE_BYTES_MAX`]. A batch is skipped
+    /// if the callback `idle` returns true for it. No batch is removed from its queue.
     pub(super) fn pick(
         &self,
         bytes_target: usize,

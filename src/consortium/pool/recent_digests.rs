@@ -30,7 +30,7 @@ impl<V> RecentDigests<V> {
         self.values.get_mut(digest)
     }
 
-    /// Inserts `digest` unless it is present, and evicts the oldest entries beyond `most`.
+    /// Inserts `digest` unless it is present. Evicts the oldest entries beyond the limit `most`.
     pub(super) fn insert(&mut self, digest: Digest, value: V, most: usize) {
         if self.contains(&digest) {
             return;

@@ -80,7 +80,7 @@ impl Weight {
     }
 }
 
-/// Estimates the work of ordering and executing `weight`, in bytes.
+/// Estimates the work, in bytes, of ordering and executing transactions of this weight.
 pub(super) fn cost(weight: Weight) -> u64 {
     weight.bytes as u64 + TRANSACTION_COST * weight.transactions as u64
 }

@@ -18,8 +18,8 @@ use crate::message::Message;
 use crate::pool::{Adopted, INLINE_BYTES_MAX, Taken};
 
 impl Consortium {
-    /// Returns the verdict of each transaction in `group`, if they are all known without ordering
-    /// it. See [`crate::Ledger::recall`].
+    /// Returns the verdict of each transaction in `group`, if all the verdicts are known without
+    /// ordering the transactions. See [`crate::Ledger::recall`].
     ///
     /// Returns `None` if this member is still starting or has halted, because its state cannot be
     /// relied on.
@@ -119,7 +119,7 @@ impl Consortium {
         let (batches, adopted) = self.pool.flush(self.chain.ledger(), now);
         for batch in batches {
             out.save(Record::Batch(batch.bytes.clone()));
-            // A leader can inline a small batch in its proposal, so it need not send it.
+            // A leader can embed a small batch in its proposal instead of sending the batch.
             if !leads || batch.bytes.len() > INLINE_BYTES_MAX {
                 out.send(To::Committee, Message::Batch(batch.bytes.clone()));
             }
@@ -197,10 +197,10 @@ impl Consortium {
         }
     }
 
-    /// Sends our uncommitted batches to `to`. This is called for a committee member that has
-    /// reconnected, because the batches may need its acknowledgement to reach a quorum. It is also
-    /// called for the whole committee after a leader change. At most [`FETCH_BYTES`] are sent now,
-    /// and periodic retransmission sends the rest.
+    /// Sends our uncommitted batches to the given recipients. This is called for a committee member
+    /// that has reconnected, because the batches may need its acknowledgement to reach a quorum. It
+    /// is also called for the whole committee after a leader change. At most [`FETCH_BYTES`] are
+    /// sent now, and periodic retransmission sends the rest.
     pub(super) fn send_batches(&self, to: To<MemberId>, out: &mut Out) {
         let mut bytes = 0;
         for batch in self.to_spread() {

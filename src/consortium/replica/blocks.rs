@@ -31,7 +31,7 @@ impl Consortium {
     pub(super) fn lead(&mut self, now: Time, out: &mut Out) {
         while let Some((height, must_close)) = self.ordering.next_height() {
             // Do not propose at a height that is already applied. Consensus can offer such a height
-            // while we apply a range of fetched blocks. It learns that those heights are decided
+            // while we apply a range of fetched blocks, because consensus learns of those decisions
             // only when we process the certificate at the end of the range.
             if height <= self.chain.height() {
                 return;
@@ -103,7 +103,7 @@ impl Consortium {
     }
 
     /// Completes the validation of a proposal, whose format and signatures were checked on arrival.
-    /// Checks its timestamp, and then waits until every batch that it names is here.
+    /// Checks its timestamp, and then waits until we have all of the proposal's batches.
     pub(super) fn on_check(
         &mut self,
         now: Time,
@@ -259,7 +259,7 @@ impl Consortium {
         self.halt(now, why, out);
     }
 
-    /// Halts and reports `why`, unless we have already halted.
+    /// Halts and reports the reason, unless we have already halted.
     pub(super) fn halt(&mut self, now: Time, why: Change, out: &mut Out) {
         if !self.chain.has_halted() {
             out.emit(Event::Changed(why));

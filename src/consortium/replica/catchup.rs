@@ -192,7 +192,7 @@ impl Consortium {
         next.plus(here as u64)
     }
 
-    /// Handles a peer's report that it has pruned all blocks below `first`.
+    /// Handles a peer's report that it has pruned all blocks below the height `first`.
     pub(super) fn on_pruned(&mut self, now: Time, from: MemberId, first: Height, out: &mut Out) {
         if let Some(gate) = &mut self.gate {
             gate.on_pruned(from, first);

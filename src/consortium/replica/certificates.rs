@@ -182,9 +182,9 @@ impl Consortium {
         self.witness_unchecked(now, codec::decode(payload, PAYLOAD_BYTES_MAX).ok()?, out)
     }
 
-    /// Returns a valid certificate for the block that the unverified certificate `shown` names. If
-    /// we already have a certificate for that block, returns ours and skips verification. Otherwise
-    /// verifies, records and returns `shown`.
+    /// Returns a valid certificate for the same block as the unverified certificate `shown`. If we
+    /// already have a certificate for that block, returns ours and skips verification. Otherwise
+    /// verifies, records and returns the given certificate.
     pub(super) fn witness_unchecked(
         &mut self,
         now: Time,

@@ -76,7 +76,7 @@ impl Consortium {
     }
 
     /// Does whatever the last input has made possible: restarts the engine if it is behind the
-    /// certified height, contributes, and applies an agreed block.
+    /// certified height, submits our input for the next block, and applies an agreed block.
     pub(super) fn order_without_leader(&mut self, now: Time, out: &mut Out) {
         let certified = self.certified();
         let Some(leaderless) = &mut self.leaderless else {

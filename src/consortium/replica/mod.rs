@@ -66,7 +66,7 @@ pub struct Consortium {
     catchup: CatchUp,
     overlay: HostedOverlay,
     spreading: Spreading,
-    /// Makes certified blocks final. Present only if there is no `gate`.
+    /// Makes certified blocks final. Present only if there is no finality gate.
     direct_engine: Option<DirectEngine>,
     /// Holds back certified blocks until all members agree that they are final. Present only if the
     /// ledger's finality engine runs such an agreement protocol.

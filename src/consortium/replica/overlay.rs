@@ -206,7 +206,7 @@ impl Consortium {
         }
     }
 
-    /// Handles the blocks, batches or certificate that `who` has broadcast.
+    /// Handles the blocks, batches or certificate that the member `who` has broadcast.
     fn on_delivery(&mut self, now: Time, who: MemberId, bytes: &Bytes, out: &mut Out) {
         let taken = match Parcel::from_bytes(bytes) {
             Some(Ok(parcel)) => self.on_parcel(now, who, parcel, out),

@@ -309,8 +309,8 @@ impl Consortium {
         self.view.member(self.ordering.regency().1)
     }
 
-    /// Records that the wall clock shows `wall` at the input time `now`. Until this is called, the
-    /// two clocks are assumed to be equal.
+    /// Records the wall clock time (`wall`) that corresponds to the monotonic time `now`. Until
+    /// this is called, the two clocks are assumed to be equal.
     pub fn set_wall(&mut self, now: Time, wall: Time) {
         self.wall.set(now, wall);
     }

@@ -96,7 +96,7 @@ impl Consortium {
         self.handover.count_omission(now, is_due, window, timeout)
     }
 
-    /// Starts ordering, and resumes any view change that a restart interrupted.
+    /// Starts the consensus protocol, and resumes any view change that a restart interrupted.
     pub(super) fn begin_view(&mut self, now: Time, out: &mut Out) {
         self.command_fsm(now, fsm::Command::Start, out);
         if let Some(last) = self.handover.last_height() {
@@ -180,7 +180,7 @@ impl Consortium {
         self.command_fsm(now, fsm::Command::Key(*key), out);
     }
 
-    /// Ends the view if `certificate`, which has just been saved, is for its reconfiguration block.
+    /// Ends the view if the newly saved certificate is for the view's reconfiguration block.
     pub(super) fn open_next(&mut self, certificate: &Certificate, out: &mut Out) {
         if let Some(view) = self.handover.end_view(certificate, self.view.chain()) {
             if !mutants::is(Mutant::EndIgnored) {
@@ -254,7 +254,7 @@ impl Consortium {
         self.seat().is_some() && !signs && !self.handover.is_between()
     }
 
-    /// If we are on the committee but cannot vote, announces this to `to`.
+    /// If we are on the committee but cannot vote, announces this to the given recipients.
     pub(super) fn announce_vacancy(&mut self, to: To<MemberId>, out: &mut Out) {
         if self.is_vacant() {
             out.send(to, Message::Vacant(self.view.id()));
@@ -283,8 +283,8 @@ impl Consortium {
             .recount(me, is_vacant, &self.view, register, connected);
     }
 
-    /// Handles our snapshot becoming durable. Votes for it, or compares it with the checkpoint if
-    /// the others have already certified one at that height.
+    /// Handles our snapshot becoming durable. Votes for the snapshot, or compares it with the
+    /// checkpoint if the other members have already certified one at that height.
     pub(super) fn on_taken(&mut self, now: Time, taken: Taken, out: &mut Out) {
         let voter = self.ordering.voter();
         match self.checkpoints.on_taken(taken) {

@@ -150,7 +150,7 @@ impl Handover {
         self.draw.as_ref()?.drawn(freeze)
     }
 
-    /// Starts to collect signature shares for the random beacon over the block `freeze`.
+    /// Starts to collect shares of the beacon signature over the block that froze the membership.
     pub(crate) fn begin_draw(&mut self, freeze: Link) {
         self.draw = Some(Draw::new(freeze));
     }
@@ -289,8 +289,8 @@ impl Handover {
         self.arm_keys(out);
     }
 
-    /// Ends the view if `certificate`, which has just been saved, is for its reconfiguration block.
-    /// Returns the next view.
+    /// Ends the view if the certificate that was just saved is for the view's reconfiguration
+    /// block. Returns the next view.
     pub(crate) fn end_view(
         &mut self,
         certificate: &Certificate,

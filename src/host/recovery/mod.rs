@@ -50,8 +50,8 @@ pub trait Storage {
     /// `(above, upto]`, oldest first.
     fn view_changes(&self, above: Height, upto: Height) -> Result<Vec<Certificate>, Self::Error>;
 
-    /// Passes the log's records to `scan`, in order. Returns whether the log is complete, which
-    /// means that none of it has been pruned.
+    /// Passes the log's records, in order, to the collector `scan`. Returns whether the log is
+    /// complete, which means that none of it has been pruned.
     fn read_log(&mut self, scan: &mut LogScan<Self::Position>) -> Result<bool, Self::Error>;
 }
 

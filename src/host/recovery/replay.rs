@@ -77,9 +77,9 @@ pub struct Replay<'a, C> {
 }
 
 impl<'a, C: StoredChain> Replay<'a, C> {
-    /// Prepares to replay the blocks above the height of `ledger`. The log records that `scan` found
-    /// must already be in `chain`. `open` names the stored batches that are in no block yet.
-    /// `snapshot` is the height of the newest certified snapshot.
+    /// Prepares to replay the blocks above the ledger's height. The chain store (`chain`) must
+    /// already contain the records that the log scan found. `open` holds the digests of the stored
+    /// batches that are in no block yet. `snapshot` is the height of the newest certified snapshot.
     pub fn new<P: Copy + Ord>(
         chain: &'a C,
         founders: &'a View,
@@ -172,8 +172,8 @@ impl<'a, C: StoredChain> Replay<'a, C> {
         }
     }
 
-    /// Returns the state from which the replica starts. `secret` loads our consensus key for a
-    /// view, if we have one.
+    /// Returns the state from which the replica starts. The callback `secret` loads our consensus
+    /// key for a view, if we have one.
     ///
     /// # Errors
     ///

@@ -55,12 +55,12 @@ pub struct Unproved {
     pub block: Height,
     /// The snapshot that the block describes.
     pub theirs: Taken,
-    /// Our own snapshot. If it differs from `theirs`, this member's state has diverged.
+    /// Our own snapshot. If it differs from the one in the block, this member's state has diverged.
     pub ours: Taken,
 }
 
-/// Returns the checkpoint blocks up to `tip` that could certify one of our uncertified snapshots,
-/// newest first.
+/// Returns the checkpoint blocks, up to our last block (`tip`), that could certify one of our
+/// uncertified snapshots, newest first.
 ///
 /// The newest checkpoint block is not enough: writing a snapshot can be so slow that further
 /// checkpoint blocks are ordered in the meantime.

@@ -83,12 +83,12 @@ pub enum UnreadableError {
 
 impl StoredSnapshot {
     /// Restores the application's part of the snapshot into `application`, and returns the ledger's
-    /// part. `segment` reads a segment, or says why it cannot.
+    /// part. The callback `segment` reads a segment, or returns the reason why the read failed.
     ///
     /// # Errors
     ///
     /// Fails if a segment cannot be read, or if the restored state is not the one that the snapshot
-    /// describes. `application` must then be discarded.
+    /// describes. The application must then be discarded.
     pub fn restore(
         &self,
         chain: &Digest,

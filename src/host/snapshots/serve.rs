@@ -29,12 +29,12 @@ pub trait Stock {
     /// Returns the block at `height`, if it is stored and readable.
     fn block(&self, height: Height) -> Option<Block>;
 
-    /// Returns the segment that `leaf` describes, if it is stored and undamaged.
+    /// Returns the segment with this manifest entry, if the segment is stored and undamaged.
     fn segment(&self, leaf: &Leaf) -> Option<Bytes>;
 }
 
-/// Returns the snapshot to protect from deletion (to *lease*) for the sender of `ask`. While a new
-/// member downloads a snapshot, it keeps asking whether we have it, which renews the lease.
+/// Returns the snapshot to protect from deletion (to *lease*) for the sender of a request. During a
+/// download, a new member keeps asking whether we have the snapshot, which renews the lease.
 pub fn leased_by(ask: &Ask, catalog: &Catalog) -> Option<Taken> {
     let Ask::Holding(manifest) = ask else {
         return None;

@@ -103,8 +103,8 @@ impl Common {
     }
 }
 
-/// Encodes an outcome into `room` as its code, the digest of the whole result, and the truncated
-/// result.
+/// Encodes an outcome into the buffer `room` as its code, the digest of the whole result, and the
+/// truncated result.
 fn pack<'a>(executed: &Executed, room: &'a mut Room) -> &'a [u8] {
     let bytes = &executed.outcome.bytes;
     let bytes = &bytes[..bytes.len().min(OUTCOME_BYTES_MAX)];

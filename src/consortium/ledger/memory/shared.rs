@@ -29,7 +29,7 @@ impl<T> Shared<T> {
         &self.things[number].0
     }
 
-    /// Returns the number of `thing`, if it is interned.
+    /// Returns the number of a value, if the value is interned.
     pub(super) fn find<Q: Eq + Hash + ?Sized>(&self, thing: &Q) -> Option<Number>
     where
         T: Borrow<Q>,
@@ -37,7 +37,7 @@ impl<T> Shared<T> {
         self.numbers.find(thing, |at| self.things[at].0.borrow())
     }
 
-    /// Interns `thing` or increments its reference count, and returns its number.
+    /// Interns a value or increments its reference count, and returns its number.
     pub(super) fn hold<Q>(&mut self, thing: &Q) -> Number
     where
         T: Borrow<Q>,
