@@ -172,8 +172,8 @@ impl Datagrams {
         };
     }
 
-    /// Sends `payload` to the peer of `link`. Returns false if it is too large or if UDP is not
-    /// known to reach that peer.
+    /// Sends `payload` to a peer as a datagram. Returns false if the payload is too large or if UDP
+    /// is not known to reach that peer.
     pub(super) fn send(&self, link: &Link, payload: &[u8]) -> bool {
         let mut path = lock(&link.path);
         let fits = payload.len() < PAYLOAD_BYTES_MAX;
@@ -212,7 +212,7 @@ impl Datagrams {
     }
 
     /// Replaces the secret with which this peer's datagrams are authenticated. If `secret` is
-    /// `None`, all of its datagrams are rejected from now on.
+    /// `None`, all of the peer's datagrams are rejected from now on.
     pub(super) fn admit(&self, link: &Arc<Link>, secret: Option<Secret>) {
         self.forget(link.id);
         let Some(secret) = secret else { return };
@@ -229,8 +229,8 @@ impl Datagrams {
         lock(&self.receive_states).retain(|_, state| state.link.id != peer);
     }
 
-    /// Returns the payload of the `Receipt` frame that follows a pong. It contains the number of
-    /// datagrams accepted for `token` (u64), and then the ids of our keys.
+    /// Returns the payload of the `Receipt` frame that follows a pong: the number of datagrams
+    /// (u64) accepted for the connection that `token` identifies, and then the ids of our keys.
     pub(super) fn receipt(&self, token: &Token) -> Vec<u8> {
         let taken = lock(&self.receive_states)
             .get(token)

@@ -44,7 +44,7 @@ const COPY_BYTES_MAX: usize = 16 << 10;
 /// The size of the buffer for reading pongs and notices.
 const NOTICE_BUFFER_BYTES: usize = 64;
 
-/// Keeps a connection to `link` open and sends the lane's queue over it, until the network stops.
+/// Keeps a connection to a peer open and sends the lane's queued payloads, until the network stops.
 pub(super) async fn keep_open(shared: Arc<Shared>, link: Arc<Link>, lane: Lane) {
     let mut stop = shared.stop.subscribe();
     let mut backoff = JitteredBackoff::new(&shared, link.id, lane);
@@ -278,8 +278,8 @@ impl<'a> Writer<'a> {
     }
 
     /// Returns the time between pings. Pings are the main cost of an idle member, so the connection
-    /// for bulk data is pinged half as often if `silence_max` allows it. That connection needs
-    /// pings only to avoid being closed as idle.
+    /// for bulk data is pinged half as often if the idle timeout (`silence_max`) allows it. That
+    /// connection needs pings only to avoid being closed as idle.
     fn ping_interval(&self) -> Duration {
         let usual = self.shared.limits.ping_interval;
         match self.lane {
@@ -361,7 +361,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes all of `bytes`. Fails if the peer neither reads nor sends anything for `silence_max`.
+    /// Writes all of `bytes`. Fails if the peer neither reads nor sends within the idle timeout.
     async fn write(&mut self, bytes: &[u8]) -> Result<(), Lost> {
         for piece in bytes.chunks(GATHER_BYTES) {
             let mut rest = piece;
@@ -380,8 +380,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Flushes the TLS buffer. Fails if the peer neither reads nor sends anything for
-    /// `silence_max`.
+    /// Flushes the TLS buffer. Fails if the peer neither reads nor sends within the idle timeout.
     async fn flush(&mut self) -> Result<(), Lost> {
         loop {
             match timeout(self.silence_max, self.stream.flush()).await {

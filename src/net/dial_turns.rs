@@ -32,8 +32,8 @@ impl DialTurns {
         }
     }
 
-    /// Waits for a turn and runs `attempt`. `is_slow` selects the queue, and is updated for the
-    /// next attempt.
+    /// Waits for a turn and runs the connection attempt. The flag `is_slow` selects the queue for
+    /// slow peers, and is updated for the next attempt.
     pub(super) async fn run<T>(&self, is_slow: &mut bool, attempt: impl Future<Output = T>) -> T {
         let queue = if *is_slow { &self.slow } else { &self.usual };
         let turn = queue

@@ -19,7 +19,7 @@ const PROCESSES_MAX: usize = 4;
 /// handshakes from the dead process can arrive late.
 const RETURNS_MIN: u32 = 6;
 /// When two processes use the same peer's key, we reject the second one. For this long afterwards,
-/// we keep warning the connected process about the duplicate.
+/// we keep warning the first process about the second.
 const WARNED_FOR: Duration = Duration::from_secs(10);
 
 /// Returns a number that identifies this process. It differs between restarts and between machines.

@@ -51,7 +51,7 @@ pub(super) enum Kind {
     /// Warns that another process is connecting to the listener with the dialer's identity.
     Twin,
     /// Follows a pong if both ends support datagrams. It contains the number of datagrams that the
-    /// listener has accepted, and the ids of its keys.
+    /// listener has accepted, and the ids of the listener's keys.
     Receipt,
 }
 

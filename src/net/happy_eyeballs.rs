@@ -39,7 +39,7 @@ pub(super) struct Race<'a> {
 }
 
 impl<'a> Race<'a> {
-    /// Starts with the address that worked `last`, while `looking` resolves the current addresses.
+    /// Tries the address that worked last time while the name lookup (`looking`) is running.
     pub(super) fn new(
         last: Option<SocketAddr>,
         looking: impl Future<Output = Found> + Send + 'a,

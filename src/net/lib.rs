@@ -182,7 +182,7 @@ impl Net {
         Self::start_for(OverlayOptions::default(), options, deliver, notice)
     }
 
-    /// Like [`Net::start`], but also offers `overlay` to the peers.
+    /// Like [`Net::start`], but also announces our gossip protocol (overlay) to the peers.
     #[doc(hidden)]
     pub fn start_for(
         overlay: OverlayOptions,
@@ -193,7 +193,7 @@ impl Net {
         Self::start_on(System::default(), overlay, options, deliver, notice)
     }
 
-    /// Like [`Net::start_for`], but uses the resolver and the clock of `system`.
+    /// Like [`Net::start_for`], but the caller supplies the name resolver and the clock.
     fn start_on(
         system: System,
         overlay: OverlayOptions,
@@ -259,7 +259,7 @@ impl Net {
         Ok(net)
     }
 
-    /// Queues `payload` for `to` without blocking.
+    /// Queues `payload` for the peer `to` without blocking.
     pub fn send(&self, to: PeerId, lane: Lane, payload: Bytes) -> Sent {
         self.shared
             .send(&self.shared.peer_list(), to, lane, payload)
@@ -353,7 +353,7 @@ impl Net {
         }
     }
 
-    /// Queues `payload` for `to` even if that peer is restricted (a removed member).
+    /// Queues `payload` for the peer `to`, even if that peer is restricted (a removed member).
     #[doc(hidden)]
     pub fn send_to_restricted(&self, to: PeerId, lane: Lane, payload: Bytes) {
         let peer_list = self.shared.peer_list();

@@ -84,7 +84,7 @@ impl LinkLane {
         sent
     }
 
-    /// Passes queued payloads to `take`, in order, until it returns false or the queue is empty.
+    /// Passes queued payloads in order to the closure `take` until it returns false or none remain.
     pub(super) fn drain(&self, mut take: impl FnMut(Bytes) -> bool) {
         let mut queue = lock(&self.queue);
         while let Some(payload) = queue.pop() {

@@ -92,7 +92,7 @@ impl NoticeReader {
         }
     }
 
-    /// Parses the bytes that were `read` and updates `reports`. `now_us` is our current wall clock.
+    /// Parses received bytes into the peer's `reports`. `now_us` is our current wall clock time.
     pub(super) fn take(&mut self, read: &[u8], now_us: u64, reports: &mut PeerReports) {
         if !self.has_notices {
             return;

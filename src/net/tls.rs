@@ -70,7 +70,7 @@ pub(super) struct Identity {
 }
 
 impl Identity {
-    /// Loads `secret` into the TLS library. Fails if it is not an Ed25519 key.
+    /// Loads our secret identity key into the TLS library. Fails if it is not an Ed25519 key.
     pub(super) fn new(secret: &SecretKey, chain: Digest) -> Result<Self, NetError> {
         let refused = |error: Error| NetError::Identity {
             reason: error.to_string(),
@@ -139,7 +139,7 @@ impl Identity {
         })
     }
 
-    /// Returns the configuration for dialing the peer with `key` on `lane`.
+    /// Returns the TLS configuration for dialing the peer whose identity key is `key`.
     pub(super) fn client(&self, key: PublicKey, lane: Lane) -> Arc<ClientConfig> {
         let verifier = Arc::new(Expected {
             allowed: Box::new(move |shown| *shown == key),
@@ -159,7 +159,7 @@ impl Identity {
         Arc::new(config)
     }
 
-    /// Returns the configuration for accepting connections from peers whose keys are `allowed`.
+    /// Returns the TLS configuration for accepting peers whose keys pass the predicate `allowed`.
     pub(super) fn server(
         &self,
         allowed: impl Fn(&PublicKey) -> bool + Send + Sync + 'static,

@@ -164,8 +164,8 @@ impl Default for Timing {
 
 impl Timing {
     /// Returns longer timeouts for a ledger whose members all run on one machine. The work per
-    /// block grows with the square of the number of `members`, and resending messages too early
-    /// would add more work.
+    /// block grows with the square of the number of members, and resending messages too early would
+    /// add more work.
     #[doc(hidden)]
     pub fn sharing_a_machine(members: usize) -> Self {
         let usual = Self::default();
@@ -371,7 +371,7 @@ impl Config {
         })
     }
 
-    /// Saves `pin` in the settings file in `dir`, and leaves all other lines unchanged.
+    /// Saves the trusted block `pin` in the settings file in `dir`, and changes no other line.
     ///
     /// # Errors
     ///

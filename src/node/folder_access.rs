@@ -41,7 +41,7 @@ pub fn check_keys(dir: &Path) -> Result<(), NodeError> {
     may(&dir.join(keys::IDENTITY_FILE), Access::READ_OK)
 }
 
-/// Checks that the data directory can be used for `purpose`. The error names the inaccessible path.
+/// Checks that the data directory allows the intended use. The error names the inaccessible path.
 pub fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Result<(), NodeError> {
     let data = dir.join(&config.data);
     let entered = match purpose {
@@ -73,8 +73,8 @@ pub fn check_data(dir: &Path, config: &Config, purpose: Purpose) -> Result<(), N
     })
 }
 
-/// Recursively checks permissions. This process needs the access `entered` to each directory, and
-/// the access `file` to each file.
+/// Recursively checks this process's permissions. `entered` is the access mode that it needs for
+/// each directory, and `file` is the mode that it needs for each file.
 fn check_below(path: &Path, entered: Access, file: Access) -> Result<(), NodeError> {
     let Ok(found) = fs::metadata(path) else {
         return Ok(()); // The path may have just been deleted by a member that is running.

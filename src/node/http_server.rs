@@ -18,7 +18,7 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Serves `host_switch` on the current Tokio runtime, and closes idle connections after `idle`.
+    /// Serves HTTP on the current Tokio runtime. `idle` is the timeout for idle connections.
     pub fn spawn(listener: TcpListener, host_switch: Arc<HostSwitch>, idle: Duration) -> Self {
         let (stop, stopped) = oneshot::channel();
         let until = async move { stopped.await.unwrap_or_default() };

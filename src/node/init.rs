@@ -82,7 +82,7 @@ pub fn cluster(dir: &Path, cluster: &Cluster) -> Result<Genesis, NodeError> {
     found(dir, cluster, &Founding::default())
 }
 
-/// Like [`cluster`], but with the names and the format version in `founding`.
+/// Like [`cluster`], but the caller also chooses the members' names and the genesis format version.
 ///
 /// # Errors
 ///

@@ -74,8 +74,8 @@ impl Launch {
         Arc::clone(&self.host_switch)
     }
 
-    /// Starts the member and connects the HTTP backend to it. Returns `None` if `cancelled`
-    /// completes first.
+    /// Starts the member and connects the HTTP backend to it. Returns `None` if the future
+    /// `cancelled` completes first.
     ///
     /// # Errors
     ///

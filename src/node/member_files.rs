@@ -212,7 +212,7 @@ impl MemberFiles {
     }
 }
 
-/// Returns the name in the settings, or else the name of `me` in the genesis file.
+/// Returns this member's name from the settings, or else from the genesis file.
 pub(crate) fn name_of(genesis: &Genesis, me: &MemberId, config: &Config) -> String {
     let mut founders = genesis.founders.iter();
     let found = founders.find(|founder| MemberId::of(&founder.identity) == *me);

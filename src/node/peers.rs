@@ -281,7 +281,7 @@ impl Peers {
             .collect()
     }
 
-    /// Returns the members in `register` and the observers in the settings.
+    /// Returns the members in the ledger's membership list and the observers in the settings.
     fn of(&self, register: &Register) -> Vec<Peer> {
         let members = register.members().filter(|(id, _)| is_member(register, id));
         let members = members.map(|(_, it)| self.peer(it.identity, &it.name, &it.address));

@@ -170,7 +170,7 @@ impl Progress {
         }
     }
 
-    /// Updates the progress with `note`.
+    /// Updates the progress report by applying the closure `note` to it.
     pub(crate) fn note(&self, note: impl FnOnce(&mut Bootstrap)) {
         self.note_at(Instant::now(), note);
     }
@@ -221,8 +221,8 @@ impl Progress {
         });
     }
 
-    /// Records that replay has reached `height` out of `top`. Fails if the start has been
-    /// cancelled.
+    /// Records that replay has reached `height`. `top` is the height at which it will end. Fails if
+    /// the start has been cancelled.
     pub(crate) fn replayed(&self, height: Height, top: Height) -> Result<(), NodeError> {
         self.note(|report| (report.height, report.target_height) = (Some(height), Some(top)));
         self.ensure_running()

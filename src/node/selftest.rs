@@ -121,12 +121,12 @@ impl Measured {
         (TIMES_LEAST * self.decision_us(|s| s.fastest_us)).div_ceil(1_000)
     }
 
-    /// Assesses `timing` strictly, as `config check` does.
+    /// Assesses the configured timeouts strictly, as `config check` does.
     pub fn judge(&self, timing: &Timing) -> Verdict {
         self.verdict(timing, self.works_ms())
     }
 
-    /// Assesses `timing` leniently, as a starting member does.
+    /// Assesses the configured timeouts leniently, as a starting member does.
     pub fn judge_start(&self, timing: &Timing) -> Verdict {
         let has_enough_samples = self.sync.count >= SYNCS_LEAST;
         self.verdict(
@@ -268,8 +268,8 @@ fn time_syncs(file: &mut File) -> io::Result<Vec<Duration>> {
     Ok(times)
 }
 
-/// Measures the round trips to `peers`. Returns the samples of the peer that ranks number `needed`
-/// by speed, and the number of peers that responded.
+/// Measures the round trips to `peers`. Returns the samples of the slowest among the `needed`
+/// fastest peers, and the number of peers that responded.
 fn round_trips(peers: &[String], needed: usize) -> io::Result<(Samples, usize)> {
     let (sender, receiver) = sync_channel(PEERS_MAX);
     for peer in peers.iter().filter(|peer| !peer.is_empty()).take(PEERS_MAX) {
@@ -303,13 +303,13 @@ fn loopback() -> io::Result<Samples> {
         .ok_or_else(|| io::Error::other("cannot connect to this machine over loopback"))
 }
 
-/// Times TCP connections to the first address of `name` that responds.
+/// Times TCP connections to the first responding address of the peer `name` (`host:port`).
 fn time_connects(name: &str) -> Vec<Duration> {
     let found = name.to_socket_addrs().into_iter().flatten();
     time_connects_to(found)
 }
 
-/// Times TCP connections to the first of the `found` addresses that responds.
+/// Times TCP connections to the first of the given addresses that responds.
 pub(crate) fn time_connects_to(found: impl Iterator<Item = SocketAddr>) -> Vec<Duration> {
     let mut timed = found.map(time_connects_at);
     let answered = timed.find(|times| !times.is_empty());

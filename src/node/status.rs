@@ -141,8 +141,8 @@ impl SharedStatus {
         }
     }
 
-    /// Publishes a summary of the replica's state, and the number of outputs that are `held` until
-    /// the log is synced.
+    /// Publishes a summary of the replica's state. `held` is the number of outputs that are waiting
+    /// for the log to be synced.
     pub(crate) fn set(&self, overview: Overview, held: usize) {
         let mut state = self.state();
         (state.overview, state.held) = (overview, held);
@@ -185,8 +185,7 @@ impl SharedStatus {
         state.health.judge(&state.overview, &state.view)
     }
 
-    /// Returns the reason why reads from the member `me` may be stale, or `None` if it is up to
-    /// date.
+    /// Returns the reason why reads from this member may be stale, or `None` if it is up to date.
     pub(crate) fn behind(&self, me: MemberId) -> Option<String> {
         if let Some(removal) = self.removal() {
             return Some(format!("it was {removal}"));

@@ -35,8 +35,8 @@ pub struct Carried {
     pub lacking: u64,
 }
 
-/// Copies the erasable values that a new ledger inherits with the state `legacy`. They are written
-/// to a directory next to the genesis file `document`.
+/// Copies the erasable values that a new ledger inherits with its predecessor's final state
+/// (`legacy`). They are written to a directory next to the genesis file at the path `document`.
 pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Result<Carried> {
     if legacy.parameters.application != records::PLUGIN.name {
         return Ok(Carried::default());

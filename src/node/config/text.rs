@@ -51,8 +51,9 @@ pub(super) enum Scope {
     BesideConfig,
 }
 
-/// Returns all settings. Each comes from the environment (`variable`), or else from `text`, or else
-/// from the defaults. `place` names the source of the text in errors.
+/// Returns all settings. Each comes from the environment, or else from the TOML `text`, or else
+/// from the defaults. `variable` looks up an environment variable, and `place` names the text in
+/// errors.
 pub(super) fn merged(
     place: &str,
     text: &str,
@@ -102,7 +103,7 @@ pub(super) fn merged(
     Ok(settings)
 }
 
-/// Adds an explanatory comment above each key in `text` that has one and passes `is_wanted`.
+/// Adds a comment above each TOML key that has an explanation and passes the filter `is_wanted`.
 pub(crate) fn explain(text: &str, is_wanted: impl Fn(&str) -> bool) -> String {
     let mut explained = String::new();
     for line in text.lines() {
@@ -128,7 +129,7 @@ fn defaults() -> Table {
     Table::try_from(Settings::default()).expect("the settings must be serializable as TOML")
 }
 
-/// Parses `text` as the same type as `known`, or returns `None` if that fails.
+/// Parses `text` as the same TOML type as the value `known`, or returns `None` if that fails.
 fn typed(known: &Value, text: &str) -> Option<Value> {
     match known {
         Value::Integer(_) => text.parse().map(Value::Integer).ok(),

@@ -54,7 +54,7 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
-    /// Starts fetching `lacking` if there is room.
+    /// Starts fetching a missing value if the schedule has room for it.
     pub(super) fn seek(&mut self, now: Instant, lacking: Lacking) {
         let digest = lacking.digest;
         if let Some(sought) = self.sought.get_mut(&digest) {
@@ -79,7 +79,7 @@ impl Fetcher {
 
     /// Handles a response from the peer `from`, and returns whether we had asked that peer for the
     /// value with this `digest`. If so, the next peer is asked without delay, unless the caller
-    /// reports with `found` that the response contained the value.
+    /// reports that the response contained the value by calling `found`.
     pub(super) fn answered(&mut self, now: Instant, from: &PeerId, digest: &Digest) -> bool {
         let is_asked = self.open.get(digest).is_some_and(|(peer, _)| peer == from);
         if is_asked {

@@ -80,7 +80,7 @@ impl Salted {
         })
     }
 
-    /// Like [`Salted::from_bytes`], but also checks that the result matches `place` and `digest`.
+    /// Like [`Salted::from_bytes`], but also checks the key's directory and the salted digest.
     pub fn checked(bytes: &Bytes, place: &Place, digest: &Digest) -> Option<Self> {
         let is_it = |found: &Self| Place::of(&found.key) == *place && found.digest() == *digest;
         Self::from_bytes(bytes).filter(is_it)
@@ -133,8 +133,8 @@ impl Name {
         (name.to_string() == text).then_some(name)
     }
 
-    /// Returns the version below which all values are erased, according to the markers in `names`.
-    /// It is 1 if there is no marker.
+    /// Returns the version below which all values are erased, according to the marker files among
+    /// the file names `names`. Returns 1 if there is no marker.
     pub fn floor<'a>(names: impl IntoIterator<Item = &'a Self>) -> u64 {
         let floors = names.into_iter().map(|name| match name {
             Self::Floor(floor) => *floor,
@@ -186,12 +186,12 @@ impl Files {
         failed.into_iter().chain(shards.into_iter().flat_map(below))
     }
 
-    /// Returns the names of all files at `place`, including unrecognised ones.
+    /// Returns the names of all files in a key's directory, including unrecognised ones.
     pub fn texts(&self, place: &Place) -> io::Result<Vec<String>> {
         listed(&self.folder(place))
     }
 
-    /// Returns the recognised files at `place`.
+    /// Returns the recognised files in a key's directory.
     pub fn names(&self, place: &Place) -> io::Result<Vec<Name>> {
         let texts = self.texts(place)?;
         Ok(texts.iter().filter_map(|text| Name::parse(text)).collect())
@@ -221,7 +221,7 @@ impl Files {
         }
     }
 
-    /// Durably stores `salted` as the value of version `number`.
+    /// Durably stores a value, with its key and salt, as version `number` of that key.
     pub fn write(&self, number: u64, salted: &Salted) -> io::Result<()> {
         let place = Place::of(&salted.key);
         self.made(&place)?;
@@ -232,9 +232,9 @@ impl Files {
         write_then_rename(&work, &path, &salted.to_bytes(), FileMode::OwnerOnly)
     }
 
-    /// Records that the key's versions below `floor` are erased, and deletes up to
-    /// [`ERASED_AT_ONCE`] of their files. `names` lists the key's files. Returns whether no file of
-    /// those versions is left.
+    /// Records that the key's versions below version `floor` are erased, and deletes up to
+    /// [`ERASED_AT_ONCE`] of their files. `names` contains the names of the key's files. Returns
+    /// whether no file of those versions is left.
     pub fn raise(&self, place: &Place, floor: u64, names: &[Name]) -> io::Result<bool> {
         let is_higher = floor > Name::floor(names);
         if is_higher {
@@ -272,7 +272,7 @@ impl Files {
         self.0.join(place.to_string())
     }
 
-    /// Returns the directory of `place`, creating it durably if necessary.
+    /// Returns the path of a key's directory, creating the directory durably if necessary.
     fn made(&self, place: &Place) -> io::Result<PathBuf> {
         let folder = self.folder(place);
         if !folder.is_dir() {

@@ -71,8 +71,8 @@ impl Holdings {
         (self.state)()
     }
 
-    /// Stores the value `salted` if the application's state contains its digest. If the result is
-    /// [`Found::Held`], the value is durable.
+    /// Stores a value if the application's state contains the value's salted digest. If the result
+    /// is [`Found::Held`], the value is durable.
     pub(crate) fn take(&self, salted: &Salted) -> io::Result<Found<()>> {
         let (place, digest) = (Place::of(&salted.key), salted.digest());
         let (number, _lock) = match self.lock_wanted(&place, &salted.key, &digest) {

@@ -114,7 +114,7 @@ pub(crate) struct Watch {
 }
 
 impl Watch {
-    /// Starts watching from the current state of `holdings`.
+    /// Starts watching from the application's current state.
     pub(crate) fn new(holdings: Arc<Holdings>) -> Self {
         let prefixes = Prefixes::of(&*holdings.state());
         Self { prefixes, holdings }

@@ -18,8 +18,8 @@ pub fn folder(document: &Path) -> PathBuf {
     document.with_extension(FOLDER)
 }
 
-/// Moves the inherited values from the directory `carried` into `holdings`, skipping those that the
-/// state does not refer to. Then erases everything in `carried`.
+/// Moves the inherited values from the directory `carried` into the member's own store, skipping
+/// those that the state does not refer to. Then erases everything in that directory.
 pub(super) fn take_over(carried: &Files, holdings: &Holdings) -> io::Result<()> {
     for place in carried.places() {
         let Ok(place) = place? else {

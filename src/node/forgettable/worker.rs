@@ -59,7 +59,7 @@ pub(crate) struct Worker {
     pub(crate) carried: Option<Files>,
 }
 
-/// A sweep of all forgettable keys that is in progress.
+/// A scan of all forgettable keys that is in progress.
 struct Sweep {
     prefixes: Prefixes,
     from: Bytes,
@@ -75,11 +75,11 @@ struct Running {
     /// their owners asked to forget have already been erased.
     unsettled: KeyQueue,
     sweep: Option<Sweep>,
-    /// When the last sweep ended, or `None` if the next one may start immediately.
+    /// When the last scan of all keys ended, or `None` if the next one may start immediately.
     swept: Option<Instant>,
     /// Whether changed keys may have been missed. All keys must then be scanned immediately.
     has_lost_keys: bool,
-    /// Whether a disk operation has failed since the last sweep started.
+    /// Whether a disk operation has failed since the last scan of all keys started.
     has_failed: bool,
     peers: Vec<PeerId>,
     /// The bytes charged to each peer in the second that started at `served_since`.

@@ -52,7 +52,7 @@ pub(crate) fn proved(
     DeferredAnswers { answers, results }
 }
 
-/// Truncates the long results in `settlement`, and returns futures that load the full results when
+/// Truncates the long results of a submission, and returns futures that load the full results when
 /// they are needed.
 fn defer_long_results(
     handle: &Handle,
@@ -77,8 +77,8 @@ fn defer_long_results(
     results
 }
 
-/// Signs a reply for each result that `proof` does not cover. Returns each reply together with the
-/// position of its transaction in the submission.
+/// Signs a reply for each result that the Merkle proof does not cover. Returns each reply together
+/// with the position of its transaction in the submission.
 fn signed_replies(
     parts: &Parts,
     settlement: &Settlement,

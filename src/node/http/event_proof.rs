@@ -40,8 +40,8 @@ const GAPS_MAX: usize = 32;
 /// No further block is read for a proof once this many bytes of transactions have been read.
 const READ_BYTES_MAX: usize = 2 << 20;
 
-/// Builds a proof for the events with the ascending sequence numbers `sequences`. If they do not
-/// all fit into one proof, the later events are left out. Waits until the first event is certified.
+/// Builds a proof for the events with the given sequence numbers, which must ascend. If the events
+/// do not all fit into one proof, the later ones are left out. Waits until the first is certified.
 pub(super) async fn prove(handle: &Handle, mut sequences: Vec<u64>) -> Result<EventProof, Refusal> {
     let status = &handle.parts.shared_status;
     let first = *sequences.first().ok_or_else(|| Refusal::Malformed {

@@ -51,7 +51,7 @@ struct Tail {
     ending: watch::Receiver<bool>,
 }
 
-/// Returns the past and future events from sequence `from` on that `filter` selects.
+/// Returns the past and future events that match `filter`, starting at sequence number `from`.
 pub(crate) fn events(parts: Arc<Parts>, from: u64, filter: EventFilter) -> ChosenEvents {
     let tail = Tail {
         cursor: Cursor {

@@ -35,10 +35,10 @@ struct Leaf {
     hash: Digest,
 }
 
-/// Returns a proof for the results in `settlement`, or `None` if none of them can be proved.
+/// Returns a proof for the results of a submission, or `None` if none of them can be proved.
 /// `group` is the digest of the submitted group of transactions.
 ///
-/// On success, the certificate in `settlement` is replaced with the one that verifies the proof.
+/// On success, the certificate in the response `settlement` is replaced with the one for the proof.
 pub(crate) fn bind(
     parts: &Parts,
     group: &Digest,

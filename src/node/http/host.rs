@@ -260,7 +260,7 @@ impl Handle {
         Box::pin(async move { queue.run(move || read(&parts)).await.map_err(interrupted)? })
     }
 
-    /// Runs `read`, which may read from disk, on a blocking thread.
+    /// Runs the closure `read` on a blocking thread, because it may read from disk.
     pub(crate) fn read<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Parts) -> Result<T, Refusal> + Send + 'static,

@@ -417,8 +417,8 @@ fn datagrams(handle: &Handle, registry: &mut Registry) {
     registry.register("keyring_operations", help, operations);
 }
 
-/// Returns a counter family with one series for each of `numbers`. The entry's name becomes the
-/// value of `label`.
+/// Returns a counter family with one series for each (name, count) pair in `numbers`. Each series
+/// has one label, whose key is `label` and whose value is the name from the pair.
 fn counters(label: &'static str, numbers: &[(&str, u64)]) -> Counters {
     let family = Counters::default();
     for (name, number) in numbers {

@@ -108,8 +108,8 @@ fn is_off(others_us: &[i64], others: usize) -> Option<i64> {
     is_off.then_some(ahead_ms)
 }
 
-/// Logs new problems until the future is dropped. `shared_status` inserts the member's directory
-/// into suggested commands.
+/// Logs new problems until the future is dropped. The member's directory, which suggested commands
+/// mention, is taken from the shared status.
 pub(crate) async fn log_changes(net: &Net, shared_status: &SharedStatus) {
     let (mut logged, mut lost) = (Vec::new(), BTreeSet::new());
     loop {

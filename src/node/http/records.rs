@@ -51,7 +51,7 @@ async fn let_go(parts: Weak<Parts>, height: Height) {
     }
 }
 
-/// Returns the page that `asked` requests.
+/// Returns the page of records that the query requests.
 pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Records, Refusal> {
     let application = &handle.genesis().parameters.application;
     if application != records::PLUGIN.name {

@@ -177,7 +177,7 @@ fn page_of(
     page: api::Page,
 ) -> Result<(u32, Vec<BlockTransaction>), LookupError> {
     let kept = parts.index.results(block.header.height)?;
-    // Two clients' transaction groups can have the same digest, because it omits the client.
+    // Transaction groups of two clients can have the same digest, as the client is not hashed.
     let results: HashMap<_, &StoredResult> = kept
         .iter()
         .filter_map(|one| Some(((one.client, one.place?), one)))

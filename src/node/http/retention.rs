@@ -159,7 +159,7 @@ fn lowest_block(parts: &Parts) -> Option<Height> {
     Some(first.unwrap_or(tip.next()).min(tip.next()))
 }
 
-/// Returns a `Pruned` error if the block that contains event `from` was pruned.
+/// Returns a `Pruned` error if the block with the event at sequence number `from` was pruned.
 pub(crate) fn pruned_event(parts: &Parts, from: u64) -> Option<Refusal> {
     // Read the tip before the index, so that an event that executes between the two reads is not
     // reported as pruned.

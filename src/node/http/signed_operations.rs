@@ -79,7 +79,7 @@ fn expiry(height: Height, ahead: u64) -> Height {
     Height(last - last % step)
 }
 
-/// Derives the sequence number from `client` and `id`, or returns a random one if there is no id.
+/// Derives the sequence number from the client key and the request id, or else picks it at random.
 fn sequence(client: &PublicKey, id: Option<&str>) -> Result<u64, Refusal> {
     let bytes = match id {
         Some(id) => {

@@ -10,7 +10,7 @@ use consortium_replica::Executed;
 
 use crate::handle::Parts;
 
-/// Returns this member's signed reply for transaction `sequence` of `client`.
+/// Returns this member's signed reply for the client's transaction with this sequence number.
 pub(crate) fn reply(
     parts: &Parts,
     client: &PublicKey,

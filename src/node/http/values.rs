@@ -60,8 +60,8 @@ pub(crate) async fn state_proofs(
     certified(handle, move |parts| proved_keys(parts, &keys)).await
 }
 
-/// Runs `read`, which needs a certified state. If no state is certified yet, submits a no-op
-/// transaction to get a block certified, and then runs `read` again.
+/// Runs the closure `read`, which needs a certified state. If no state is certified yet, submits a
+/// no-op transaction to get a block certified, and then runs the closure again.
 pub(super) async fn certified<T: Send + 'static>(
     handle: &Handle,
     read: impl Fn(&Parts) -> Result<T, Refusal> + Send + Sync + 'static,

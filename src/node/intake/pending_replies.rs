@@ -246,7 +246,7 @@ impl PendingReplies {
         }
     }
 
-    /// Reports that the transactions in `names` have been ordered at `height`.
+    /// Reports that these transactions have been ordered in the block at `height`.
     pub(crate) fn ordered(&self, height: Height, names: &[Name]) {
         let mut state = self.state();
         if !state.pending_replies.is_empty() {

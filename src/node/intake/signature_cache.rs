@@ -27,13 +27,12 @@ struct State {
 pub(crate) struct SignatureCache(Mutex<State>);
 
 impl SignatureCache {
-    /// Returns the cache keys of `checks`.
+    /// Returns the cache key of each signature check.
     pub(crate) fn names(checks: &[Check]) -> Vec<Digest> {
         checks.iter().map(Check::name).collect()
     }
 
-    /// Removes from `opened` the signatures that are in the cache, so that they are not verified
-    /// again.
+    /// Removes the cached signatures from a decoded frame's list of signatures to verify.
     pub(crate) fn sift(&self, opened: &mut Opened) {
         if opened.checks().is_empty() {
             return;

@@ -93,7 +93,7 @@ pub(crate) struct Checks {
 }
 
 impl Checks {
-    /// Creates the checks for the view of `frame_checker`.
+    /// Creates the checks. They start in the view for which the frame checker was built.
     pub(crate) fn new(
         frame_checker: FrameChecker,
         application: Box<dyn Application>,
@@ -110,7 +110,7 @@ impl Checks {
         }
     }
 
-    /// Enables the operations that the format of `genesis` supports.
+    /// Enables the operations that the genesis file's format version supports.
     pub(crate) fn of_ledger(self, genesis: &Genesis) -> Self {
         let knows_acts = genesis.knows_acts();
         Self { knows_acts, ..self }

@@ -438,8 +438,8 @@ fn write_consensus(
     write_secret(path, with_secret(&head, secret))
 }
 
-/// Returns `head` followed by the secret in hexadecimal. The buffer is never reallocated, so it
-/// leaves no copy in memory.
+/// Returns a key file's text: its first lines (`head`) and then the secret in hexadecimal. The
+/// buffer is never reallocated, so no copy of the secret is left in memory.
 fn with_secret(head: &str, secret: &SecretKey) -> Zeroizing<String> {
     let seed = Zeroizing::new(hex::encode(secret.seed()));
     let mut text = Zeroizing::new(String::with_capacity(head.len() + 2 * seed.len()));
@@ -496,7 +496,7 @@ fn check_folder(dir: &Path) -> Result<(), KeyError> {
     check_private(dir, 0o700, 0o755)
 }
 
-/// Fails if `path` has permissions beyond `most`. The error recommends the mode `want`.
+/// Fails if `path` has permission bits outside the mask `most`. The error suggests mode `want`.
 fn check_private(path: &Path, want: u32, most: u32) -> Result<(), KeyError> {
     let found = fs::metadata(path).map_err(missing_or_failed(path))?;
     let mode = found.permissions().mode() & 0o777;

@@ -38,7 +38,7 @@ pub(crate) struct SeatKeys {
 }
 
 impl SeatKeys {
-    /// Loads the keys of `me` from `dir`. New keys will belong to the log of `store`.
+    /// Loads this member's keys from `dir`. `store` is the id of the data directory for new keys.
     pub(crate) fn open(dir: &Path, me: MemberId, store: StoreId) -> Result<Self, KeyError> {
         let [present, next] = keys::held(dir)?;
         Ok(Self {

@@ -42,7 +42,7 @@ pub fn admission(dir: &Path, chain: &Digest) -> Result<KeyProof, DirError> {
 ///
 /// A key that has voted is replaced, because the record of its votes may be lost and the member
 /// could then contradict them. An unused key from an earlier attempt to rejoin is reused. If the
-/// data and the key are both intact, this fails unless `replaces` is set.
+/// data and the key are both intact, this function fails unless the flag `replaces` is set.
 pub fn fresh_admission(dir: &Path, chain: &Digest, replaces: bool) -> Result<KeyProof, DirError> {
     check_ledger(dir, chain)?;
     let config = Config::load(dir)?;

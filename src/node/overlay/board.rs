@@ -141,8 +141,8 @@ impl Board {
         (since.cloned().collect(), next)
     }
 
-    /// Checks the timestamp of an operator's command against the wall clock time `now`. If the
-    /// command is new, calls `carry_out`, and remembers the command if that returns true.
+    /// Checks the timestamp of an operator's command against the wall clock time `now`. Runs a new
+    /// command with the closure `carry_out`, and remembers it if the closure returns true.
     pub(crate) fn order(
         &self,
         now: Time,

@@ -22,8 +22,8 @@ use crate::progress::Progress;
 use crate::store::index::Index;
 use crate::store::table_writer::Files;
 
-/// Opens the log and passes its records to `scan`. Fails if a file is missing or unreadable, or
-/// belongs to another chain.
+/// Opens the log and passes its records to the scanner `scan`. Fails if a file is missing or
+/// unreadable, or belongs to another chain.
 pub(super) fn read_log(
     opening: &Opening<'_>,
     start: &Start,

@@ -276,7 +276,7 @@ fn opened_again(start: &Start) -> Vec<(Name, Position)> {
     open
 }
 
-/// Creates the table writer for `start`, and adds the scanned records to it and to the index.
+/// Creates the database writer, and adds the scanned log records to it and to the index.
 fn index_records(
     opening: &Opening<'_>,
     index: &Arc<Index>,

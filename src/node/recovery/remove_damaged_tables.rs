@@ -12,8 +12,8 @@ use crate::error::NodeError;
 /// likely to damage the log too, and the log cannot be rebuilt.
 const REMAKES_MAX: usize = 3;
 
-/// Removes the database in `dir`, whose damage `why` describes. Fails without removing anything if
-/// it has been rebuilt too often.
+/// Removes the damaged database in `dir`. `why` is a description of the damage. Fails without
+/// removing anything if the database has been rebuilt too often.
 pub(crate) fn make_way(dir: &Path, why: &str) -> Result<(), NodeError> {
     let shown = dir.display();
     if remade_tables(dir) >= REMAKES_MAX {

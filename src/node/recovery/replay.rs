@@ -22,7 +22,7 @@ const RUNS_ADDED_MAX: usize = 64;
 /// The maximum number of merge steps after each commit.
 const TIDIED_AT_ONCE: usize = 32;
 
-/// Re-executes all blocks above the height `first`, at which `replay` starts.
+/// Re-executes all blocks above the height `first`, at which the replay starts.
 pub(super) fn run(
     replay: &mut Replay<'_, Index>,
     first: Height,

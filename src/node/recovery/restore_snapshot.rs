@@ -59,8 +59,8 @@ impl From<RestoreSnapshotError> for NodeError {
     }
 }
 
-/// Replaces the contents of `tables` with the snapshot `held`. After an error, the database is
-/// either unchanged or counts as empty.
+/// Replaces the contents of the local database with a stored snapshot. After an error, the database
+/// is either unchanged or counts as empty.
 pub(crate) fn restore_snapshot(
     opening: &Opening<'_>,
     tables: &dyn Tables,
@@ -173,9 +173,9 @@ fn fill(
     let mut results: BTreeMap<Height, Vec<StoredResult>> = BTreeMap::new();
     for ((client, client_sequence), executed) in &content.memory {
         // Choose the height under which this result is stored. Startup reads only the results of
-        // the last `span` blocks, but a transaction that was resubmitted with a later expiry may
-        // stay valid for longer. Its result is therefore stored at most `span` blocks before its
-        // expiry.
+        // the last `span` blocks (a transaction's maximum lifetime), but a transaction that was
+        // resubmitted with a later expiry may stay valid for longer. The result is therefore stored
+        // at most `span` blocks before that expiry.
         let at = executed.height.max(executed.expiry.minus(span));
         results.entry(at).or_default().push(StoredResult {
             client: *client,

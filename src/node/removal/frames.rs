@@ -70,7 +70,7 @@ pub(crate) struct Mailbox {
 }
 
 impl Mailbox {
-    /// Creates an empty mailbox that wakes `reader` when mail arrives.
+    /// Creates an empty mailbox that wakes the reading thread when a frame arrives.
     pub(crate) fn new(reader: Arc<Wakeup>) -> Self {
         Self {
             state: Mutex::default(),

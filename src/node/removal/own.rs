@@ -130,8 +130,8 @@ impl OwnRemoval {
         self.applied.or(reported).filter(is_cut_off)
     }
 
-    /// Returns the peers whose removal notices we should acknowledge now, given that blocks are
-    /// certified up to `certified`.
+    /// Returns the peers whose removal notices we should acknowledge now. `certified` is the height
+    /// of the newest certified block.
     pub(crate) fn take_acknowledgements(&mut self, certified: Height) -> BTreeSet<MemberId> {
         if self.applied.is_some_and(|it| it.height <= certified) {
             std::mem::take(&mut self.unacknowledged)

@@ -20,7 +20,7 @@ pub(crate) struct Truncated<'a> {
 }
 
 impl<'a> Truncated<'a> {
-    /// Truncates `index` for a member whose membership ended with the block at `removed_at`.
+    /// Limits the stored chain for a member whose membership ended at the height `removed_at`.
     pub(crate) fn new(index: &'a Index, removed_at: Height, seal_every: u32) -> Self {
         // The next certificate that we have may be for a much later block, if we fetched this part
         // of the chain while catching up. Do not serve the chain up to such a certificate, because

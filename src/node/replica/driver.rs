@@ -393,8 +393,8 @@ impl Drained {
     }
 }
 
-/// Sends `wanted` to a bounded queue, and drops it if the queue is full. Use this only for work
-/// that will be requested again.
+/// Sends a work item to a bounded queue, and drops the item if the queue is full. Use this only for
+/// work that will be requested again.
 pub(crate) fn offer<T>(queue: &SyncSender<T>, wanted: T) {
     match queue.try_send(wanted) {
         Ok(()) | Err(TrySendError::Full(_) | TrySendError::Disconnected(_)) => {}

@@ -37,7 +37,7 @@ pub(crate) struct KeyWorker {
 }
 
 impl KeyWorker {
-    /// Creates the worker for the keys of `who`.
+    /// Creates the worker that manages this member's consensus keys.
     pub(crate) fn new(
         keys: SeatKeys,
         who: &MemberIdentity,

@@ -164,8 +164,8 @@ impl WriteBehind {
         }
     }
 
-    /// If the log has moved on to a new `file`, asks the replica to copy the records that it still
-    /// needs out of earlier files. At most one such request is outstanding.
+    /// If log file number `file` is new, asks the replica to copy its needed records out of earlier
+    /// files. At most one such request is outstanding.
     fn ask(&mut self, file: u64) {
         if file > self.asked.max(1) && !self.is_asking {
             (self.asked, self.is_asking) = (file, true);
@@ -177,8 +177,8 @@ impl WriteBehind {
     /// Carries out the pending request to prune, and tells the replica which log files it may
     /// delete.
     ///
-    /// The replica has copied needed records only out of the files below `before`, so no later file
-    /// is deleted even if the request would allow it.
+    /// The replica has copied needed records only out of the log files numbered below `before`, so
+    /// no later file is deleted even if the request would allow it.
     fn prune(&mut self, before: u64, held: Vec<Digest>) -> Result<(), TableError> {
         let Some(mut pruning) = self.pruning.take() else {
             return Ok(());

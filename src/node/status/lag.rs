@@ -205,8 +205,8 @@ impl State {
         }
     }
 
-    /// Accepts the highest height that more than `faulty` peers claim, and ends the expired grace
-    /// periods.
+    /// Accepts the highest height that more than f peers claim, where f is the argument `faulty`.
+    /// Also ends the expired grace periods.
     fn count(&mut self, now: Instant, faulty: usize) {
         let mut said: Vec<Height> = self.said.values().copied().collect();
         said.sort_unstable_by(|a, b| b.cmp(a));

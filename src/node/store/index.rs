@@ -88,8 +88,8 @@ impl StoredResult {
     }
 }
 
-/// Returns the results of the executed and duplicate transactions in `applied`, in order and with
-/// long results truncated.
+/// Returns the results of the executed and duplicate transactions in an applied block, in order and
+/// with long results truncated.
 pub fn kept(applied: &Applied) -> Vec<StoredResult> {
     let (mut kept, mut truncated) = (kept_whole(applied), HashMap::new());
     for StoredResult { executed, .. } in &mut kept {
@@ -172,8 +172,8 @@ pub struct Index {
 }
 
 impl Index {
-    /// Creates the index over `tables` and a log whose files have at most `file_bytes` bytes.
-    /// `snapshot_store` provides the reconfiguration blocks that have been pruned from the log.
+    /// Creates the index over the local database and a log whose files have at most `file_bytes`
+    /// bytes. The snapshot store provides the reconfiguration blocks that were pruned from the log.
     pub(crate) fn new(
         tables: Arc<dyn Tables>,
         log: LogReader,
@@ -307,8 +307,8 @@ impl Index {
         self.receipts.applied(applied);
     }
 
-    /// Drops from memory the entries that are now in the database: the records up to `saved`, and
-    /// the results up to `height`.
+    /// Drops from memory the entries that are now in the database: the records up to the log
+    /// position `saved`, and the results up to `height`.
     pub(crate) fn committed(&self, saved: Position, height: Height) {
         let mut recent = self.write();
         recent.blocks.retain(|_, position| *position > saved);
@@ -433,9 +433,9 @@ impl Index {
         }
     }
 
-    /// Returns the whole result of the transaction `executed`, or `None` if this member has only
-    /// the result's first bytes. That happens if the transaction's block was pruned, or is older
-    /// than the snapshot that the member started from.
+    /// Returns the whole result of an executed transaction, or `None` if this member has only the
+    /// result's first bytes. That happens if the transaction's block was pruned, or is older than
+    /// the snapshot that the member started from.
     pub(crate) fn whole_result(&self, executed: &Executed) -> Result<Option<Outcome>, IndexError> {
         if !is_truncated(executed) {
             return Ok(Some(executed.outcome.clone()));
@@ -452,8 +452,8 @@ impl Index {
             .load(&*self.tables, executed.height, digest)
     }
 
-    /// Returns whether this member has the whole result of the transaction `executed`. Unlike
-    /// `Index::whole_result`, this avoids loading the result if it can.
+    /// Returns whether this member has the whole result of an executed transaction. Unlike
+    /// `Index::whole_result`, this method avoids loading the result if it can.
     pub(crate) fn has_whole_result(&self, executed: &Executed) -> Result<bool, IndexError> {
         let digest = &executed.outcome_digest;
         let is_known = !is_truncated(executed) || self.read().long_results.contains_key(digest);
@@ -462,8 +462,8 @@ impl Index {
             || self.whole_result(executed)?.is_some())
     }
 
-    /// Returns the height of the block that executed the transaction at `sequence`. The caller must
-    /// know that this transaction exists.
+    /// Returns the height of the block that executed the transaction with this ledger-wide sequence
+    /// number. The caller must know that this transaction exists.
     pub(crate) fn height_of(&self, sequence: u64) -> Result<Option<Height>, IndexError> {
         let recent = {
             let recent = self.read();

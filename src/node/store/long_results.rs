@@ -62,7 +62,7 @@ pub fn is_long(outcome: &Outcome) -> bool {
     outcome.bytes.len() > OUTCOME_BYTES_MAX
 }
 
-/// Returns whether `executed` contains only the beginning of its result.
+/// Returns whether this record of an executed transaction has only the start of the result.
 pub(crate) fn is_truncated(executed: &Executed) -> bool {
     let outcome = &executed.outcome;
     outcome.bytes.len() == OUTCOME_BYTES_MAX && outcome.digest() != executed.outcome_digest

@@ -85,8 +85,8 @@ pub(crate) fn whole_result(index: &Index, executed: &Executed) -> Result<Outcome
     outcome.ok_or_else(|| LookupError::absent("its whole result"))
 }
 
-/// Builds a proof that a transaction of `client` has executed. `executed` gives the transaction's
-/// position and its result.
+/// Builds a proof that a client's transaction has executed. The record `executed` contains the
+/// transaction's position and its result.
 pub(crate) fn transaction(
     index: &Index,
     certified: &Certified,
@@ -118,7 +118,7 @@ pub(crate) fn transaction(
         .map_err(|error| LookupError::absent(format!("its path: {error}")))?;
     let block = index.block_at(executed.height)?;
     let block = block.ok_or_else(|| LookupError::absent("its block"))?;
-    // Two clients' transaction groups can have the same digest, because it omits the client.
+    // Transaction groups of two clients can have the same digest, as the client is not hashed.
     let mut groups = groups(index, &block)?.into_iter();
     let group = groups.find(|group| group.client == client && group.digest() == receipt.group);
     let outcome = whole_result(index, &kept.executed)?;
@@ -136,8 +136,8 @@ pub(crate) fn transaction(
     })
 }
 
-/// Builds a proof of the value of `key` in the state of the block `certified`, whose header must
-/// have a state root. `map` is the Merkle path from the application.
+/// Builds a proof of the value of `key` in the state after a certified block, whose header must
+/// have a state root. `map` is the application's Merkle path for the key.
 pub(crate) fn state(
     index: &Index,
     certified: &Certified,
@@ -153,8 +153,8 @@ pub(crate) fn state(
     })
 }
 
-/// Returns the reconfiguration blocks that lead from genesis to the committee that signed
-/// `certified`.
+/// Returns the reconfiguration blocks that lead from genesis to the committee that signed the given
+/// certified block.
 fn steps(index: &Index, certified: &Certified) -> Result<Vec<Step>, LookupError> {
     let opened = Opened::of(&certified.header);
     let most = (STEPS_MAX, PROOF_STEPS_BYTES_MAX);

@@ -71,7 +71,7 @@ impl ReceiptLog {
         state.headers.get(at).cloned()
     }
 
-    /// Calls `read` with a tree that contains at least all leaves up to `height`.
+    /// Calls the closure `read` with a Merkle tree that has at least all receipts up to `height`.
     pub(crate) fn read<T>(
         &self,
         index: &Index,

@@ -162,7 +162,7 @@ fn put(height: Height, before: &StoredResult, one: &StoredResult, row: &mut Vec<
     row[at] = same;
 }
 
-/// Returns whether `now` executed at `height`, directly after `last`.
+/// Returns whether transaction `now` executed at `height`, directly after transaction `last`.
 fn is_next(now: &Executed, last: &Executed, height: Height) -> bool {
     let is_behind = last.sequence.checked_add(1) == Some(now.sequence);
     is_behind && last.index.checked_add(1) == Some(now.index) && now.height == height
@@ -210,7 +210,7 @@ pub fn decode_results(row: &[u8]) -> Result<Vec<StoredResult>, IndexError> {
     Ok(kept)
 }
 
-/// Decodes the transaction that follows `before`.
+/// Decodes one transaction's result. `before` is the previous result in the row.
 fn take(
     height: &Height,
     before: &StoredResult,

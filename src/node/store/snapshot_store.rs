@@ -229,8 +229,8 @@ impl SnapshotStore {
     /// Cuts the state into segments, stores them, and makes the snapshot available once it is
     /// durable.
     ///
-    /// It pauses for at most `rests` in total. After every few megabytes it calls
-    /// `should_continue`, and fails with [`SnapshotStoreError::Cut`] if that returns false.
+    /// `rests` limits the total time spent pausing. The callback `should_continue` is called every
+    /// few megabytes, and the method fails with [`SnapshotStoreError::Cut`] if it returns false.
     pub fn take<M, P>(
         &self,
         whole: Whole<M, P>,
@@ -473,7 +473,7 @@ fn snapshot_name(height: Height) -> String {
     format!("{:020}.snapshot", height.0)
 }
 
-/// Returns whether `data` contains a certified snapshot, judging only by file names.
+/// Returns whether the data directory has a certified snapshot, judging only by file names.
 pub fn has_checkpoint(data: &Path) -> bool {
     let entries = fs::read_dir(data.join(SNAPSHOTS));
     let mut names = entries.into_iter().flatten().flatten();

@@ -154,8 +154,8 @@ struct Due {
     bytes: u64,
 }
 
-/// Returns the newest entry for each application key in `tables`, in key order. The entry of a
-/// removed key may be a tombstone.
+/// Returns the newest entry for each application key in the local database, in key order. The entry
+/// of a removed key may be a tombstone.
 pub fn entries(tables: &dyn Tables) -> Result<Merged, TableError> {
     Merged::new(Named::read(tables)?.sources(), tables)
 }
@@ -246,8 +246,8 @@ impl StateRuns {
         self.named.runs.len()
     }
 
-    /// Adds a run with `changes` to `batch`, together with the new list of runs. If a key changed
-    /// more than once, the last change wins.
+    /// Adds to the write batch a sorted run with the changed entries, together with the new list of
+    /// runs. If a key changed more than once, the last change wins.
     pub(crate) fn add(&mut self, mut changes: Vec<Change>, batch: &mut Batch) {
         changes.sort_by(|one, other| one.0.cmp(&other.0)); // the sort is stable
         let mut writer = self.writer();

@@ -33,7 +33,7 @@ use super::receipt_tiles::{ReceiptTiles, TILES};
 use super::result_rows::result_rows;
 use super::state_runs::StateRuns;
 
-/// A request to delete the blocks up to `floor` and the log files below `before`.
+/// A request to delete the blocks up to height `floor` and the log files numbered below `before`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pruning {
     pub floor: Height,
@@ -187,7 +187,7 @@ pub struct TableWriter {
 }
 
 impl TableWriter {
-    /// Creates a writer that continues from the current state of the database in `index`.
+    /// Creates a writer that continues from the current state of the local database.
     pub fn new(
         index: Arc<Index>,
         span: u64,
@@ -248,9 +248,9 @@ impl TableWriter {
         }
     }
 
-    /// Records that startup may skip the log files below `file`. The file with the newest record is
-    /// never skipped. If records were copied out of the skipped files, the caller must first report
-    /// each copy to `saved`.
+    /// Records that startup may skip the log files numbered below `file`. The file with the newest
+    /// record is never skipped. If records were copied out of the skipped files, the caller must
+    /// first call the method `saved` for each copy.
     pub fn settle(&mut self, file: u64) {
         self.settled = self.settled.max(file.min(self.saved.file));
     }
@@ -570,7 +570,7 @@ impl TableWriter {
         self.forget_batches(first)
     }
 
-    /// Deletes the rows of batches in the log files below `first`, in several commits.
+    /// Deletes the rows of batches in the log files numbered below `first`, in several commits.
     fn forget_batches(&self, first: u64) -> Result<(), TableError> {
         let tables = self.index.tables();
         for page in pages(&**tables, BATCHES, Range::all(), BATCHES_AT_ONCE) {

@@ -74,8 +74,8 @@ pub fn steps(
     Ok(steps)
 }
 
-/// Returns the digest of the block that started `view`, or `None` for view 0 and for views after
-/// `newest`.
+/// Returns the digest of the block that started `view`. Returns `None` for view 0, and for a view
+/// that is later than the newest known view (`newest`).
 pub(crate) fn opened(
     index: &Index,
     newest: Opened,

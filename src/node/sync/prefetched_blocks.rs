@@ -76,8 +76,8 @@ impl PrefetchedServer {
     }
 }
 
-/// Diverts `asked` to the `prefetched` thread if possible, and returns whether it did. Clears
-/// `prefetched` once that thread has stopped.
+/// Diverts a request for blocks to the `prefetched` thread if possible, and returns whether it did.
+/// Sets the sender `prefetched` to `None` once that thread has stopped.
 pub(crate) fn takes(
     prefetched: &mut Option<SyncSender<BlockRequest>>,
     to: &[MemberId],

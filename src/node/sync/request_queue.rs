@@ -112,8 +112,8 @@ impl RequestSender {
 
 impl RequestQueue {
     /// Waits for the next request whose sender may be served now. The callback `may` either allows
-    /// a member to be served or returns how long it has to wait. Returns `None` when the queue's
-    /// sending end has been dropped.
+    /// a member to be served or returns how long that member has to wait. Returns `None` when the
+    /// queue's sending end has been dropped.
     pub(crate) fn next(
         &mut self,
         mut may: impl FnMut(MemberId) -> Result<(), Duration>,

@@ -204,8 +204,8 @@ impl Cutter {
         self.last.height
     }
 
-    /// Records that `stretch` has been archived, and forgets its batches so that memory use does
-    /// not grow with the log.
+    /// Records that a range of blocks has been archived, and forgets its batches so that memory use
+    /// does not grow with the log.
     pub(super) fn archived(&mut self, stretch: &Stretch) {
         let (_, height) = stretch.heights();
         if height > self.archived.height {

@@ -209,7 +209,7 @@ impl Extent {
         (&block.header, *digest)
     }
 
-    /// Decodes the next block from `reader`, which reads `content`.
+    /// Decodes the next block. `content` is the buffer from which the reader reads.
     fn block(
         &mut self,
         height: Height,

@@ -67,8 +67,8 @@ impl Mirror {
         failure.map_or(Ok(bytes), Err)
     }
 
-    /// Mirrors the values of one key. `ours` lists this member's files, and `theirs` lists the
-    /// archive's objects, which must be sorted.
+    /// Mirrors the values of one key. `ours` contains the names of this member's files, and
+    /// `theirs` contains the names of the archive's objects, which must be sorted.
     fn mirror(
         &self,
         objects: &Objects,

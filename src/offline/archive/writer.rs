@@ -95,7 +95,7 @@ pub struct Tail {
 }
 
 impl Archiver {
-    /// Prepares to archive the log of the member in `dir` to `objects`.
+    /// Prepares to copy the log of the member in `dir` to an archive (a directory or object store).
     ///
     /// # Errors
     ///
@@ -274,8 +274,8 @@ impl Archiver {
         }
     }
 
-    /// Writes the proof for the range of blocks `stretch`. If the archive already has a proof with
-    /// this name, checks that the existing proof is for the same blocks.
+    /// Writes the proof for a range of blocks. If the archive already has a proof with this name,
+    /// checks that the existing proof is for the same blocks.
     fn write_proof(
         &self,
         name: &str,

@@ -508,7 +508,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Verifies the proof of `extent`.
+    /// Verifies the proof of an archived range of blocks.
     fn proof(&mut self, name: &str, extent: &Extent, proof: &Proof) {
         let (last, digest) = extent.last();
         let ballot = &proof.certificate.ballot;

@@ -34,8 +34,8 @@ pub(super) struct VerifiedSnapshots {
 }
 
 impl VerifiedSnapshots {
-    /// Verifies the snapshot store in `data`. If the member is running, missing or damaged segments
-    /// are not reported here, because the member may be deleting them.
+    /// Verifies the snapshot store in the data directory. If the member is running, missing or
+    /// damaged segments are not reported here, because the member may be deleting them.
     pub(super) fn look(
         context: &Context,
         data: &Path,

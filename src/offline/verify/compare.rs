@@ -218,7 +218,7 @@ impl Compare {
         Ok(Ok(compare))
     }
 
-    /// Continues the comparison after `replay` has jumped to a snapshot.
+    /// Continues the comparison after the replay has jumped to a snapshot.
     pub(super) fn rebase(&mut self, replay: &Replay, findings: &mut Findings) {
         let tip = replay.ledger().tip();
         self.skip(tip.height, tip.receipts.size);
@@ -269,7 +269,7 @@ impl Compare {
     }
 
     /// Compares the database's rows for the next block with the results of replaying that block.
-    /// `replay` must have just executed the block.
+    /// The replay must have just executed the block.
     pub(super) fn applied(&mut self, applied: &Applied, replay: &Replay, findings: &mut Findings) {
         let height = applied.block.header.height;
         if height > self.height {
@@ -461,8 +461,8 @@ impl Compare {
         }
     }
 
-    /// Finishes the comparison. The log's last record is at `end`, and the newest trusted snapshot
-    /// is at `newest`.
+    /// Finishes the comparison. `end` is the position of the log's last record, and `newest` is the
+    /// height of the newest trusted snapshot.
     pub(super) fn finish(
         mut self,
         end: Position,

@@ -157,7 +157,7 @@ fn is_sled_name(name: &str) -> bool {
     name == "sled" || name.strip_prefix("sled-").is_some_and(is_number)
 }
 
-/// Describes the process that holds the lock on `data`.
+/// Describes the process that holds the lock on the data directory.
 #[doc(hidden)]
 pub fn owner(data: &Path) -> String {
     let found = fs::metadata(data.join(LOCK)).and_then(|lock| {

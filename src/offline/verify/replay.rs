@@ -42,8 +42,8 @@ impl Replay {
         }
     }
 
-    /// Replaces the state with the snapshot `held`, and returns its header. After an error, the
-    /// state is unchanged.
+    /// Replaces the replayed state with a stored snapshot, and returns the header of the snapshot's
+    /// block. After an error, the state is unchanged.
     pub(super) fn rebase(
         &mut self,
         context: &Context,

@@ -83,7 +83,7 @@ impl Checker {
         (checker, workers)
     }
 
-    /// Queues the signatures of `subject`.
+    /// Queues the signatures of one batch, block, certificate or vote.
     pub(super) fn add(&mut self, subject: Subject, checks: Vec<Check>) {
         self.count += checks.len() as u64;
         self.job.subjects.push((subject, checks.len()));

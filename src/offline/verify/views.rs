@@ -79,8 +79,8 @@ impl Views {
             .expect("the list of views must always contain view 0")
     }
 
-    /// Adds the view that the reconfiguration block at `opening` defines, and returns the
-    /// signatures in its body.
+    /// Adds the view that a reconfiguration block defines, and returns the signatures in the
+    /// block's body. `opening` identifies the block.
     pub(super) fn make(
         &mut self,
         body: &Reconfiguration,

@@ -57,7 +57,7 @@ pub(crate) fn forget_anchor(data: &Path) {
 }
 
 /// Discards the reconfiguration blocks for view `first` and later views, because they conflict with
-/// the `pinned` view.
+/// the trusted block in the `pin` setting. `pinned` is the view that this block starts.
 pub(crate) fn forget_steps(
     first: ViewId,
     pinned: ViewId,
