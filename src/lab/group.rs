@@ -75,8 +75,8 @@ impl Group {
         place.expect("the member must be in the member list") as usize
     }
 
-    /// Returns the overlay setup for member `i`. A higher `life` models a restart, with a new
-    /// random seed and higher counters.
+    /// Returns the overlay setup for member `i`. A higher start count (`life`) models a restart,
+    /// with a new random seed and higher counters.
     pub(crate) fn setup(&self, i: usize, life: u64) -> OverlaySetup {
         let word = self
             .chain

@@ -100,26 +100,26 @@ impl Bench<'_> {
         self.options.seed.wrapping_mul(1 << 32 | 1) ^ trial
     }
 
-    /// Caps the number of members `full` at the configured maximum.
+    /// Caps an experiment's full number of members at the configured maximum.
     pub(crate) fn members(&self, full: usize) -> usize {
         full.min(self.options.members_max)
     }
 
-    /// Caps each of the ascending member counts in `full` at the configured maximum, and removes
-    /// the resulting duplicates.
+    /// Caps each of an experiment's member counts, which must be in ascending order, at the
+    /// configured maximum. Removes the resulting duplicates.
     pub(crate) fn sizes(&self, full: &[usize]) -> Vec<usize> {
         let mut sizes: Vec<_> = full.iter().map(|full| self.members(*full)).collect();
         sizes.dedup();
         sizes
     }
 
-    /// Caps the number of trials `full` at the configured maximum.
+    /// Caps an experiment's full number of trials at the configured maximum.
     pub(crate) fn trials(&self, full: u64) -> u64 {
         full.min(self.options.trials_max)
     }
 
-    /// Records a measurement. `what` should include the number of simulated members. `paper` is the
-    /// published value, and may be empty.
+    /// Records a measurement. The description `what` should include the number of simulated
+    /// members. `paper` is the published value, and may be empty.
     pub(crate) fn figure(&mut self, what: impl Into<String>, ours: f64, paper: &str, to: Target) {
         let figure = Figure::new(self.experiment, what.into(), ours, paper, to);
         self.findings.figures.push(figure);
@@ -159,7 +159,7 @@ pub(crate) fn mean(values: &[f64]) -> f64 {
     values.iter().sum::<f64>() / values.len() as f64
 }
 
-/// Sorts `values` and returns their `share` quantile by the nearest-rank method.
+/// Sorts the values and returns a quantile (0.5 is the median) by the nearest-rank method.
 pub(crate) fn quantile(values: &mut [f64], share: f64) -> f64 {
     values.sort_by(f64::total_cmp);
     let rank = (values.len() as f64 * share).ceil() as usize;

@@ -167,12 +167,12 @@ impl<O: Overlay> World<O> {
         };
     }
 
-    /// Delays a member's incoming and outgoing messages until `until`. Its timers keep running.
+    /// Delays a member's messages in both directions until the given time. Its timers still run.
     pub(crate) fn stall_until(&mut self, member: usize, until: Time) {
         self.stalled.insert(member, until);
     }
 
-    /// Processes all events up to `until`, and calls `watch` after each step.
+    /// Processes all events up to the given time, and calls `watch` after each step.
     pub(crate) fn run_until(&mut self, until: Time, mut watch: impl FnMut(Step<'_, O>)) {
         while let Some((member, due)) = self.timeline.pop_until(until) {
             let input = match due {

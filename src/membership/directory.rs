@@ -55,12 +55,12 @@ impl Directory {
         first as usize + near.partition_point(|(other, _)| other < id)
     }
 
-    /// Returns the id of the member at `place`.
+    /// Returns the id of the member at the given index.
     pub fn id(&self, place: Place) -> MemberId {
         self.members[place as usize].0
     }
 
-    /// Returns the identity key of the member at `place`.
+    /// Returns the identity key of the member at the given index.
     pub fn key(&self, place: Place) -> &PublicKey {
         &self.members[place as usize].1
     }

@@ -103,7 +103,7 @@ impl UserEvent {
         identity.sign(&self.ordering(chain, &identity.public()))
     }
 
-    /// Returns whether `order` is a request to send this event, signed by the identity key `key`.
+    /// Returns whether the signature `order` is a request by the identity `key` to send this event.
     pub fn is_ordered(&self, chain: &Digest, key: &PublicKey, order: &Signature) -> bool {
         Verifier::ed25519().is_valid(key, &self.ordering(chain, key), order)
     }
@@ -185,7 +185,7 @@ impl Seal {
         self.identity.sign(&self.statement_bytes(&self.me, bytes))
     }
 
-    /// Verifies a signature that member `who` made with [`Seal::sign_statement`] and `key`.
+    /// Verifies a signature that member `who` made with [`Seal::sign_statement`].
     pub(super) fn is_signed_by(
         &self,
         who: &MemberId,
@@ -205,7 +205,7 @@ impl Seal {
             .bytes(bytes)
     }
 
-    /// Signs an accusation that `accused` did not respond at `incarnation`.
+    /// Signs an accusation that a member did not respond at the given incarnation number.
     pub(super) fn accuse(&self, accused: MemberId, incarnation: u64) -> Accusation {
         let statement = accusing(&self.chain, &self.me, &accused, incarnation);
         Accusation {

@@ -33,7 +33,7 @@ pub struct Listed {
     pub identity: PublicKey,
     /// The member's certified consensus key, if it has one.
     pub consensus: Option<PublicKey>,
-    /// The `host:port` at which other members reach it. May be empty.
+    /// The `host:port` at which other members reach this member. May be empty.
     pub address: String,
     /// The member's status as recorded on the chain.
     pub status: Status,

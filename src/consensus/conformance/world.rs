@@ -120,7 +120,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Resets the cost counters and submits the item at `place` to all simulated nodes.
+    /// Resets the cost counters and submits the item at height `place` to all simulated nodes.
     pub(super) fn submit_everywhere(&mut self, place: u64) {
         self.cost = Cost::default();
         for i in 0..self.hosts.len() {

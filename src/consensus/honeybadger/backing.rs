@@ -71,8 +71,8 @@ impl Candidate {
         wire::decode(&outcome.parts.first()?.1)
     }
 
-    /// Returns the best valid candidate in `batch` for the agreement that starts at height `next`.
-    /// Signatures that also appear in our own candidate `ours` are not verified again.
+    /// Returns the best valid candidate among the agreed contributions, for the agreement at height
+    /// `next`. Signatures that also appear in our own candidate `ours` are not verified again.
     pub(super) fn select(group: &Group, next: u64, batch: Parts, ours: &[u8]) -> Parts {
         let ours = wire::decode::<Self>(ours);
         let read = |part: (Index, Bytes)| Some((wire::decode::<Self>(&part.1)?, part));
@@ -156,8 +156,8 @@ impl Backings {
         self.keep(group.me, backing);
     }
 
-    /// Verifies and stores another participant's signed statement that it has an item. Returns
-    /// whether it was new.
+    /// Verifies and stores another participant's signed statement that a block is on its chain.
+    /// Returns whether the statement was new.
     pub(super) fn on_message(
         &mut self,
         group: &Group,
@@ -230,7 +230,7 @@ impl Backings {
         same_place.find(|held| held.digest != item.digest).cloned()
     }
 
-    /// Discards the signed items that are no longer needed now that `emitted` is final.
+    /// Discards the signed items that are obsolete now that the block `emitted` is final.
     pub(super) fn pass(&mut self, group: &Group, emitted: &Item) {
         if self.ours_at(group, emitted.place) == Some(emitted.digest) {
             self.bases.insert(emitted.place + 1);

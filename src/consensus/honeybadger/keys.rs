@@ -179,8 +179,8 @@ impl Keys {
         (dealing.receipts.len() > 2 * group.f()).then(|| wire::bytes_of(dealing))
     }
 
-    /// Selects f + 1 valid dealings (contributions to the key generation) from `batch`, so that at
-    /// least one is from a correct dealer.
+    /// Selects f + 1 valid dealings (contributions to the key generation) from the agreed batch, so
+    /// that at least one is from a correct dealer.
     pub(super) fn select(group: &Group, batch: Parts) -> Parts {
         let counts = |(dealer, bytes): &(Index, Bytes)| {
             wire::decode(bytes).is_some_and(|dealing: Dealing| {
@@ -304,8 +304,8 @@ impl Keys {
 }
 
 impl Sum {
-    /// Adds the valid points from `from`. An invalid point does not prove that the sender is
-    /// faulty, because the dealer may have dealt two polynomials.
+    /// Adds the valid polynomial points that the participant `from` sent. An invalid point does not
+    /// prove that the sender is faulty, because the dealer may have dealt two polynomials.
     fn add(&mut self, f: usize, from: Index, points: BTreeMap<Index, FieldWrap<Fr>>) {
         for (dealer, FieldWrap(point)) in points {
             if let Some(lacking) = self.lacking.get_mut(&dealer)

@@ -33,7 +33,7 @@ impl Outcome {
         Self { parts, names }
     }
 
-    /// Builds the outcome from the parts in `held`. Returns `None` if one is missing.
+    /// Builds the outcome from the contributions received so far, or `None` if one is missing.
     pub(super) fn assemble(names: &Names, held: &BTreeMap<Digest, Bytes>) -> Option<Self> {
         let part = |(by, name): &(Index, Digest)| Some((*by, held.get(name)?.clone()));
         Some(Self {
@@ -76,7 +76,7 @@ impl Tally {
         is_news
     }
 
-    /// Stores `part` if it belongs to the outcome, and returns whether it was new.
+    /// Stores a contribution if it belongs to the outcome, and returns whether it was new.
     pub(super) fn take(&mut self, part: Bytes) -> bool {
         let name = name_of(&part);
         let mut names = self.vouched.iter().flatten();

@@ -454,7 +454,7 @@ impl Sequence {
         }
     }
 
-    /// Stops all work from `place` onwards. Requests from other participants are still served.
+    /// Stops all work from height `place` onwards, but still serves other participants' requests.
     fn die(&mut self, place: u64, evidence: Bytes, out: &mut Out) {
         let slot = Slot::at(place);
         if matches!(self.dead, Some((from, _)) if from <= slot) {

@@ -58,7 +58,7 @@ impl<T: Copy + Eq> Ball<T> {
 pub(super) struct Parameters {
     /// The sample size.
     pub(super) k: usize,
-    /// The number of matching responses that wins a round. It is more than half of `k`.
+    /// The number of matching responses that wins a round. It exceeds half the sample size.
     pub(super) alpha: usize,
     /// The number of consecutive winning rounds needed to decide.
     pub(super) beta: usize,

@@ -118,7 +118,7 @@ impl Sampling {
         voting.send_to(asker, &Poll::Answer(query, digest), out);
     }
 
-    /// Returns the item that this participant supports at `place`.
+    /// Returns the item that this participant supports at height `place`.
     fn vouched(&self, voting: &Voting, place: u64) -> Option<ItemId> {
         let turned = self.turn.map(|turn| turn.id);
         match turned.filter(|id| voting.submitted_at(id.place) != Some(*id)) {

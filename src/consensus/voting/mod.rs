@@ -60,9 +60,9 @@ pub(super) struct Voting {
 }
 
 impl Voting {
-    /// Creates the state from `setup`. The callback `recall` is given each journal record, and
-    /// returns true if the record belongs to the specific engine. Every other record must describe
-    /// two conflicting items.
+    /// Creates the state from the engine's setup. The callback `recall` is given each journal
+    /// record, and returns true if the record belongs to the specific engine. Every other record
+    /// must describe two conflicting items.
     pub(super) fn new(
         setup: &EngineSetup,
         mut recall: impl FnMut(&[u8]) -> bool,
@@ -323,7 +323,7 @@ impl Voting {
         }
     }
 
-    /// Returns a different known item at the same height as `id`.
+    /// Returns a different known item at the same height as the item `id`.
     fn rival_of(&self, id: ItemId) -> Option<ItemId> {
         let held = at(&self.submitted, id.place).chain(at(&self.shown, id.place));
         let rivals = self.rivals().map(|(rival, _)| rival);

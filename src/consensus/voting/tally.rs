@@ -61,12 +61,12 @@ impl<T> Tally<T> {
         self.by_item.get(&id).map_or(0, BTreeMap::len)
     }
 
-    /// Returns the number of distinct voters for `id` in this tally and `other`.
+    /// Returns the number of distinct voters for the item `id` across both tallies.
     pub(crate) fn count_with<U>(&self, other: &Tally<U>, id: ItemId) -> usize {
         self.count(id) + other.voters(id).filter(|v| !self.has(*v, id)).count()
     }
 
-    /// Iterates over the votes for `id` in order of voter.
+    /// Iterates over the votes for the item `id` in order of voter.
     pub(crate) fn votes(&self, id: ItemId) -> impl Iterator<Item = (&usize, &T)> {
         self.by_item.get(&id).into_iter().flatten()
     }
@@ -80,7 +80,7 @@ impl<T> Tally<T> {
         self.by_item.keys().rev().copied()
     }
 
-    /// Discards the votes at `place` and below.
+    /// Discards the votes at height `place` and below.
     pub(crate) fn close(&mut self, place: u64) {
         self.by_item.retain(|id, _| id.place > place);
         for votes in self.by_voter.values_mut() {

@@ -48,8 +48,8 @@ fn broadcast(network: &mut Network, is_one_sender: bool) {
     network.broadcast(sender, BYTES);
 }
 
-/// Sends `count` broadcasts at intervals of `apart`, from member 0 or from random members. Returns
-/// the mean number of control messages per broadcast.
+/// Sends `count` broadcasts at a fixed interval, from member 0 or from random members. Returns the
+/// mean number of control messages per broadcast.
 fn series(network: &mut Network, count: u64, apart: Span, is_one_sender: bool) -> f64 {
     let before = network.traffic.control;
     for _ in 0..count {

@@ -163,7 +163,7 @@ impl Network {
         self.input(sender, OverlayInput::Broadcast(Bytes::from(content)));
     }
 
-    /// Runs the simulation for `span`.
+    /// Runs the simulation for the given duration.
     pub(crate) fn run(&mut self, span: Span) {
         let end = self.world.now() + span;
         while self.world.now() < end {

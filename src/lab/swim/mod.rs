@@ -61,7 +61,7 @@ const PAPER: Parameters<'_> = &[
     ("last_call", 0),
 ];
 
-/// Creates the overlay of member `i`, without a member list. `life` distinguishes restarts.
+/// Creates the overlay of member `i`, without a member list. `life` counts the member's restarts.
 fn machine(group: &Group, i: usize, life: u64, parameters: Parameters<'_>) -> Swim {
     let mut swim = Swim::new(&group.setup(i, life));
     for (name, value) in parameters {

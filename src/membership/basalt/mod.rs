@@ -101,7 +101,7 @@ struct Basalt {
     slots: Vec<Slot>,
     /// The index of the next slot to reset.
     next_reset: usize,
-    /// Paces the resets. Each round adds the number of slots, and each reset subtracts `life`.
+    /// Paces the resets. A round adds the number of slots, and a reset subtracts a slot's lifetime.
     reset_credit: usize,
     /// The peer that has not responded to our pull.
     asked: Option<MemberId>,

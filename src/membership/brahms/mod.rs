@@ -89,7 +89,7 @@ pub fn size_for(members: f64) -> usize {
     half.map_or(SKETCH_MAX, |half| 2 * half)
 }
 
-/// Returns how many entries in a view of `size` come from pushes. The same number come from pulls.
+/// Returns how many of a view's `size` entries come from pushes. The same number come from pulls.
 pub fn pushes_for(size: usize, history_percent: usize) -> usize {
     let rounded = (size * (100 - history_percent) + 100) / 200;
     let history_least = usize::from(history_percent > 0);

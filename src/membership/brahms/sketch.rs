@@ -31,7 +31,7 @@ impl Sketch {
         }
     }
 
-    /// Adds `id` if its rank is low enough and it satisfies `fits`.
+    /// Adds the peer `id` if its rank is low enough and the predicate `fits` accepts it.
     pub fn offer(&mut self, id: MemberId, fits: impl FnOnce(&MemberId) -> bool) {
         let entry = (self.ranker.rank(&id), id);
         let highest = self.lowest.get(SKETCH_MAX - 1);

@@ -342,7 +342,7 @@ impl FullGossip {
         self.arm(out);
     }
 
-    /// Returns the ids of the next broadcasts to offer to `to`, and records them as offered.
+    /// Returns the ids of the next broadcasts to offer to a peer, and records them as offered.
     fn next_offer(&mut self, to: MemberId) -> Vec<BroadcastId> {
         let peer = self
             .peers
@@ -362,7 +362,7 @@ impl FullGossip {
         names
     }
 
-    /// Sends an offer or request, unless `names` is empty.
+    /// Sends an offer or request, unless the list of broadcast ids is empty.
     fn send_ids(
         &mut self,
         kind: Kind,

@@ -19,7 +19,7 @@ pub(super) const STORE_BYTES_MAX: usize = 16 << 20;
 #[derive(Clone, Debug)]
 pub(crate) struct Stored {
     pub(crate) name: BroadcastId,
-    /// The peer that sent it to us, or this member for our own broadcasts.
+    /// The peer that sent us the message, or this member for our own broadcasts.
     pub(crate) from: MemberId,
     /// The encoded message, ready to send.
     pub(crate) bytes: Bytes,

@@ -22,10 +22,10 @@ pub(super) const ASK_AGAIN: Span = Span::from_ms(300);
 /// A missing broadcast.
 #[derive(Debug)]
 struct Want {
-    /// The member that offered it first.
+    /// The member that offered the broadcast first.
     charged: MemberId,
     asked: Time,
-    /// The other members that offered it and have not been asked yet.
+    /// The other members that offered the broadcast and have not been asked yet.
     others: VecDeque<MemberId>,
 }
 

@@ -251,7 +251,7 @@ impl HyParView {
         }
     }
 
-    /// Adds `ids` to the passive view. If it is full, the peers in `sent` are evicted first.
+    /// Adds peers to the passive view. A full view first evicts the peers whose ids we sent out.
     fn reserve(&mut self, ids: &[MemberId], sent: &[MemberId], post: &mut Post) {
         for id in ids {
             if self.passive.contains(id) || self.active.contains_key(id) || !post.is_reached(id) {

@@ -361,8 +361,8 @@ impl Forest {
         let (overdue, _) = self.wants.due(post.now);
         for name in overdue {
             if let Some(holder) = self.pull(name, &mut moved, post) {
-                // Tell the new parent the highest counter that we have seen. It may lag behind our
-                // old parent, and would otherwise forward broadcasts that we already have.
+                // Tell the new parent the highest counter that we have seen. The new parent may lag
+                // behind the old one, and would otherwise forward broadcasts that we already have.
                 let above = self.origin(name.origin).highest;
                 grafts.entry(holder).or_default().push((name, above));
             }

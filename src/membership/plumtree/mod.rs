@@ -54,7 +54,7 @@ pub trait Mesh: Send {
     fn link(&mut self, id: MemberId, is_up: bool, post: &mut Post);
     /// Handles a peer that treats us as its neighbour although we do not treat it as ours.
     fn on_unknown_neighbour(&mut self, id: MemberId, post: &mut Post);
-    /// Handles a possible partition: `id` had a broadcast that no neighbour delivered.
+    /// Handles a possible partition: the peer `id` had a broadcast that no neighbour delivered.
     fn merge(&mut self, id: MemberId, post: &mut Post);
     /// Tells the neighbours that this member is shutting down.
     fn leave(&mut self, post: &mut Post);
@@ -91,8 +91,8 @@ pub struct Plumtree {
 }
 
 impl Plumtree {
-    /// Creates the overlay `name` with the mesh that `mesh` returns. The first three letters of the
-    /// name must be unique, because they tag its frames.
+    /// Creates an overlay whose neighbours are chosen by the protocol that the callback `mesh`
+    /// builds. The first three letters of `name` must be unique, because they tag the frames.
     pub fn new(
         name: &'static str,
         setup: &OverlaySetup,
@@ -118,7 +118,7 @@ impl Plumtree {
         });
     }
 
-    /// Runs `act` with its output directed to `out`, then applies neighbour changes and arms the
+    /// Runs the closure `act` and collects its output, then applies neighbour changes and arms the
     /// timer.
     fn step(&mut self, now: Time, out: &mut Vec<OverlayOutput>, act: impl FnOnce(&mut Self)) {
         self.post.now = now;

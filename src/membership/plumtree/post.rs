@@ -164,7 +164,7 @@ impl Post {
         }
     }
 
-    /// Returns a random reachable peer that satisfies `fits`.
+    /// Returns a random reachable peer that the predicate `fits` accepts.
     pub(crate) fn draw(&mut self, fits: impl Fn(&MemberId) -> bool) -> Option<MemberId> {
         if let Some(up) = &self.up {
             return self.one(up.iter().copied().filter(fits).collect());
@@ -285,7 +285,7 @@ impl Post {
         Some((part, &words[HEAD_BYTES..]))
     }
 
-    /// Counts an invalid message and reports a fault by `who`.
+    /// Counts an invalid message and reports a fault by the member `who`.
     pub(super) fn refuse(&mut self, who: MemberId, what: OverlayFaultKind) {
         self.stats.refused += 1;
         self.fault(who, what);

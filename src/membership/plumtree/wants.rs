@@ -20,13 +20,13 @@ const HOLDERS_MAX: usize = 8;
 /// A missing broadcast.
 #[derive(Debug)]
 pub(super) struct Want {
-    /// When to request it next.
+    /// When to request the broadcast next.
     pub(super) due: Time,
-    /// The peers that offered it and have not been asked, in order of their offers.
+    /// The peers that offered the broadcast and have not been asked, in order of their offers.
     pub(super) holders: Vec<MemberId>,
     /// The peer that was asked last.
     pub(super) asked: Option<MemberId>,
-    /// The peer that offered it first.
+    /// The peer that offered the broadcast first.
     charged: MemberId,
 }
 
@@ -93,7 +93,7 @@ impl Wants {
         (due.map(|(name, _)| *name).collect(), next)
     }
 
-    /// Makes the entries that satisfy `is_free` due immediately. Returns whether there were any.
+    /// Makes the requests that match the predicate due now. Returns whether there were any.
     pub(super) fn make_due(
         &mut self,
         now: Time,

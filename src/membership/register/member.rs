@@ -14,8 +14,8 @@ use super::operation::Request;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
-    /// The members have approved its admission, but it has not asked to join yet, so it is not on
-    /// the membership list.
+    /// The members have voted to admit this member, but it has not asked to join yet, so it is not
+    /// on the membership list.
     Invited,
     /// The member is on the membership list, but has not yet shown that it has caught up.
     Joining,
@@ -87,9 +87,9 @@ pub struct Member {
     /// A serial number that is assigned when the member is admitted. It survives a change of
     /// identity key, so votes are recorded under it.
     pub number: u32,
-    /// The name that the member chose. Empty while it is only invited.
+    /// The name that the member chose. Empty while the member is only invited.
     pub name: String,
-    /// The `host:port` at which other members reach it. May be empty.
+    /// The `host:port` at which other members reach this member. May be empty.
     pub address: String,
     /// The member's on-chain tags, sorted.
     pub tags: Vec<String>,

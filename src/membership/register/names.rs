@@ -205,7 +205,7 @@ impl Names {
         }
     }
 
-    /// Returns the first name that `key` had between `from` and `to`.
+    /// Returns the first name that `key` had between two positions in the chain.
     fn between(&self, key: &PublicKey, from: Moment, to: Moment) -> Option<&Holder> {
         let later = self.former.range((*key, from)..);
         let mut ended = later.take_while(|((other, _), _)| other == key);
@@ -245,7 +245,7 @@ impl Names {
     }
 }
 
-/// Assigns the name `wanted` if it is valid and unused, and otherwise `member#NUMBER`.
+/// Assigns the requested name if it is valid and unused, and otherwise `member#NUMBER`.
 fn give(taken: &mut BTreeSet<String>, wanted: &str, number: u32) -> String {
     let fits = is_signer_name(wanted) && taken.len() < NAMES_MAX;
     if fits && taken.insert(wanted.to_ascii_lowercase()) {

@@ -33,7 +33,7 @@ pub fn is_own(operation: &[u8]) -> bool {
 pub struct Request {
     /// The applicant's display name.
     pub name: String,
-    /// The `host:port` at which other members reach it. May be empty.
+    /// The `host:port` at which other members reach the applicant. May be empty.
     pub address: String,
     /// The applicant's tags, which must satisfy [`is_tags`].
     pub tags: Vec<String>,

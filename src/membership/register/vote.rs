@@ -265,8 +265,7 @@ impl Register {
         }
     }
 
-    /// Handles a failed motion. If the motion was to admit a member, its request to join is
-    /// removed.
+    /// Handles a failed motion. If it was to admit an applicant, the request to join is removed.
     fn reject_motion(&mut self, motion: &Motion) -> Result<Done, Refusal> {
         if let Motion::Invite(identity) = motion {
             self.requests.remove(&MemberId::of(identity));

@@ -69,7 +69,7 @@ impl Gossip {
         codec::decode(body, MESSAGE_BYTES_MAX).ok()
     }
 
-    /// Signs the message and sends it to `to`.
+    /// Signs the message and sends it to one peer.
     pub fn send(&self, to: MemberId, post: &mut Post) {
         // Send neighbour changes over the link and not as datagrams, so that they stay in order
         // with the broadcasts to that neighbour.

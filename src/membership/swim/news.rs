@@ -64,7 +64,7 @@ pub(super) struct News {
     verdict_at: Time,
 }
 
-/// Converts one of `record`'s accusers into a standalone accusation.
+/// Converts one accuser's signature on a gossip record into a standalone accusation.
 pub(super) fn accusation(record: &Record, by: &(MemberId, Signature)) -> Accusation {
     let (accuser, signature) = *by;
     Accusation {
@@ -224,7 +224,7 @@ impl Swim {
     }
 
     /// Stores another member's updated entry, starts or shortens its suspicion timer, and reports
-    /// if the member has left, died or come back. Gossips the entry if `is_news`.
+    /// if the member has left, died or come back. Gossips the entry if the flag `is_news` is set.
     fn enter(&mut self, now: Time, mut entry: Entry, is_news: bool, out: &mut Out) {
         let (id, accusers) = (entry.record.member, entry.record.accusers.len());
         let since = match entry.trial {

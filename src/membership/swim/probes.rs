@@ -314,7 +314,7 @@ impl Swim {
         }
     }
 
-    /// Starts an indirect probe of `target` on behalf of `from`.
+    /// Starts an indirect probe of `target` on behalf of the member `from`.
     pub(super) fn probe_for(
         &mut self,
         now: Time,

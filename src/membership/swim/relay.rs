@@ -113,7 +113,7 @@ impl Relay {
         self.origins.entry(id).or_default()
     }
 
-    /// Returns an offer of the recent broadcasts from `id` that arrived no later than `before`.
+    /// Returns an offer of the member `id`'s recent broadcasts that had arrived by the given time.
     fn offer(&self, id: MemberId, before: Time) -> Option<Offer> {
         let recent = self.origins.get(&id)?.recent.iter();
         let counters = recent
@@ -153,8 +153,8 @@ impl Swim {
         self.pass_on(name, me, out);
     }
 
-    /// Handles a broadcast. If `until` is set, relays it to the members between this one and
-    /// `until`.
+    /// Handles a broadcast. If the member id `until` is given, relays the broadcast to the members
+    /// whose ids lie between ours and that one.
     pub(super) fn payload(
         &mut self,
         now: Time,
@@ -225,8 +225,8 @@ impl Swim {
         self.relay.store.push(Stored { name, from, bytes });
     }
 
-    /// Relays a broadcast to the members between this one and `until`, unless it was relayed
-    /// before.
+    /// Relays a broadcast to the members whose ids lie between ours and the id `until`, unless we
+    /// have relayed it before.
     fn pass_on(&mut self, name: BroadcastId, until: MemberId, out: &mut Out) {
         let Some(bytes) = self.relay.store.get(&name).cloned() else {
             return;
@@ -293,7 +293,7 @@ impl Swim {
         offers
     }
 
-    /// Offers recent broadcasts, which `to` may have missed while its link was down.
+    /// Offers a peer the recent broadcasts that it may have missed while its link was down.
     pub(super) fn offer_latest(&mut self, now: Time, to: MemberId, out: &mut Out) {
         let latest = self.relay.latest.iter();
         let offers: Vec<_> = latest.filter_map(|id| self.relay.offer(*id, now)).collect();

@@ -163,8 +163,8 @@ impl Table {
         buckets
     }
 
-    /// Returns the entries in the buckets that differ from `theirs`, starting at bucket `first` and
-    /// wrapping around.
+    /// Returns the entries in the buckets whose hashes differ from a peer's hashes (`theirs`),
+    /// starting at bucket `first` and wrapping around.
     pub(super) fn differing_from(&self, theirs: &[u64; BUCKETS], first: usize) -> Vec<&Entry> {
         let ours = self.buckets();
         let from = MemberId(Digest(std::array::from_fn(|i| match i {

@@ -89,7 +89,7 @@ pub(crate) struct Member {
     pub(crate) is_wiped: bool,
     /// The member's latest contribution to the generation of a threshold key.
     pub(crate) part: Option<Part>,
-    /// Its Byzantine behaviour, or `None` for a correct member.
+    /// The machine's Byzantine behaviour, or `None` for a correct member.
     pub(crate) villain: Option<Box<dyn Villain>>,
     /// `None` while the member is down or is fetching a checkpoint.
     pub(crate) running: Option<Running>,
@@ -106,9 +106,9 @@ pub(crate) struct Member {
     /// at every start and in every new view.
     pub(crate) forgot: u64,
     pub(crate) clock: Clock,
-    /// The events buffered while it is paused, or `None` if it is not paused.
+    /// The events buffered while the machine is paused, or `None` if it is not paused.
     pub(crate) paused: Option<Vec<Happening>>,
-    /// The factor by which its syncs are slowed down.
+    /// The factor by which the machine's disk syncs are slowed down.
     pub(crate) slow_disk: u64,
     pub(crate) fate: Fate,
     /// The highest leader term that this member has entered.
@@ -118,12 +118,12 @@ pub(crate) struct Member {
 }
 
 impl Member {
-    /// Returns whether its process is running.
+    /// Returns whether the machine's process is running.
     pub(crate) fn is_up(&self) -> bool {
         self.running.is_some() || self.state_sync.is_some()
     }
 
-    /// Returns the height of the snapshot that it is downloading.
+    /// Returns the height of the snapshot that the machine is downloading.
     pub(crate) fn download_height(&self) -> Option<Height> {
         let download = self.state_sync.as_ref()?.host.machine().gathering()?;
         Some(download.taken().height)
@@ -154,7 +154,7 @@ pub(crate) enum Fate {
     Healthy,
     /// The member runs, but the liveness check does not require it to make progress.
     Back,
-    /// It found its disk damaged and never starts again.
+    /// The member found its disk damaged and never starts again.
     Ruined,
 }
 

@@ -100,15 +100,15 @@ impl Act {
 #[derive(Debug)]
 pub(crate) struct Open {
     pub(crate) act: Act,
-    /// The time at which it started.
+    /// The time at which the membership change started.
     since: u64,
     /// The time at which the operators next submit the operations for this change.
     pub(crate) again: u64,
 }
 
 impl Open {
-    /// Returns whether the operators are still submitting operations for this change. It may take
-    /// effect even after they give up.
+    /// Returns whether the operators are still submitting operations for this change. The change
+    /// may take effect even after they give up.
     pub(crate) fn is_pursued(&self, now: u64) -> bool {
         now < self.since + PATIENCE_US
     }
@@ -213,7 +213,7 @@ impl MembershipPlan {
         self.set(self.register.seats().iter().map(|seat| &seat.member))
     }
 
-    /// Returns the members whose status satisfies `is`.
+    /// Returns the members whose status satisfies the given predicate.
     pub(crate) fn having(&self, is: impl Fn(Status) -> bool) -> Set {
         let members = self.register.members();
         self.set(members.filter(|(_, m)| is(m.status)).map(|(id, _)| id))

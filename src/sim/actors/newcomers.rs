@@ -129,7 +129,7 @@ impl World {
     }
 
     /// Checks that the machine that joins last did not accept an outdated block as recent. The
-    /// block's `height` must be at least `least`.
+    /// block must not be below the height `least`, which the chain had already reached.
     pub(crate) fn judge_idle_anchor(&mut self, index: usize, height: Height, least: Height) {
         if height < least {
             let what = format!(

@@ -100,7 +100,7 @@ impl World {
         self.status(index).is_some_and(Status::has_vote)
     }
 
-    /// Returns whether the chain shows the effect of `act`.
+    /// Returns whether the chain shows the effect of a membership change.
     fn is_done(&self, act: &Act) -> bool {
         let register = &self.membership_plan.register;
         let member = |index: usize| register.get(&self.members[index].id);
@@ -188,7 +188,7 @@ impl World {
         }
     }
 
-    /// Starts `act` if every committee that could result tolerates the faulty members.
+    /// Starts a membership change if every resulting committee would tolerate the faulty members.
     fn begin_act(&mut self, act: Option<Act>, rng: &mut Rng) {
         let Some(act) = act.filter(|act| self.membership_plan.busy() & act.members() == 0) else {
             return;

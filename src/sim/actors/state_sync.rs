@@ -32,7 +32,7 @@ pub(crate) struct StateSync {
 }
 
 impl StateSync {
-    /// Notes that the following actions belong to `stage`.
+    /// Notes that the following actions belong to the given phase of the bootstrap.
     fn enter(&mut self, stage: Stage) {
         let gathering = self.host.machine().gathering();
         let has_manifest = gathering.is_none_or(|gathering| gathering.manifest().is_some());
@@ -49,7 +49,7 @@ impl StateSync {
 
 impl World {
     /// Shuts a member down cleanly, and restarts it to fetch a checkpoint above its certified
-    /// height. It keeps its log.
+    /// height. The member keeps its log.
     pub(crate) fn restart_for_state_sync(&mut self, index: usize) {
         let member = &mut self.members[index];
         let Some(replica) = member.stop() else {
@@ -61,7 +61,7 @@ impl World {
         self.begin_state_sync(index, local);
     }
 
-    /// Starts a member in order to fetch a checkpoint above height `local`.
+    /// Starts a member so that it fetches a checkpoint above its own ledger height, `local`.
     pub(crate) fn begin_state_sync(&mut self, index: usize, local: Height) {
         let genesis = self.ground.genesis.clone();
         let member = &mut self.members[index];

@@ -55,8 +55,8 @@ impl Keyring {
         &self.erased
     }
 
-    /// Returns the key of `me` in `view`, or `None` if that member is not on the committee or has
-    /// lost the key.
+    /// Returns the key of the member `me` in the given view, or `None` if that member is not on the
+    /// committee or has lost the key.
     pub(crate) fn secret(&self, view: &View, me: &MemberId) -> Option<&SecretKey> {
         let key = wanted(view, me)?;
         self.held().find(|secret| secret.public() == key)

@@ -54,8 +54,8 @@ pub(crate) struct Disk {
     pub(crate) snapshot_store: SnapshotStore,
     /// What is retained below the newest checkpoint, or `None` if everything there is pruned.
     history: Option<History>,
-    /// For each durable record, the total size of the log up to that record. It is tracked only if
-    /// `history` is set.
+    /// For each durable record, the total size of the log up to that record. The sizes are tracked
+    /// only if the member retains blocks below its newest checkpoint.
     offsets: Vec<u64>,
 }
 
@@ -92,7 +92,7 @@ impl Disk {
         self.history.map_or(least, |history| history.retention)
     }
 
-    /// Deletes the snapshots and blocks that are not `retained`.
+    /// Deletes the snapshots and blocks that the member no longer retains.
     pub(crate) fn prune(&mut self, retained: &Retained) {
         self.snapshot_store.retain(&retained.snapshots);
         self.floor = self.floor.max(retained.floor.unwrap_or_default());

@@ -70,7 +70,7 @@ impl<'a> Opened<'a> {
         opened
     }
 
-    /// Makes `ledger` the starting state. The application must already be at the same height.
+    /// Starts recovery from this ledger state. The application must already be at the same height.
     fn begin_at(&mut self, ledger: Ledger, saved: usize) {
         let height = ledger.height();
         if let Some(root) = ledger.tip().state.filter(|_| height > Height(0)) {

@@ -25,7 +25,7 @@ use super::real_packs::RealPacks;
 #[derive(Default)]
 pub(crate) struct SnapshotStore {
     catalog: Catalog,
-    /// The segments of the snapshots in `catalog`.
+    /// The segments of the stored snapshots.
     segments: BTreeMap<Digest, Bytes>,
     /// The snapshots that were ever fetched. They are needed to reconstruct an older copy of the
     /// disk.
@@ -123,7 +123,7 @@ impl SnapshotStore {
         }
     }
 
-    /// Deletes the snapshots that are not `retained`, and the segments that only they use.
+    /// Deletes all snapshots but those at the given heights, and the segments that become unused.
     pub(crate) fn retain(&mut self, retained: &BTreeSet<Height>) {
         for height in self.catalog.other_than(retained) {
             self.catalog.remove(height);
@@ -203,7 +203,7 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Syncs the fetched segments, and moves those of `manifest` to the member's own segments.
+    /// Syncs the fetched segments, and makes those that the manifest lists the member's own.
     fn adopt_segments(&mut self, manifest: &Manifest) -> Result<(), String> {
         self.packs.sync();
         let digests = manifest.leaves().iter().map(|leaf| leaf.digest);

@@ -21,8 +21,7 @@ const DEAF: u64 = 300;
 /// The maximum number of consecutive leader terms in which a member is isolated.
 const SERIES_MAX: u64 = 4;
 /// How long the isolated member stays disconnected after the last leader change of a series, as a
-/// multiple of the initial leader timeout. The other members order blocks without it during that
-/// time.
+/// multiple of the initial leader timeout. Meanwhile, the others agree on blocks without it.
 const ABSENCE_MIN: u64 = 2;
 const ABSENCE_MAX: u64 = 8;
 /// The maximum time for which a member is isolated. A limit is needed because the remaining members

@@ -216,8 +216,7 @@ impl World {
         }
     }
 
-    /// Cuts a member's power, which loses or tears its unsynced writes. Returns whether it was
-    /// running.
+    /// Cuts a member's power, losing or tearing unsynced writes. Returns whether it was running.
     pub(crate) fn lose_power(&mut self, index: usize, rng: &mut Rng) -> bool {
         let was_up = self.take_down(index);
         if was_up {

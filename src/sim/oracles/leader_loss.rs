@@ -69,12 +69,12 @@ impl World {
     }
 
     /// Returns the longest acceptable time from a leader's crash to the next commit, given the
-    /// duration of the `slowest` recent block.
+    /// duration of the slowest recent block.
     ///
     /// The bound allows two timeouts plus the time for messages, syncs and execution. It is doubled
-    /// because the new leader may first have to fetch what it orders. The bound also allows for
-    /// some retransmissions, because some messages may have reached only the crashed leader, for
-    /// example during a view change.
+    /// because the new leader may first have to fetch the data that it proposes. The bound also
+    /// allows for some retransmissions, because some messages may have reached only the crashed
+    /// leader, for example during a view change.
     fn healing_us(&self, slowest: u64) -> u64 {
         let setting = &self.ground.setting;
         let usual =

@@ -440,7 +440,7 @@ impl Oracle {
         }
     }
 
-    /// Checks a member's report that `height` is ordered with these transactions.
+    /// Checks a member's report that the block at `height` was decided with these transactions.
     pub(crate) fn ordered(&mut self, member: usize, height: Height, names: Vec<Name>) {
         if self.faulty[member] {
             return;

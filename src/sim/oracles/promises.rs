@@ -45,7 +45,7 @@ struct Promise {
 #[derive(Clone, Copy)]
 struct Speaker {
     life: u64,
-    /// The size of its committee.
+    /// The size of the signer's committee.
     seats: usize,
     is_rolled_back: bool,
     /// How often the other members, in total, have lost their in-memory record of this member's
@@ -109,7 +109,7 @@ impl World {
         }
     }
 
-    /// Records that member `to` has received a message from `sender`, if it is a vote.
+    /// If a message from `sender` is a vote, records that the member `to` has received it.
     pub(crate) fn witness(&mut self, sender: usize, to: usize, message: &Heard) {
         let vote = if let Heard::Persist(vote) = message {
             &**vote

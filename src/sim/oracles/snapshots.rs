@@ -28,7 +28,7 @@ impl World {
         (is_complete && disk.floor() <= body.height).then(|| body.taken())
     }
 
-    /// Checks that the snapshot that could be downloaded `before` pruning can still be downloaded.
+    /// Checks that the snapshot that could be downloaded before pruning can still be downloaded.
     pub(crate) fn judge_pruning(&mut self, index: usize, before: Option<Taken>) {
         if let Some(taken) = before
             && self.downloadable(index).is_none()

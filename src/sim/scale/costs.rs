@@ -104,7 +104,7 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Adds `work`, which took `price_ns`.
+    /// Adds one piece of work and the processor time that it took.
     pub(super) fn add(&mut self, work: Work, price_ns: u64) {
         self.processor_us += price_ns as f64 / 1e3;
         match work {

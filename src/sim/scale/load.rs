@@ -44,9 +44,9 @@ impl Load {
 
 /// A signed group of transactions that is waiting for its response.
 pub(super) struct Request {
-    /// The index of the key that signed it.
+    /// The index of the key that signed the transactions.
     pub(super) signer: usize,
-    /// The member that it is submitted to.
+    /// The member to which the transactions are submitted.
     pub(super) member: usize,
     pub(super) sent_ns: u64,
     pub(super) submission: Submission,

@@ -124,8 +124,8 @@ pub struct Figures {
     pub per_block: Counts,
 }
 
-/// The error for a simulated ledger that has stopped ordering. Either the simulated CPU, disk and
-/// network delays exceed the protocol's timeouts, or there is a bug.
+/// The error for a simulated ledger that has stopped producing blocks. Either the simulated CPU,
+/// disk and network delays exceed the protocol's timeouts, or there is a bug.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "clients waited for {ROUND_SECONDS_MAX} simulated seconds (changes of leader: {leader_changes})"

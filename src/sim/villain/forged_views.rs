@@ -70,7 +70,7 @@ pub(crate) fn usurpers(setting: &Setting, view: &View) -> Reconfiguration {
     }
 }
 
-/// Returns a certificate for `header` that is signed with `secrets` and padded as `pads` specifies.
+/// Returns a certificate for `header`, signed with the given secret keys and padded as requested.
 pub(crate) fn certify(
     view: &View,
     header: &Header,

@@ -194,8 +194,8 @@ pub(super) struct Usurper {
 }
 
 impl Usurper {
-    /// Returns `body` with the keys from an earlier attempt to form the same view, if there was
-    /// one.
+    /// Returns a copy of the reconfiguration `body` that has the keys from an earlier attempt to
+    /// form the same view, if there was such an attempt.
     fn stale(&self, body: &Reconfiguration) -> Option<Reconfiguration> {
         let earlier = self
             .keys

@@ -90,7 +90,7 @@ pub(crate) trait Villain {
     /// Returns the outputs to carry out instead of the replica's outputs `leaving`.
     fn twist(&mut self, stage: &Stage<'_>, leaving: Vec<Leaving>) -> Vec<Leaving>;
 
-    /// Handles a timer that it set with [`Leaving::Wake`], and returns outputs.
+    /// Handles a timer that the strategy set with [`Leaving::Wake`], and returns outputs.
     fn wake(&mut self, _: &Stage<'_>, _number: u64) -> Vec<Leaving> {
         Vec::new()
     }
@@ -255,7 +255,7 @@ pub(crate) fn draw_newcomers(options: &Options, count: usize) -> BTreeMap<usize,
     drawn
 }
 
-/// Creates the strategy of `kind` for member `n`.
+/// Creates a Byzantine strategy of the given kind for member `n`.
 pub(crate) fn cast(kind: VillainKind, seed: u64, n: usize) -> Box<dyn Villain> {
     let made = every_kind().find(|(name, _)| *name == kind.0);
     let (_, make) = made.expect("every Byzantine strategy must be registered under its name");

@@ -18,13 +18,13 @@ use consortium_replica::Message;
 use super::toolbox::{Misbehaviour, Toolbox, say};
 use crate::actors::member::Leaving;
 
-/// The number of alternative proposals that it remembers.
+/// The number of alternative proposals that the Byzantine member remembers.
 const SECONDS_MAX: usize = 64;
 
 /// The Byzantine member's behaviour in one leader term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Plan {
-    /// It behaves correctly.
+    /// The member behaves correctly.
     Truth,
     /// The member claims locks that do not exist. As the leader, it starts its term by replaying
     /// the opening message (SYNC) of an earlier term.

@@ -174,8 +174,8 @@ impl Liars {
         }
     }
 
-    /// Returns how `liar` lies to the bootstrapping member `who`. The lie stays the same until that
-    /// member restarts, which changes `life`.
+    /// Returns how the member `liar` lies to the bootstrapping member `who`. The lie stays the same
+    /// until the bootstrapping member restarts, which changes its start count (`life`).
     fn habit(&mut self, liar: usize, who: MemberId, life: u64) -> (Habit, &'static str) {
         let drawn = self.rng.index(HABITS.len());
         let held = self.habits.entry((liar, who)).or_insert((life, drawn));
@@ -228,7 +228,7 @@ impl World {
         leaving
     }
 
-    /// Returns a false replacement for `answer`, or `None` if `habit` does not apply to it.
+    /// Returns a falsified response, or `None` if this kind of lie does not apply to the response.
     fn twist(&self, index: usize, habit: Habit, answer: &Answer) -> Option<Answer> {
         let snapshot_store = &self.members[index].disk.snapshot_store;
         match (habit, answer) {

@@ -18,8 +18,8 @@ use super::Stage;
 use crate::actors::member::Leaving;
 use crate::rng::Rng;
 
-/// Expands `to` into receivers. A Byzantine member's broadcasts go only to the other committee
-/// members.
+/// Expands a destination into a list of receivers. A Byzantine member's broadcasts go only to the
+/// other committee members.
 pub(super) fn receivers(view: &View, me: MemberId, to: To<MemberId>) -> Vec<MemberId> {
     let seats = view.seats().iter().map(|seat| seat.member);
     match to {
@@ -35,7 +35,7 @@ pub(super) fn say(to: MemberId, message: Message) -> Leaving {
 
 /// A Byzantine strategy that handles one message to one receiver at a time.
 pub(super) trait Misbehaviour {
-    /// Returns what to send when the replica sends `message` to `to`.
+    /// Returns what to send instead when the replica sends a message to one member.
     fn twist(&mut self, tools: &mut Toolbox<'_>, to: MemberId, message: &Message) -> Vec<Leaving>;
 
     /// Returns what to send when the replica receives a message.
@@ -117,7 +117,7 @@ impl<'a> Toolbox<'a> {
         vote.into_inner()
     }
 
-    /// Signs a vote like `vote`, but for `digest`.
+    /// Signs a copy of a vote, with the digest replaced by the given one.
     pub(super) fn revote(&self, vote: &Vote, digest: Digest) -> Vote {
         let Ballot {
             kind,

@@ -64,7 +64,7 @@ impl Equivocator {
         Some(Message::Order(fsm::Message::Propose(vote, payload)))
     }
 
-    /// Returns the version of `message` for the other half.
+    /// Returns the conflicting version of a message, for the other half of the members.
     fn other_face(&mut self, tools: &Toolbox<'_>, message: &Message) -> Option<Message> {
         match message {
             Message::Order(fsm::Message::Propose(vote, payload)) if vote.seat == tools.seat() => {
@@ -189,7 +189,7 @@ impl Misbehaviour for Stale {
 /// messages.
 #[derive(Default)]
 pub(super) struct Forger {
-    /// The latest vote that it received from another committee member.
+    /// The latest vote that this member received from another committee member.
     heard: Option<Vote>,
 }
 

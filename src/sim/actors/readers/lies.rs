@@ -148,7 +148,7 @@ impl Readers {
         batch
     }
 
-    /// Returns a batch that contains `lie`, in place of the events with these `sequences`.
+    /// Returns a falsified batch to send instead of the events with these sequence numbers.
     pub(super) fn lie_about_events(
         &mut self,
         lie: EventLie,
