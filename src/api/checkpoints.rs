@@ -89,9 +89,9 @@ pub struct Snapshot {
 /// To verify it, a client needs the keys of the committee that signed the certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotProof {
-    /// The chain of headers from the checkpoint block up to the block that `certificate` signs. If
-    /// the last header links directly to the checkpoint block, the headers between the two may be
-    /// omitted.
+    /// The chain of headers from the checkpoint block up to the block that the certificate is for.
+    /// If the last header links directly to the checkpoint block, the headers between the two may
+    /// be omitted.
     pub headers: Vec<String>,
     /// The body of the checkpoint block.
     pub body: String,

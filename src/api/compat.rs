@@ -51,7 +51,7 @@ pub struct Block {
     pub kind: BlockKind,
     /// The digest of the header.
     pub digest: Digest,
-    /// The members that signed the certificate that covers the block. Empty until it is certified.
+    /// The signers of the certificate that covers the block. Empty until the block is certified.
     pub signers: Vec<MemberId>,
     /// The total number of transactions in the block.
     pub transactions_count: u32,
@@ -60,7 +60,7 @@ pub struct Block {
 }
 
 impl DetailedBlock {
-    /// Adds details to `block`, calling `name` to look up the signer of each transaction.
+    /// Adds details to `block`, using a closure to look up the name of each transaction's signer.
     pub fn new(block: Block, name: impl Fn(&BlockTransaction) -> Option<String>) -> Self {
         let named = |transaction: BlockTransaction| DetailedTransaction {
             signer: name(&transaction),

@@ -246,7 +246,7 @@ pub struct Status {
     /// The reason why the member is not taking part in consensus, or `None` if it takes part.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
-    /// The version of the program that it runs.
+    /// The version of the program that the member runs.
     pub version: String,
 }
 
@@ -269,7 +269,7 @@ pub struct MemberName {
     pub id: MemberId,
     /// The member's display name.
     pub name: String,
-    /// The chain ID of the ledger that it serves.
+    /// The chain ID of the ledger that the member serves.
     pub chain: Digest,
 }
 

@@ -187,7 +187,7 @@ pub struct DetailedBlock {
     pub kind: BlockKind,
     /// The digest of the header.
     pub digest: Digest,
-    /// The members that signed the certificate that covers the block. Empty until it is certified.
+    /// The signers of the certificate that covers the block. Empty until the block is certified.
     pub signers: Vec<MemberId>,
     /// The total number of transactions in the block.
     pub transactions_count: u32,

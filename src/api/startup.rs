@@ -24,7 +24,7 @@ pub struct Starting {
     pub state: String,
     /// The progress of the startup.
     pub bootstrap: Bootstrap,
-    /// The version of the program that it runs.
+    /// The version of the program that the member runs.
     pub version: String,
 }
 

@@ -237,7 +237,7 @@ pub trait Application: Send + Sync {
     /// calls this method for a state that was loaded or restored.
     fn retain(&mut self, height: u64, root: &Digest) -> bool;
 
-    /// Releases the retained roots of all heights below `below`.
+    /// Releases the retained roots of all blocks whose height is less than the given one.
     fn release(&mut self, below: u64);
 
     /// Returns a snapshot of the current state in non-empty chunks of about `piece_bytes`, and at

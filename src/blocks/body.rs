@@ -89,7 +89,7 @@ pub struct Beacon {
 }
 
 impl Beacon {
-    /// Returns the message that the committee of `view` signs to produce the beacon for `freeze`.
+    /// Returns the message that a committee signs for the beacon once the member list is frozen.
     pub fn statement(chain: &Digest, view: ViewId, freeze: &Link) -> SignBytes {
         SignBytes::new(Tag::Beacon, chain)
             .u64(view.0)

@@ -329,8 +329,8 @@ impl StateProof {
     }
 }
 
-/// Checks that `steps` lead from genesis to the header's view and that a quorum of that view
-/// certified the header. Returns the header's digest.
+/// Checks that the reconfiguration blocks in `steps` lead from genesis to the header's view
+/// (epoch), and that a quorum of that view certified the header. Returns the header's digest.
 fn verify_header(
     header: &Header,
     certificate: &Certificate,

@@ -155,8 +155,8 @@ impl Reconfiguration {
         Ok(view.opened_by(opening))
     }
 
-    /// Runs all stateless checks against the view `ending`, and returns the key proofs that the
-    /// caller must verify.
+    /// Runs all stateless checks against the outgoing view (`ending`), and returns the key proofs
+    /// that the caller must verify.
     ///
     /// # Errors
     ///

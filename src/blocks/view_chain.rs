@@ -238,11 +238,11 @@ impl ViewChain {
         self.signatures
     }
 
-    /// Verifies `steps`, starting at the newest view, and appends the views that they start.
+    /// Verifies the next reconfiguration blocks (`steps`), and appends the views that they start.
     ///
     /// # Errors
     ///
-    /// Returns the first invalid step. No view is appended in that case.
+    /// Reports the first invalid block. No view is appended in that case.
     pub fn walk(&mut self, steps: &[Step], verifier: &Verifier) -> Result<(), ViewChainError> {
         let known = self.seated.len();
         let walked = self.follow(steps, verifier);
@@ -305,8 +305,8 @@ impl ViewChain {
         group.verify_signatures(verifier)
     }
 
-    /// Runs the structural checks on the reconfiguration block `step`. Returns the view that
-    /// follows `ending` and the signatures that remain to be verified.
+    /// Runs the structural checks on the reconfiguration block `step`. Returns the view that this
+    /// block starts, and the signatures that remain to be verified.
     fn check_structure(
         &self,
         ending: &View,
@@ -375,7 +375,7 @@ struct StepChecks {
 /// The signatures of several reconfiguration blocks, collected for batch verification.
 #[derive(Default)]
 struct Group {
-    /// For each step in `checks`: its view, its number of votes and its number of key proofs.
+    /// The view, the number of votes and the number of key proofs of each reconfiguration block.
     parts: Vec<(ViewId, usize, usize)>,
     checks: Vec<Check>,
     count: u64,

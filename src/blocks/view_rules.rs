@@ -25,8 +25,8 @@ pub struct ViewRules {
     /// The assumed fractions of faulty members and the accepted probability of a bad committee.
     /// They determine the size of a sampled committee.
     pub risk: Risk,
-    /// If there are fewer eligible members than this, all of them form the committee. Otherwise it
-    /// is a random sample.
+    /// If there are fewer eligible members than this, all of them form the committee. Otherwise the
+    /// committee is a random sample of them.
     pub everyone_below: u32,
 }
 

@@ -65,7 +65,7 @@ impl Proved for Several {
 }
 
 impl CertifiedValue {
-    /// Verifies `proof` with `check`, and returns the value that it proves for `key`.
+    /// Verifies `proof` with the closure `check`, and returns the proved value of `key`.
     #[doc(hidden)]
     pub fn of(
         proof: Option<Proof>,
@@ -115,7 +115,7 @@ impl Members {
         self.read(faults, State::Newest(Height(0)), prove).await
     }
 
-    /// Calls `prove` for several members, and returns the newest verified answer (see `freshness`).
+    /// Requests a proof from several members, and returns the newest verified answer.
     pub(super) async fn read<T: Proved, F>(
         &self,
         faults: usize,
@@ -217,7 +217,7 @@ impl Client {
         State::Newest(self.shared.known_height())
     }
 
-    /// Calls `prove` for several members, and returns the newest verified answer (see `freshness`).
+    /// Requests a proof from several members, and returns the newest verified answer.
     pub(super) async fn read_from<T: Proved, F>(
         &self,
         state: State,

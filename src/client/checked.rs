@@ -18,8 +18,8 @@ const DIGESTS_MAX: usize = 32;
 pub(super) struct VerifiedCache(Arc<Mutex<VecDeque<Digest>>>);
 
 impl VerifiedCache {
-    /// Runs `check` unless it has already passed for `digest`, which must be a digest of everything
-    /// that `check` depends on.
+    /// Runs the closure `check`, unless a check has already passed for the same digest. The digest
+    /// must cover everything that the check depends on.
     pub(super) fn once<E>(
         &self,
         digest: Digest,

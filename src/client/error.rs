@@ -134,7 +134,7 @@ impl AskError {
         matches!(self, Self::Problem(problem) if problem.code == code)
     }
 
-    /// Converts this error into the error of the whole operation, which has waited for `waited`.
+    /// Converts this error into the error of the whole operation, which took the time `waited`.
     pub(crate) fn into_client_error(self, waited: Duration) -> ClientError {
         match self {
             Self::Silent => timed_out(waited, "no response"),

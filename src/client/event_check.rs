@@ -74,9 +74,9 @@ impl EventChecker {
         Self { rules, application }
     }
 
-    /// Verifies `proof` and returns the proved facts about the events in `sequences`. A proof is
-    /// allowed to cover only a prefix of `sequences`. The [`Rules`] must already contain the
-    /// committee that signed the proof's certificate.
+    /// Verifies `proof` and returns the proved facts about the events with the given sequence
+    /// numbers. A proof is allowed to cover only a prefix of those events. The [`Rules`] must
+    /// already contain the committee that signed the proof's certificate.
     pub fn facts(&self, proof: &EventProof, sequences: &[u64]) -> Result<Vec<Fact>, ClientError> {
         let headers = &proof.headers;
         let certified = headers.last().ok_or_else(|| unproved("it has no header"))?;

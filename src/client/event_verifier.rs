@@ -104,8 +104,8 @@ impl EventVerifier {
         }
     }
 
-    /// Verifies the first items that `member` streamed, removes them from `claims` and returns
-    /// them. At least one item is verified, and the rest stay in `claims` for the next call.
+    /// Verifies the first items that `member` streamed, removes them from the queue `claims` and
+    /// returns them. At least one item is verified, and the rest stay queued for the next call.
     pub(super) async fn verify(
         &self,
         member: usize,
@@ -135,8 +135,8 @@ impl EventVerifier {
         Ok(verified)
     }
 
-    /// Verifies the events in `claims`, which are in ascending order. Returns a non-empty prefix of
-    /// them, which may be shorter than `claims`.
+    /// Verifies the events that a member streamed (`claims`), which are in ascending order. Returns
+    /// one or more verified events from the start of that list.
     async fn events(
         &self,
         member: usize,

@@ -275,7 +275,7 @@ impl Client {
         self.submit_with(named, operation.into(), &[salted]).await
     }
 
-    /// Submits `operation`, waits until it is durable, and then uploads its `values`.
+    /// Submits `operation`, waits until it is durable, and then uploads its erasable values.
     pub(super) async fn submit_with(
         &self,
         named: Option<(&Keystore, &str)>,
@@ -294,7 +294,7 @@ impl Client {
         Ok(submitted)
     }
 
-    /// Uploads the value in `salted`, whose digest was committed at `height`. Stops when enough
+    /// Uploads an erasable value whose salted digest was committed at `height`. Stops when enough
     /// members have the value or the ledger no longer needs it.
     async fn upload(&self, salted: &Salted, height: Height) -> Result<(), ClientError> {
         let (shared, limit) = (&self.shared, self.shared.options.limit);

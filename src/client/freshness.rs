@@ -164,9 +164,9 @@ pub(super) enum State {
     Pinned,
 }
 
-/// Calls `prove` for several members and returns the newest verified answer. The client may know
-/// too few members to confirm that this answer is current. In that case, `is_in_contact` asks the
-/// answering member whether it can reach a quorum.
+/// Requests a proof from several members by calling `prove`, and returns the newest verified
+/// answer. The client may know too few members to confirm that this answer is current. In that
+/// case, the closure `is_in_contact` asks the answering member whether it can reach a quorum.
 ///
 /// If no member gives a valid proof, returns the members' errors. Invalid proofs are listed first,
 /// and rejections next.
@@ -211,8 +211,8 @@ struct Gathered {
     errors: Vec<AskError>,
 }
 
-/// Collects answers until `freshest` has enough. If a member fails or does not respond, another
-/// member is asked instead.
+/// Collects answers in `freshest` until there are enough to choose the newest. If a member fails or
+/// does not respond, another member is asked instead.
 async fn gather<T: Proved, F>(
     Read { hedge, limit, .. }: Read<'_>,
     freshest: &mut Freshest<T>,

@@ -64,8 +64,8 @@ impl Hedge {
         self.count
     }
 
-    /// Returns the first successful response and the member that gave it. `question` is called with
-    /// a member and the remaining time.
+    /// Returns the first successful response and the member that gave it. The closure `question`
+    /// sends the request, given a member and the remaining time.
     ///
     /// If no member succeeds within `limit`, returns the most informative error (see [`weight`]).
     pub(super) async fn first<T, F>(
@@ -246,8 +246,8 @@ impl Round {
         Some(member)
     }
 
-    /// Records an error that arrived after `took`, in a request that began at `start`. The next
-    /// member is then asked at once. If the error is a rejection, all remaining members are asked.
+    /// Records a member's error, given its response time (`took`) and the request's start time. The
+    /// next member is then asked at once. After a rejection, all remaining members are asked.
     fn on_error(&mut self, error: AskError, start: Instant, took: Duration) {
         self.next_at = Instant::now();
         if error.is_rejection() && self.ends_at == self.deadline {

@@ -152,7 +152,7 @@ impl Keystore {
     /// Saves the transaction `fresh` under its id, unless another one is already saved there.
     /// Returns whichever transaction is saved under that id afterwards.
     ///
-    /// `height` is the chain's current height. If the directory is full, it is used to find
+    /// `height` is the chain's current height. If the directory is full, the height is used to find
     /// expired transactions to delete.
     ///
     /// # Errors

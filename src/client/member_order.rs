@@ -60,7 +60,7 @@ impl MemberOrder {
         self.members.len()
     }
 
-    /// Returns the first member that is neither backing off after a failure nor in `busy`.
+    /// Returns the first member that is neither backing off after a failure nor listed as busy.
     pub(crate) fn pick(&self, now: Instant, busy: &[usize]) -> Option<usize> {
         let count = self.members.len();
         let order = (0..count).map(|step| (self.preferred + step) % count);

@@ -55,10 +55,10 @@ impl Members {
         }
     }
 
-    /// Returns the first successful response to `question`, without verifying it.
+    /// Returns the first successful response to a request, without verifying it.
     ///
-    /// `question` is called with one member's API and the remaining time. It is called for further
-    /// members if the first one fails, rejects the request or takes unusually long.
+    /// The closure `question` sends the request, given one member's API and the remaining time.
+    /// Further members are asked if the first one fails, rejects the request or is unusually slow.
     ///
     /// # Errors
     ///

@@ -51,8 +51,8 @@ impl Source<'_> {
         self.transport.transaction(self.member, name, left).await
     }
 
-    /// Fetches the missing proofs for results that `answers` reports as certified. If the member
-    /// gives no proof for a result, other members have to confirm that result.
+    /// Fetches the missing proofs for results that a member's response reports as certified. If the
+    /// member gives no proof for a result, other members have to confirm that result.
     pub(crate) async fn complete(
         &self,
         rules: &Rules,

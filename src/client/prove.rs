@@ -23,7 +23,7 @@ const HEDGE_DELAY: Duration = Duration::from_millis(100);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 impl Client {
-    /// Returns the offline proof of `submitted`. The proof is verified if `genesis` is given.
+    /// Returns the offline proof of a submitted transaction, verified if `genesis` is given.
     ///
     /// # Errors
     ///
@@ -74,7 +74,7 @@ impl Client {
     }
 }
 
-/// Checks that `proof` is valid and matches `submitted`. Without `genesis`, accepts any proof.
+/// Checks that `proof` is valid for the submitted transaction. Without `genesis`, any proof passes.
 fn check(
     proof: &Proof,
     genesis: Option<&Genesis>,

@@ -61,9 +61,9 @@ impl ResendTimer {
         });
     }
 
-    /// Doubles the timeout after a request has gone unanswered for `waited`. It does nothing if
-    /// `waited` is below the current timeout, so several requests that time out together double the
-    /// timeout only once.
+    /// Doubles the timeout after a request has gone unanswered for the time `waited`. Does nothing
+    /// if that time is below the current timeout, so several requests that time out together double
+    /// the timeout only once.
     pub(crate) fn on_timeout(&mut self, waited: Duration) {
         if waited >= self.timeout() {
             self.doublings = (self.doublings + 1).min(8);

@@ -138,8 +138,8 @@ impl<'a> ResultQuorum<'a> {
 
     /// Returns the sequence numbers of all submitted transactions if they have probably executed,
     /// and otherwise `None`. We assume that they have executed if each one is either settled or has
-    /// a result from at least one member. We can then ask other members to look them up, instead of
-    /// submitting them again.
+    /// a result from at least one member. We can then look up the transactions on other members,
+    /// instead of submitting the transactions again.
     pub(crate) fn probably_executed(&self) -> Option<Vec<u64>> {
         let mut pending = self
             .pending
@@ -391,7 +391,7 @@ impl<'a> ResultQuorum<'a> {
 }
 
 /// Returns a transaction's result if at least `need` members report it. The caller must pass only
-/// reports (`reports`) that agree on the position in the chain and on the result digest.
+/// reports that agree on the position in the chain and on the result digest.
 ///
 /// If the client verifies certificates (`is_checked`), one report with a certificate is enough to
 /// mark the agreed result as durable.
@@ -404,7 +404,7 @@ fn agreed(reports: &[&Report], need: usize, is_checked: bool) -> Option<Submitte
         agreeing.count() >= need
     };
     // Members may truncate a long result, which then cannot be checked against its digest. In that
-    // case `need` members must also agree on its text.
+    // case the required number of members must also agree on the result's text.
     let is_confirmed = |report: &&&Report| {
         report.claim.is_whole || is_agreed(&|other| other.result == report.submitted.result)
     };

@@ -317,7 +317,7 @@ impl<'a> Routing<'a> {
         }
     }
 
-    /// Handles a timeout after `waited` by allowing a request to one more member.
+    /// Handles the timeout of a request by allowing a request to one more member.
     fn escalate(&mut self, waited: Duration) {
         let mut resend_timer = self.stats.resend_timer();
         resend_timer.on_timeout(waited);
@@ -342,8 +342,8 @@ impl<'a> Routing<'a> {
             .for_each(|member| member_order.pass_over(*member));
     }
 
-    /// Probes the members in `busy`, and stops waiting for those that hang while another member
-    /// responds.
+    /// Probes the members that have a request in flight, and stops waiting for those that hang
+    /// while another member responds.
     fn abandon_hung(&mut self) {
         let liveness = self.stats.liveness();
         let taken = [self.busy.clone(), liveness.silent()].concat();

@@ -104,8 +104,9 @@ impl Rules {
         }
     }
 
-    /// Replaces the verified history of committees with `walked`, if `walked` ends with a newer
-    /// committee. The caller must have built `walked` by extending a result of [`Rules::proved`].
+    /// Replaces the verified history of committees if the given history ends with a newer
+    /// committee. The given history must have been built by extending a result of
+    /// [`Rules::proved`].
     #[doc(hidden)]
     pub fn learn(&self, walked: ViewChain) {
         if let Trust::Proved(views) = &self.trust {
@@ -262,7 +263,7 @@ impl Rules {
         })
     }
 
-    /// Verifies the signed reply in `submitted`, and returns the member and the result that it
+    /// Verifies a member's signed reply, and returns the member and the result that the reply
     /// claims.
     ///
     /// The member is identified by its signature. If a certificate covers the result

@@ -36,7 +36,7 @@ struct Salting<'a> {
 }
 
 impl Client {
-    /// Submits `operation`, with an idempotency id if `named` has one. `spaces` lists the key
+    /// Submits `operation`, with the idempotency id in `named`, if any. `spaces` lists the key
     /// prefixes whose values must stay erasable. Such values are replaced with salted digests, and
     /// are uploaded separately once the operation is durable.
     #[doc(hidden)]

@@ -39,8 +39,8 @@ pub(crate) struct GroupBounds {
     pub(crate) bytes_max: usize,
 }
 
-/// Removes the jobs that will be signed and sent together from the front of `waiting`. Takes at
-/// least one job if there is any.
+/// Removes from the front of the queue `waiting` the jobs that will be signed and sent together.
+/// Takes at least one job unless the queue is empty.
 pub(crate) fn take_group(waiting: &mut VecDeque<Job>, bounds: GroupBounds) -> Vec<Job> {
     let Some(wait) = waiting.front().map(|job| job.wait) else {
         return Vec::new();
@@ -104,8 +104,7 @@ impl Session {
         }
     }
 
-    /// Moves the jobs that are already in the channel to `waiting`, so that they can share a
-    /// signature.
+    /// Moves the jobs from the channel to the queue `waiting`, so that they can share a signature.
     fn take_waiting(&mut self) {
         while self.waiting.len() < QUEUE_MAX
             && let Ok(job) = self.jobs.try_recv()

@@ -313,8 +313,8 @@ impl Tail {
         self.fail(error).await
     }
 
-    /// Returns how many members must report something before we believe it. That is f + 1, or all
-    /// of them if fewer are listed.
+    /// Returns how many members must report something before we believe it. That is f + 1, or the
+    /// number of members that the client has addresses for, whichever is lower.
     fn enough_members(&self) -> usize {
         let listed = self.hedge.count();
         let faults = self.verifier.as_ref().map_or(1, |it| it.faults());
@@ -441,7 +441,7 @@ impl Current {
         }
     }
 
-    /// Starts collecting a batch of events to verify, beginning with `claims`.
+    /// Starts collecting a batch of events to verify, beginning with the events in `claims`.
     fn gather(&mut self, claims: VecDeque<Chosen>) {
         self.unverified_since = Some(Instant::now());
         self.batch = Batch::Gathering {

@@ -63,8 +63,8 @@ pub(super) async fn follow(
     })
 }
 
-/// Returns whether `answers` has a certificate or a reply from a newer committee than the client
-/// has verified.
+/// Returns whether a member's response (`answers`) has a certificate or a reply from a newer
+/// committee than the client has verified.
 pub(super) fn is_ahead(rules: &Rules, answers: &ProvedAnswers) -> bool {
     let settled = answers.transactions.iter().filter_map(|one| match one {
         Settled::Done(submitted) => Some(submitted),

@@ -34,7 +34,7 @@ pub(super) enum Vote {
 }
 
 impl Vote {
-    /// Returns the vote of a member that responded to the request for a block with `answer`.
+    /// Converts a member's response to a request for a block into that member's vote.
     pub(super) fn on<T>(answer: Result<T, AskError>, agrees: impl FnOnce(T) -> bool) -> Self {
         match answer.map(agrees) {
             Ok(true) => Self::Agrees,
@@ -53,8 +53,8 @@ pub(super) struct Tally {
     pub(super) lag: usize,
 }
 
-/// Calls `vote` for each of `members`. Returns when `needed` members have agreed, all have voted,
-/// or the timeout `patience` has passed.
+/// Asks each member for its vote by calling the closure `vote`. Returns when `needed` members have
+/// agreed, all have voted, or the timeout `patience` has passed.
 pub(super) async fn poll<F: Future<Output = Vote>>(
     members: Vec<usize>,
     needed: usize,
@@ -157,7 +157,7 @@ pub(super) fn events_of(block: &DetailedBlock) -> Vec<DetailedEvent> {
     events
 }
 
-/// Returns whether `block` contains all `claims`, with the same signer and time.
+/// Returns whether `block` contains all the claimed events, with the same signer and time.
 pub(super) fn contains(block: &DetailedBlock, claims: &[&DetailedEvent]) -> bool {
     let events = events_of(block);
     claims.iter().all(|claim| {

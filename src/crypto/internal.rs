@@ -15,7 +15,7 @@ pub fn simulated_key(seed: [u8; 32], world: Digest) -> SecretKey {
     SecretKey::simulated(seed, world)
 }
 
-/// Returns a verifier for the keys that [`simulated_key`] creates with the same `world`.
+/// Returns a verifier for the keys that [`simulated_key`] creates with the same hash key `world`.
 pub fn simulated_verifier(world: Digest) -> Verifier {
     Verifier::simulated(world)
 }

@@ -108,9 +108,9 @@ impl<M: Medium> GroupCommit<M> {
         })
     }
 
-    /// Queues `batch`, blocking while the queue is full. Once the batch is durable, `done` is
-    /// called with the position of each record. `done` runs on the commit thread, so it must be
-    /// quick and must not submit another batch.
+    /// Queues `batch`, blocking while the queue is full. Once the batch is durable, the callback
+    /// `done` is called with the position of each record. `done` runs on the commit thread, so it
+    /// must be quick and must not submit another batch.
     ///
     /// If `done` receives [`LogError::TooLarge`] or [`LogError::Full`], the log remains usable, but
     /// a prefix of the batch may have been written. Any other error means that the log has stopped.
@@ -157,8 +157,8 @@ impl<M: Medium> GroupCommit<M> {
         answered.recv().unwrap_or(Err(LogError::Closed))
     }
 
-    /// Prunes the files numbered below `before`, after all work submitted so far. `done` receives
-    /// the number of pruned files.
+    /// Prunes the files numbered below `before`, after all work submitted so far. The callback
+    /// `done` receives the number of pruned files.
     pub fn prune(&self, before: u64, done: impl FnOnce(Result<usize, LogError>) + Send + 'static) {
         if let Err(refused) = self.jobs().send(Job::Prune(before, Box::new(done))) {
             refused.0.refuse(&LogError::Closed);

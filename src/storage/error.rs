@@ -104,7 +104,7 @@ pub enum LogError {
     Closed,
 }
 
-/// Returns a closure that converts an I/O error from `act` on `file` into a [`LogError`].
+/// Returns a closure that converts an I/O error in the file operation `act` into a [`LogError`].
 pub(super) fn failed(file: &str, act: &'static str) -> impl FnOnce(io::Error) -> LogError {
     move |source| LogError::Io {
         file: file.to_owned(),

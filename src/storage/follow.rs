@@ -25,7 +25,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Creates a cursor before the first record of the log in `dir`, which must belong to `store`.
+    /// Creates a cursor before the first record of the log in `dir`. The log's store ID must match.
     pub fn read_only(dir: &Path, store: StoreId) -> Self {
         Self {
             medium: Directory::read_only(dir),
@@ -107,8 +107,8 @@ impl Follower {
         }
     }
 
-    /// Visits the records of one file, starting at `at`. Returns the new position, and `false` if
-    /// `visit` asked to stop.
+    /// Visits the records of one file, from the position `at`. Returns the new position, and
+    /// `false` if `visit` asked to stop.
     fn file(
         &self,
         mut at: Position,

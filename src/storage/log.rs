@@ -95,7 +95,7 @@ impl Options {
         (FIRST_FILE_BYTES << doubled.min(most)).min(self.file_bytes)
     }
 
-    /// Returns the size of file `number` if it must fit a frame of `frame_bytes`.
+    /// Returns the size of file `number` if it must fit a frame of size `frame_bytes`.
     fn bytes_for(&self, number: u64, frame_bytes: u64) -> u32 {
         let needed = u64::from(FILE_HEADER_BYTES) + frame_bytes;
         let needed = needed.next_power_of_two().min(self.file_bytes.into()) as u32;
@@ -336,8 +336,8 @@ impl<M: Medium> Log<M> {
         Ok(())
     }
 
-    /// Switches to a new file that has room for a frame of `frame_bytes`. The old file is synced
-    /// first, so unreadable records in any file but the last are always damage.
+    /// Switches to a new file that has room for a frame of size `frame_bytes`. The old file is
+    /// synced first, so unreadable records in any file but the last are always damage.
     fn rotate(&mut self, frame_bytes: u64) -> Result<(), LogError> {
         self.write()?;
         // Sync even if all records are durable. An empty marker frame is written after each sync,
@@ -357,7 +357,7 @@ impl<M: Medium> Log<M> {
             Err(full @ LogError::Full { .. }) => return Err(full),
             other => self.poisoning(other)?,
         };
-        // `start` synced the header and the directory.
+        // Starting the new file synced its header and the directory.
         self.counts.count(2, 0);
         self.active = active;
         self.reader.started(number, Arc::clone(&self.active.file));

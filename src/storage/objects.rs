@@ -233,7 +233,7 @@ impl Objects {
         })
     }
 
-    /// Returns `doors` handles that all share one in-memory store.
+    /// Returns the given number of handles, which all share one in-memory store.
     #[cfg(any(test, feature = "testing"))]
     pub fn in_memory(doors: usize) -> Vec<Self> {
         let store: Arc<dyn ObjectStore> = Arc::new(object_store::memory::InMemory::new());
@@ -371,13 +371,13 @@ impl Objects {
 
     /// Creates or replaces the object `name` by compare-and-swap, and returns whether it did.
     ///
-    /// `gives_way` must read the current object and return whether it should be replaced. If
-    /// another writer changes the object in the meantime, `gives_way` is called again, so a version
-    /// that it has not seen is never overwritten.
+    /// The callback `gives_way` must read the current object and return whether to replace it. If
+    /// another writer changes the object in the meantime, the callback is called again, so a
+    /// version that the callback has not seen is never overwritten.
     ///
     /// # Errors
     ///
-    /// Fails if `gives_way` or the store fails, or if the object keeps changing.
+    /// Fails if the callback or the store fails, or if the object keeps changing.
     pub fn advance(
         &self,
         name: &str,
@@ -386,7 +386,7 @@ impl Objects {
     ) -> Result<bool, ObjectsError> {
         let key = self.key(name)?;
         for _ in 0..SWAP_ATTEMPTS_MAX {
-            // Get the version before `gives_way` reads the contents, so that a change in between
+            // Get the version before the callback reads the contents, so that a change in between
             // makes the swap fail.
             let seen = self.act("look at", name, self.version(&key))?;
             if !gives_way()? {

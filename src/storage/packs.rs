@@ -124,8 +124,8 @@ impl Packs<Directory> {
         Self::open_while(dir, &|| true)
     }
 
-    /// Like [`Packs::open`], but can be cancelled. `go_on` is polled for each pack and each segment
-    /// that is read.
+    /// Like [`Packs::open`], but can be cancelled. The callback `go_on` is polled for each pack and
+    /// each segment that is read.
     ///
     /// # Errors
     ///
@@ -278,8 +278,8 @@ impl<M: Medium> Packs<M> {
 
     /// Collects garbage and returns the number of bytes freed.
     ///
-    /// If `live` segments fill less than half of a pack, they are copied to another pack and the
-    /// old pack is deleted. Live segments that cannot be read from such a pack are dropped.
+    /// If the segments to keep (`live`) fill less than half of a pack, they are copied to another
+    /// pack and the old pack is deleted. Any of them that cannot be read from it are dropped.
     ///
     /// # Errors
     ///
@@ -342,8 +342,8 @@ impl<M: Medium> Packs<M> {
     ///
     /// # Errors
     ///
-    /// Returns [`PackError::Ended`], and removes nothing, if `go_on` returns `false`. It is polled
-    /// for each segment.
+    /// Returns [`PackError::Ended`], and removes nothing, if the callback `go_on` returns `false`.
+    /// The callback is polled for each segment.
     pub fn forget_damaged(&self, go_on: &dyn Fn() -> bool) -> Result<usize, PackError> {
         let mut damaged = BTreeSet::new();
         for digest in self.digests() {
@@ -422,7 +422,7 @@ impl<M: Medium> Packs<M> {
         Ok(number)
     }
 
-    /// Syncs every pack except `other`.
+    /// Syncs every pack except the one with the number `other`.
     fn sync_all_but(
         &self,
         other: Option<u64>,

@@ -42,9 +42,9 @@ struct State<F> {
 }
 
 impl LogReader {
-    /// Creates a reader for the log of `store` in `dir`, which another process may be writing. It
-    /// does not know where the log ends, so reading an unwritten position may return
-    /// [`LogError::Damaged`] or [`LogError::Io`].
+    /// Creates a reader for the log in `dir`, whose store ID is `store`. Another process may be
+    /// writing the log. The reader does not know where the log ends, so reading an unwritten
+    /// position may return [`LogError::Damaged`] or [`LogError::Io`].
     pub fn read_only(dir: &Path, store: StoreId) -> Self {
         let end = Position {
             file: u64::MAX,

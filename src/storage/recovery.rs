@@ -82,7 +82,7 @@ impl Log<Directory> {
         Self::open_from(Reading::ALL, (dir, store), options, visit)
     }
 
-    /// Like [`Log::open`], but replays only the files that `reading` selects.
+    /// Like [`Log::open`], but replays only the files that the options in `reading` select.
     pub fn open_from(
         reading: Reading<'_>,
         location: (&Path, StoreId),
@@ -163,7 +163,7 @@ impl<M: Medium> Log<M> {
 }
 
 /// Reads the headers of the log files among `names`, in order. Fails if a file is missing, has a
-/// corrupt header or does not belong to `store`.
+/// corrupt header or has a store ID other than `store`.
 pub(super) fn read_headers<M: Medium>(
     medium: &M,
     names: &[String],

@@ -91,8 +91,8 @@ impl SimulatedDisk {
         Self::default()
     }
 
-    /// Simulates a crash and restart, using `chance` to choose the surviving writes. Drop the log
-    /// first, because open files are not invalidated.
+    /// Simulates a crash and restart, using the random generator `chance` to choose the surviving
+    /// writes. Drop the log first, because open files are not invalidated.
     pub fn crash(&self, crash: Crash, chance: &mut impl Rng) {
         let mut disk = self.disk();
         let changes = std::mem::take(&mut disk.name_changes);

@@ -82,8 +82,8 @@ pub struct Store {
 }
 
 impl Store {
-    /// Creates `dir` if necessary, locks it and reads its ID. If it has no ID yet, `fresh` is
-    /// durably written as the ID.
+    /// Creates `dir` if necessary, locks it and reads its ID. If the directory has no ID yet, the
+    /// new ID `fresh` is durably written to it.
     ///
     /// # Errors
     ///

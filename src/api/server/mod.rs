@@ -109,7 +109,7 @@ pub async fn serve_from_start(
     serve_from_start_with(listener, switch, IDLE, shutdown).await;
 }
 
-/// Like [`serve_from_start`], but closes idle connections after `idle`.
+/// Like [`serve_from_start`], but closes idle connections after the duration `idle`.
 ///
 /// Choose a longer time than the idle timeout of any reverse proxy. Otherwise the proxy may reuse a
 /// connection that is being closed, and respond with 502.

@@ -75,8 +75,8 @@ impl Slots {
                 .by_caller
                 .values_mut()
                 .max_by_key(|slots| slots.len())?;
-            // Take a slot from another caller only if it holds at least two more slots than this
-            // caller. Otherwise the two would keep taking the same slot from each other.
+            // Take a slot from another caller only if that caller holds at least two more slots
+            // than this caller. Otherwise the two would keep taking the same slot from each other.
             if largest.len() <= own + 1 {
                 return None;
             }

@@ -90,7 +90,7 @@ pub struct HostSwitch {
 }
 
 impl HostSwitch {
-    /// Creates a switch that uses `startup` until [`HostSwitch::open`] is called.
+    /// Creates a switch that serves the startup progress until [`HostSwitch::open`] is called.
     pub fn new(startup: Arc<dyn StartupHost>) -> Self {
         Self::for_hosts(startup, AllowedHosts::default())
     }
@@ -151,7 +151,7 @@ impl AppState {
         closing.wait_for(|is_closing| *is_closing).await.ok();
     }
 
-    /// Awaits `answer`, and fails with a timeout error if it takes longer than [`Limits::read`].
+    /// Awaits the member's answer, and fails with a timeout error after [`Limits::read`].
     pub(super) async fn read<T>(&self, answer: Answer<'_, T>) -> Result<T, Problem> {
         let answer = timeout(self.limits.read, answer).await;
         Ok(answer.map_err(|_| Problem::timed_out(self.limits.read.as_millis()))??)
@@ -188,8 +188,8 @@ impl Member {
         WithChance::new(answer, self.host.chance())
     }
 
-    /// Awaits `answer` with the read timeout, and returns it as JSON. Adds the error probability if
-    /// the ledger's finality is probabilistic.
+    /// Awaits the member's answer with the read timeout, and returns it as JSON. Adds the error
+    /// probability if the ledger's finality is probabilistic.
     pub(super) async fn read_with_chance<T>(
         &self,
         answer: Answer<'_, T>,

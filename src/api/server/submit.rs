@@ -145,7 +145,7 @@ fn list(member: &Member, answers: &ProvedAnswers) -> Response {
     }
 }
 
-/// Extracts the result of the only transaction in `answers`, and attaches the certificate to it.
+/// Extracts the result of the only transaction in a response, and attaches the certificate.
 fn one(mut answers: ProvedAnswers) -> Result<Submitted, Problem> {
     match answers.transactions.pop() {
         Some(Settled::Done(mut submitted)) => {

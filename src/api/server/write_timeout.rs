@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 
-/// A stream whose writes fail after `limit` without progress.
+/// A stream whose writes fail if they make no progress for the duration `limit`.
 pub(super) struct WriteTimeout<S> {
     stream: S,
     limit: Duration,
@@ -39,7 +39,7 @@ impl<S> WriteTimeout<S> {
         Arc::clone(&self.has_input)
     }
 
-    /// Returns `written`, or a timeout error if writes have been pending for too long.
+    /// Returns the write's result, or a timeout error if writes have been pending for too long.
     fn guard<T>(
         &mut self,
         cx: &mut Context<'_>,

@@ -178,7 +178,7 @@ fn read<H: Handler>(handler: &H, bytes: &[u8]) -> Result<H::Operation, CheckErro
     Ok(operation)
 }
 
-/// Executes one operation atomically on `kv`.
+/// Executes one operation atomically on the key-value store.
 fn apply<H: Handler>(
     handler: &H,
     kv: &mut Kv,

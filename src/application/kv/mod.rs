@@ -72,9 +72,9 @@ pub struct Kv {
     changes: BTreeMap<Bytes, Option<Bytes>>,
     /// The current block's changes that are not applied to the map yet, in order.
     edits: Vec<Edit>,
-    /// The total size of `edits`.
+    /// The total size of the buffered changes that have not been applied to the map yet.
     waiting: u64,
-    /// The size of the state, including `edits`, as counted towards the state's size limit.
+    /// The size of the state, including buffered changes, as counted towards its size limit.
     bytes: u64,
 }
 

@@ -173,7 +173,7 @@ impl Map {
 
     /// Splits the map into subtrees, in the order of the keys' digests. Each subtree is as large as
     /// possible without exceeding `most` bytes. The size of an entry is its key, its value and
-    /// `overhead`. An entry that alone exceeds `most` forms its own subtree.
+    /// `overhead` extra bytes. An entry that alone exceeds the limit forms its own subtree.
     pub fn pieces(&self, overhead: u64, most: usize) -> Pieces {
         Pieces {
             todo: self.root.iter().map(Trie::new).collect(),

@@ -60,7 +60,7 @@ pub(crate) fn key_path(key: &[u8]) -> Digest {
     hash(4, key)
 }
 
-/// Returns the value of `bit` in `path`, counting from the most significant bit of the first byte.
+/// Returns one bit of the key digest `path`. Bit 0 is the most significant bit of the first byte.
 pub(super) fn side(path: &Digest, bit: u8) -> usize {
     (path.0[usize::from(bit / 8)] >> (7 - bit % 8) & 1).into()
 }
@@ -83,7 +83,7 @@ pub(crate) struct Edit {
 }
 
 impl Edit {
-    /// Creates an edit that sets or removes `key`, whose path is `path`.
+    /// Creates an edit that sets or removes `key`, whose digest is `path`.
     pub(crate) fn new(path: Digest, key: Bytes, value: Option<Bytes>) -> Self {
         Self {
             path,
@@ -123,7 +123,7 @@ pub(super) enum Node {
     Leaf(Arc<Leaf>),
 }
 
-/// An inner node, whose two subtrees first differ in `bit`.
+/// An inner node, whose two subtrees first differ at the bit position `bit`.
 #[derive(Debug)]
 pub(super) struct Branch {
     bit: u8,
@@ -252,7 +252,7 @@ impl Deref for ValueRef<'_> {
 }
 
 /// Returns the trie that results from applying `edits` to `node`, sharing all untouched subtrees.
-/// The edits must be sorted by path, without duplicates.
+/// The edits must be sorted by key digest, without duplicates.
 pub(super) fn merge(node: Option<&Node>, edits: &[Edit]) -> Option<Node> {
     let (Some(first), Some(last)) = (edits.first(), edits.last()) else {
         return node.cloned();
@@ -290,7 +290,7 @@ pub(super) fn merge(node: Option<&Node>, edits: &[Edit]) -> Option<Node> {
     }
 }
 
-/// Builds a trie from `entries`, which must be sorted by path.
+/// Builds a trie from `entries`, which must be sorted by key digest.
 fn build(entries: &[Entry<'_>]) -> Option<Node> {
     let (first, last) = (entries.first()?, entries.last()?);
     if let ([_], Some(edit), true) = (entries, first.edit, first.is_long()) {
@@ -311,8 +311,8 @@ fn build(entries: &[Entry<'_>]) -> Option<Node> {
     join(bit, [build(low), build(high)])
 }
 
-/// Combines two subtrees that first differ in `bit`. If they are small enough, they are packed into
-/// one allocation.
+/// Combines two subtrees that first differ at the bit position `bit`. If they are small enough,
+/// they are packed into one allocation.
 fn join(bit: u8, children: [Option<Node>; 2]) -> Option<Node> {
     let (low, high) = match children {
         [Some(low), Some(high)] => (low, high),
@@ -385,7 +385,7 @@ impl Trie {
         }
     }
 
-    /// Returns the size of all entries, adding `overhead` for each.
+    /// Returns the size of all entries, adding `overhead` bytes for each.
     pub(super) fn weight(&self, overhead: u64) -> u64 {
         match &self.node {
             Node::Part(part) => {

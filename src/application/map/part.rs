@@ -69,7 +69,7 @@ pub(super) fn prefix(path: &Digest) -> u32 {
     u32::from_be_bytes([a, b, c, d])
 }
 
-/// Returns whether `count` entries with `bytes` of keys and values fit in one part.
+/// Returns whether `count` entries with keys and values of total size `bytes` fit in one part.
 pub(super) fn fits(count: u64, bytes: u64) -> bool {
     count <= ENTRIES_MAX as u64 && bytes <= BYTES_MAX as u64
 }
@@ -130,7 +130,7 @@ impl<'a> Entry<'a> {
 }
 
 impl Part {
-    /// Packs `entries`, which must be sorted by path and [fit](fits) in one part.
+    /// Packs `entries`, which must be sorted by key digest and [fit](fits) in one part.
     pub(super) fn new(entries: &[Entry<'_>]) -> Self {
         let count = entries.len();
         let bytes: usize = entries.iter().map(Entry::bytes).sum();
@@ -262,7 +262,7 @@ impl Part {
         }
     }
 
-    /// Returns the entries after applying `edits`, which must be sorted by path.
+    /// Returns the entries after applying `edits`, which must be sorted by key digest.
     pub(super) fn edited<'a>(&'a self, edits: &'a [Edit]) -> Vec<Entry<'a>> {
         let mut entries: Vec<Entry<'_>> = Vec::with_capacity(self.len() + edits.len());
         let mut old = self.entries().peekable();

@@ -28,7 +28,7 @@ impl Clone for ValueCache {
 }
 
 impl ValueCache {
-    /// Returns the cached value for `path`, and copies it from `value` if it is not cached yet.
+    /// Returns the value cached under the key digest `path`. On a miss, caches a copy of `value`.
     pub(super) fn get(&self, path: &Digest, value: &[u8]) -> &Bytes {
         let turns = path
             .0

@@ -13,8 +13,8 @@ use super::query::{Answer, Difference, Entry, Moment, Next, Query, Range};
 use super::rows::{self, ENTRY, Head, SPACE, SUCCEEDED, Version};
 use super::space::Space;
 
-/// Returns the page of results for `query`. Fails if `walk` lacks the tree pages for the first row,
-/// or if that row is malformed.
+/// Returns the page of results for `query`. Fails if the first row is malformed, or if a tree page
+/// that is needed to read that row is missing.
 pub(super) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
     let past = Past::new(walk, query)?;
     let mut page = Answer::default();
@@ -51,9 +51,9 @@ pub(super) fn answer(walk: &Walk, query: &Query) -> Result<Answer, Missing> {
     Ok(page)
 }
 
-/// Calls `each` with the key and body of every row of `kind` in `range`. `each` returns the number
-/// of results so far, and the scan stops when that reaches the limit. Returns the position at which
-/// the next page starts.
+/// Calls the closure `each` with the key and body of every row of the given kind in `range`. The
+/// closure returns the number of results so far, and the scan stops when that number reaches the
+/// limit. Returns the position at which the next page starts.
 fn each_row(
     walk: &Walk,
     kind: u8,

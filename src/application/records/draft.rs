@@ -42,7 +42,7 @@ pub(super) struct State {
 }
 
 impl State {
-    /// Creates the state from a `tree` and the `map` of its current values.
+    /// Creates the state from a B+ tree and the Merkle map of the tree's current values.
     pub(super) fn new(map: Map, tree: Tree) -> Self {
         let mut state = Self { map, tree };
         state.bind(Vec::new());
@@ -65,7 +65,7 @@ pub(super) struct Draft {
     pub(super) cache: Cache,
     rows: BTreeMap<Bytes, Option<Bytes>>,
     edits: Vec<Edit>,
-    /// The total size of all writes to `rows`, including those that were overwritten.
+    /// The total size of all buffered row writes, including those that were overwritten.
     waiting: u64,
     /// The changes that the local database has not received yet, in the order in which they were
     /// made.
@@ -106,9 +106,9 @@ impl Draft {
         self.set(rows::row(ENTRY, key), Some(head.to_body()));
     }
 
-    /// Makes `next` the newest version of `key` and assigns its number. The previous version,
-    /// `head`, moves into the history. Old versions are then dropped according to the key's
-    /// retention rules.
+    /// Stores the version `next` as the newest one of `key`, and gives it a version number. The
+    /// previous version, `head`, moves into the history. Old versions are then dropped according to
+    /// the key's retention rules.
     pub(super) fn write(
         &mut self,
         key: &[u8],
@@ -154,8 +154,8 @@ impl Draft {
         self.set(rows::row(ENTRY, key), None);
     }
 
-    /// Calls `each` for the rows that start with `prefix`, including buffered ones, until it
-    /// returns false. The rows are not sorted.
+    /// Calls the closure `each` for the rows that start with `prefix`, including buffered ones,
+    /// until the closure returns false. The rows are not sorted.
     pub(super) fn rows_of(&self, prefix: &Bytes, mut each: impl FnMut(Bytes, Bytes) -> bool) {
         let waiting = self.rows.range::<Bytes, _>(prefix..);
         let waiting = waiting.take_while(|(key, _)| key.starts_with(prefix));

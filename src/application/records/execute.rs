@@ -184,7 +184,7 @@ impl Step<'_> {
         Ok(Bytes::copy_from_slice(result_text.trim_end().as_bytes()))
     }
 
-    /// Checks that the signer may set `key` to `new`, and returns the key's newest version.
+    /// Checks that the signer may write the value `new` to `key`. Returns the key's newest version.
     fn check_write(&self, key: &[u8], new: Option<&[u8]>) -> Result<Option<Head>, Outcome> {
         let head = self.draft.head(key);
         if let Some(space) = self.spaces.of(key) {

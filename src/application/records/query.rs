@@ -180,7 +180,7 @@ impl Query {
         self
     }
 
-    /// Returns the query for the page after `answer`, or `None` if that was the last page.
+    /// Returns the query for the page that follows the page `answer`, or `None` if there is none.
     pub fn after(&self, answer: &Answer) -> Option<Self> {
         let mut query = self.clone();
         match (&mut query, answer.next.clone()?) {

@@ -78,7 +78,7 @@ impl Spaces {
         }
     }
 
-    /// Validates a change by `signer`, and returns the resulting space.
+    /// Validates the change that `signer` wants to make to a space, and returns the changed space.
     pub(super) fn changed(
         &self,
         prefix: &[u8],
@@ -109,8 +109,8 @@ impl Spaces {
         Ok(space)
     }
 
-    /// Removes the space with this `prefix`, if `signer` may. `was_written` says whether the space
-    /// has entries.
+    /// Removes the space (owned key prefix) at `prefix`, provided that `signer` has the right to do
+    /// so. `was_written` is true if the space contains entries.
     pub(super) fn remove(
         &mut self,
         prefix: &[u8],
@@ -144,8 +144,8 @@ impl Spaces {
     }
 }
 
-/// Returns the reason why `space` is invalid, if it is. `named` lists the writers and owner that
-/// are being added.
+/// Returns the reason why `space` is invalid, or `None` if it is valid. The argument `named` lists
+/// the writers and the owner that are being added to the space.
 fn invalid_reason<'a>(
     space: &Space,
     named: impl IntoIterator<Item = &'a Who>,

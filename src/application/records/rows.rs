@@ -29,12 +29,12 @@ pub(super) const SPACE: u8 = b's';
 /// time (big-endian u64) and the key follow, and the row's body is empty.
 pub(super) const DUE: u8 = b'x';
 
-/// Returns the row key for `key` with the prefix `kind`.
+/// Returns the key of a row, which is the byte `kind` followed by the entry's key.
 pub(super) fn row(kind: u8, key: &[u8]) -> Bytes {
     [&[kind], key].concat().into()
 }
 
-/// Returns the row key for the earlier version `number` of `key`.
+/// Returns the row key for an earlier version of `key`, given its version number.
 pub(super) fn earlier(key: &[u8], number: u64) -> Bytes {
     let length = u16::try_from(key.len()).expect("a key's length must fit in u16");
     let parts = [

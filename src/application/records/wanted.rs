@@ -117,7 +117,7 @@ pub fn plain_keys(operation: &[u8]) -> Vec<Bytes> {
 pub struct Prefixes(BTreeSet<Bytes>);
 
 impl Prefixes {
-    /// Reads the prefixes from the state of `reader`.
+    /// Reads the prefixes from the state that `reader` gives access to.
     pub fn of(reader: &dyn Reader) -> Self {
         let (mut prefixes, mut from) = (Self::default(), vec![SPACE]);
         loop {
@@ -149,8 +149,8 @@ impl Prefixes {
         keys.map(Bytes::copy_from_slice).collect()
     }
 
-    /// Returns the next page of keys in these spaces, including deleted ones, starting at `from`.
-    /// The page is empty at the end.
+    /// Returns the next page of keys in these spaces, including deleted ones, starting at the key
+    /// `from`. The page is empty at the end.
     pub fn keys(&self, reader: &dyn Reader, from: &[u8]) -> Vec<Bytes> {
         let later = self.0.range::<[u8], _>((Excluded(from), Unbounded));
         let mut pages = self.around(from).into_iter().chain(later).map(|prefix| {

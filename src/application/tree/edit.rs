@@ -72,7 +72,7 @@ impl Editor<'_> {
         self.cut_children(&joined, out);
     }
 
-    /// Splits `rows` into leaves of about equal size. The first has the lower bound `low`.
+    /// Splits `rows` into leaves of about equal size. The first leaf's key range starts at `low`.
     fn cut_rows(&mut self, mut low: Bytes, mut rows: &[Row<'_>], out: &mut Vec<Child>) {
         let mut left: usize = rows.iter().copied().map(row_bytes).sum();
         loop {

@@ -74,7 +74,7 @@ impl<'a> Loader<'a> {
         Tree { root }
     }
 
-    /// Removes and returns the next page boundary of `level`, unless it is above `key`.
+    /// Removes and returns a tree level's next page boundary, unless that boundary is above `key`.
     fn take_fence(&mut self, level: u8, key: Option<&Bytes>) -> Option<Bytes> {
         let fences = self.fences.get_mut(&level)?;
         fences.pop_front_if(|low| key.is_none_or(|key| *low <= *key))

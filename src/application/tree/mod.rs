@@ -35,7 +35,7 @@ use super::Change;
 /// The first byte of a key that records a page boundary (a fence).
 const FENCE: u8 = b'!';
 
-/// Returns the key that records the boundary of the page on `level` whose lower bound is `low`.
+/// Returns the key that records a page boundary, given the page's level and lower bound.
 fn fence(level: u8, low: &[u8]) -> Bytes {
     [&[FENCE, level], low].concat().into()
 }
@@ -82,7 +82,7 @@ impl Tree {
         if bytes > LEAF_BYTES_MAX { bytes } else { 0 }
     }
 
-    /// Calls `each` for the rows whose keys start with `prefix`, in order, until it returns false.
+    /// Passes the rows under a key prefix to a closure, in order, until the closure returns false.
     pub(crate) fn scan(&self, prefix: &[u8], mut each: impl FnMut(Bytes, Bytes) -> bool) {
         let mut each = |key: Bytes, body| Ok(key.starts_with(prefix) && each(key, body));
         let scanned = walk::scan(&self.root, prefix, &Node::page, &mut each);

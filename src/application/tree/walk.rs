@@ -24,10 +24,10 @@ pub(crate) struct Missing;
 pub(crate) struct Walk {
     root: Node,
     pages: RefCell<BTreeMap<Digest, Page>>,
-    /// The total size of `pages`.
+    /// The total size of the tree pages that have been recorded for the proof.
     bytes: Cell<usize>,
-    /// The size limit for the tree pages that are recorded for the proof. Once `bytes` exceeds the
-    /// limit, a read that needs another page fails. The limit is enforced only after a scan has
+    /// The size limit for the tree pages that are recorded for the proof. Once their size exceeds
+    /// the limit, a read that needs another page fails. The limit is enforced only after a scan has
     /// returned its first row, so that every proof contains at least one row.
     bytes_max: usize,
     has_answer: Cell<bool>,
@@ -39,7 +39,7 @@ impl Walk {
         Self::new(tree.root.clone(), bytes_max)
     }
 
-    /// Starts a sequence of reads on the partial tree that `pages` form under `root`.
+    /// Starts a sequence of reads on the partial tree that the given pages form under a root hash.
     pub(crate) fn of_pages(root: &Digest, mut pages: BTreeMap<Digest, Page>) -> Self {
         Self::new(link(&root.0, &mut pages, LEVELS_MAX), usize::MAX)
     }
@@ -59,7 +59,7 @@ impl Walk {
         get(&self.root, key, |node| self.open(node))
     }
 
-    /// Calls `each` for the rows from the key `from` onwards, until it returns false.
+    /// Passes the rows from the key `from` onwards to a closure, until the closure returns false.
     pub(crate) fn scan(
         &self,
         from: &[u8],
@@ -127,7 +127,7 @@ pub(super) fn get(
     }
 }
 
-/// Scans the subtree, and returns false if `each` has stopped the scan.
+/// Scans the subtree, and returns false if the callback `each` has stopped the scan.
 pub(super) fn scan(
     node: &Node,
     from: &[u8],

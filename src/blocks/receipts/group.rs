@@ -74,8 +74,8 @@ impl GroupProof {
     /// Verifies the results that a member reported for a group of transactions. Returns, for each
     /// transaction, the digest of the block that executed it.
     ///
-    /// `signed` contains the client's key and the digest of the group that it signed. `told`
-    /// contains the member's reports, and `certified` is the digest of the certified header.
+    /// The arguments are the client's key with the digest of the transaction group (`signed`), the
+    /// reported results (`told`), and the digest of the certified header (`certified`).
     pub fn check(
         &self,
         signed: (&PublicKey, &Digest),

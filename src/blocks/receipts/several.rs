@@ -49,9 +49,9 @@ impl<N: Nodes> ReceiptTree<N> {
     }
 }
 
-/// Returns whether `path` proves all `leaves` in the tree with `size` leaves and the given `root`.
-/// Each leaf is an index and a hash. There must be at least one, and the indexes must be strictly
-/// ascending.
+/// Returns whether the Merkle proof `path` proves all `leaves` in the tree with `size` leaves and
+/// the given `root`. Each leaf is an index and a hash. There must be at least one, and the indexes
+/// must be strictly ascending.
 pub fn verify_several(root: &Digest, size: u64, leaves: &[(u64, Digest)], path: &[Digest]) -> bool {
     let ascend = leaves.windows(2).all(|pair| pair[0].0 < pair[1].0);
     if !ascend || leaves.last().is_none_or(|(place, _)| *place >= size) {

@@ -42,8 +42,8 @@ impl Frontier {
         self.append_with(leaf, |_, _, _| {});
     }
 
-    /// Appends a leaf hash. Also pushes onto `completed` the leaf hash and the root of every
-    /// subtree that the leaf completes. [`ReceiptTree::adopt`] can then reuse those hashes.
+    /// Appends a leaf hash. Also pushes onto the list `completed` the leaf hash and the root of
+    /// every subtree that the leaf completes. [`ReceiptTree::adopt`] can then reuse those hashes.
     #[doc(hidden)]
     pub fn append_into(&mut self, leaf: Digest, completed: &mut Vec<Digest>) {
         self.append_with(leaf, |_, _, node| completed.push(node));
@@ -56,8 +56,8 @@ impl Frontier {
             .unwrap_or_else(empty_root)
     }
 
-    /// Appends a leaf. Calls `completed` for the leaf and for the root of every subtree that the
-    /// leaf completes, passing the node's level, index and hash.
+    /// Appends a leaf. Calls the closure `completed` for the leaf and for the root of every subtree
+    /// that the leaf completes, passing the node's level, index and hash.
     fn append_with(&mut self, leaf: Digest, mut completed: impl FnMut(u8, u64, Digest)) {
         let (mut level, mut index, mut node) = (0, self.size, leaf);
         completed(level, index, node);
@@ -207,7 +207,7 @@ impl<N: Nodes> ReceiptTree<N> {
         index
     }
 
-    /// Appends leaves without hashing them again. `completed` must be the output of
+    /// Appends leaves without hashing them again. The hashes in `completed` must be the output of
     /// [`Frontier::append_into`], starting at this tree's current size.
     #[doc(hidden)]
     pub fn adopt(&mut self, mut completed: &[Digest]) {

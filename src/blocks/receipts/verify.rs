@@ -4,8 +4,8 @@ use consortium_crypto::Digest;
 
 use super::{empty_root, node_hash};
 
-/// Returns whether `path` proves that `leaf` is at `index` in the tree with `size` leaves and the
-/// given `root` (RFC 9162 §2.1.3.2).
+/// Returns whether the Merkle proof `path` shows that `leaf` is at `index` in the tree with `size`
+/// leaves and the given `root` (RFC 9162 §2.1.3.2).
 pub fn verify_inclusion(
     root: &Digest,
     size: u64,
@@ -32,8 +32,8 @@ pub fn verify_inclusion(
     last == 0 && node == *root
 }
 
-/// Returns whether `path` proves that `old_tree` is a prefix of `new_tree` (RFC 9162 §2.1.4.2).
-/// Each tree is given by its size and its root. The empty tree is a prefix of every tree.
+/// Returns whether the Merkle proof `path` shows that `old_tree` is a prefix of `new_tree` (RFC
+/// 9162 §2.1.4.2). Each tree is a pair of size and root. The empty tree is a prefix of every tree.
 pub fn verify_consistency(
     old_tree: (u64, &Digest),
     new_tree: (u64, &Digest),

@@ -123,8 +123,8 @@ impl Terms<'_> {
         })
     }
 
-    /// Verifies the proof in the encryption key that `seat` published, and returns the key without
-    /// its proof.
+    /// Verifies the proof in the encryption key that the member with committee index `seat`
+    /// published, and returns the key without its proof.
     pub fn key_of(&self, seat: u16, key: &Bytes) -> Option<Bytes> {
         let (point, proof) = key.split_at_checked(POINT_BYTES)?;
         scheme::is_key(self.context, seat, point, proof).then(|| key.slice(..POINT_BYTES))
@@ -172,8 +172,8 @@ impl<'a> Party<'a> {
         Self { secret, context }
     }
 
-    /// Returns this party's encryption key and its proof for `seat`, or `None` if [`IS_BUILT`] is
-    /// false.
+    /// Returns this party's encryption key and the key's proof for the committee index `seat`, or
+    /// `None` if [`IS_BUILT`] is false.
     pub fn key(&self, seat: u16) -> Option<Bytes> {
         scheme::key(self, seat)
     }

@@ -128,7 +128,7 @@ fn points(commitment: &[u8]) -> Option<Vec<G1Affine>> {
     commitment.chunks(POINT_BYTES).map(point).collect()
 }
 
-/// Evaluates the committed polynomial in the exponent, at the point for `seat`.
+/// Evaluates the committed polynomial in the exponent, at the point for committee index `seat`.
 fn evaluate(commitment: &[u8], seat: u16) -> Option<G1> {
     let points = points(commitment)?;
     let mut sum = G1::zero();

@@ -30,9 +30,9 @@ impl Environment {
         ["1", "true", "yes", "on"].contains(&value.to_ascii_lowercase().as_str())
     }
 
-    /// Returns the key, name and value of each variable that starts with `begin` and that
-    /// `object_store` recognizes. Trailing slashes are removed from URLs, because the crate adds
-    /// its own.
+    /// Returns the key, name and value of each variable that starts with the prefix `begin` and
+    /// that `object_store` recognizes. Trailing slashes are removed from URLs, because the crate
+    /// adds its own.
     pub(super) fn known<K: FromStr>(&self, begin: &str) -> impl Iterator<Item = (K, &str, &str)> {
         let begun = self
             .0

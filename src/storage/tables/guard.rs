@@ -21,7 +21,7 @@ thread_local! {
     static IS_INSIDE: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Runs `act` and converts a panic into [`TableError::Damaged`] for `place`.
+/// Runs the closure `act`, and converts a panic into [`TableError::Damaged`].
 pub(super) fn guarded<T>(
     place: impl FnOnce() -> String,
     act: impl FnOnce() -> Result<T, TableError>,

@@ -378,7 +378,7 @@ fn free_below(dir: &Path) -> std::io::Result<u64> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
-/// Returns a closure that converts an error from `act` into [`TableError::Engine`].
+/// Returns a closure that converts an error in the operation `act` into [`TableError::Engine`].
 fn failed<E: std::fmt::Display>(
     engine: &'static str,
     act: &'static str,

@@ -49,7 +49,7 @@ fn not_opened(path: &Path, error: DatabaseError) -> TableError {
     }
 }
 
-/// Returns a closure that classifies an error from `act` as damage or as an ordinary error.
+/// Returns a closure that classifies a failure of the operation `act` as damage or a plain error.
 fn broken<E: Into<::redb::Error>>(act: &'static str) -> impl FnOnce(E) -> TableError {
     use ::redb::Error;
     move |error| {

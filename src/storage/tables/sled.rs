@@ -114,7 +114,7 @@ impl Sled {
     }
 }
 
-/// Returns a closure that classifies an error from `act` as damage or as an ordinary error.
+/// Returns a closure that classifies a failure of the operation `act` as damage or a plain error.
 fn broken(act: &'static str) -> impl FnOnce(::sled::Error) -> TableError {
     move |error| {
         let is_damage = match &error {
@@ -140,7 +140,7 @@ fn length_max(whole_bytes: u64, floor_bytes: u64) -> u64 {
 }
 
 impl Sled {
-    /// Starts a compaction if the file of `current` has grown too large.
+    /// Starts a compaction if the file of the current database has grown too large.
     fn begin(&self, writer: &mut Writer, current: &Space) -> Result<(), TableError> {
         let length = current.length()?;
         if writer.remains.is_some() || length <= writer.length_max {
@@ -185,7 +185,7 @@ impl Sled {
         Ok(())
     }
 
-    /// Makes `next` the current database. It must durably contain every row of `current`.
+    /// Switches to the compacted copy, which must durably contain every row of the old database.
     fn switch_to(
         &self,
         writer: &mut Writer,

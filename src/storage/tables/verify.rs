@@ -25,8 +25,8 @@ pub struct TablesReport {
 
 /// Verifies the tables in `dir`, which must not be open in any process.
 ///
-/// Tables that were not closed cleanly are copied to `scratch`, because opening them modifies them.
-/// `scratch` must be empty or absent, and is removed after use.
+/// Tables that were not closed cleanly are copied to the directory `scratch`, because opening them
+/// modifies them. That directory must be empty or absent, and is removed after use.
 ///
 /// # Errors
 ///

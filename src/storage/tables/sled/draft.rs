@@ -126,7 +126,7 @@ impl Draft<'_> {
         Ok(())
     }
 
-    /// Removes a row and its `pieces` pieces.
+    /// Removes a row and the given number of pieces of its value.
     fn remove(&mut self, key: Vec<u8>, pieces: u16) {
         self.remove_pieces(&key, 0..pieces);
         self.raw.insert(key[..].into(), None);

@@ -26,8 +26,8 @@ use super::{ENGINE, broken};
 const ROWS_MIN: usize = 64;
 /// The minimum number of bytes that compaction is allowed to copy after each write batch.
 const BYTES_MIN: u64 = 1 << 20;
-/// How much faster compaction copies than the application writes. After each write batch, it may
-/// copy the batch's number of rows and bytes multiplied by this factor.
+/// How much faster compaction copies than the application writes. After each write batch,
+/// compaction may copy the batch's number of rows and bytes multiplied by this factor.
 const PACE: usize = 2;
 /// The copy is synced after this many bytes, so that no single sync takes long.
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
