@@ -5,7 +5,7 @@ use std::net::{Ipv6Addr, SocketAddr};
 use super::failure::Failure;
 use crate::blocks::is_address;
 
-/// Returns `given` if it is a `HOST:PORT` that other members can connect to.
+/// Returns the address `given` if it is a `HOST:PORT` that other members can connect to.
 pub(crate) fn reachable(given: &str) -> Result<String, Failure> {
     let refused = |why: &str, right: String| {
         let what = format!("'{given}' is not a valid member address: {why}");

@@ -1,7 +1,7 @@
 //! The `archive` command, which copies a member's blocks to a directory or an object store.
 //!
-//! It only reads the member's directory, so the member can keep running. `offline::Archiver` does
-//! the copying. This module adds the output and the polling and retries of `--follow`.
+//! The command only reads the member's directory, so the member can keep running. The copying is in
+//! `offline::Archiver`. This module adds the output, and the polling and retries of `--follow`.
 
 use std::path::Path;
 use std::time::{Duration, Instant};

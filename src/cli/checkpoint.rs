@@ -306,7 +306,7 @@ async fn now(common: &Common) -> Result<(), Failure> {
     })
 }
 
-/// Waits until some member has a certified snapshot at height `asked` or later.
+/// Waits until some member has a certified snapshot at or above the request's height (`asked`).
 async fn await_certified(targets: &Targets, asked: Height) -> Result<CheckpointEntry, Failure> {
     let start = Instant::now();
     let mut has_warned = false;

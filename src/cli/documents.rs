@@ -38,7 +38,7 @@ impl fmt::Display for Document {
     }
 }
 
-/// Returns the kind of `text`, or `None` if it is not recognized.
+/// Returns the kind of file whose contents are `text`, or `None` if the kind is not recognized.
 pub(crate) fn kind_of(text: &str) -> Option<Document> {
     if text.trim().is_empty() {
         return Some(Document::Empty);

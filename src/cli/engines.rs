@@ -36,7 +36,7 @@ impl EngineArgs {
         self.committee_engine.is_some() || self.group_engine.is_some()
     }
 
-    /// Validates the choices for a ledger of `members` and stores them in `parameters`.
+    /// Validates the chosen engines for this many members and stores them in `parameters`.
     pub(crate) fn apply_to(
         &self,
         parameters: &mut Parameters,
@@ -94,7 +94,7 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    /// Parses `text` and checks that the engine can fill this role in a ledger of `members`.
+    /// Parses the engine choice `text`, and checks that it suits this role and number of members.
     pub(crate) fn choose(self, text: &str, members: usize) -> Result<EngineChoice<'_>, Failure> {
         let role = self.name();
         if text.len() > NAME_BYTES_MAX {

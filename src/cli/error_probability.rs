@@ -16,9 +16,9 @@ use crate::blocks::proof::Proof;
 use crate::blocks::{Chance, Genesis, WithChance};
 use crate::consensus::{ChoiceError, EngineChoice};
 
-/// Returns the error probability of finality for a ledger with `members` members, or `None` if its
-/// finality is deterministic. Fails if this program was built without the ledger's finality
-/// protocol.
+/// Returns the error probability of finality for a ledger with the given number of members, or
+/// `None` if finality is deterministic. Fails if this program was built without the ledger's
+/// finality protocol.
 pub(super) fn for_members(
     genesis: &Genesis,
     members: usize,
@@ -34,7 +34,7 @@ pub(super) fn assumptions(genesis: &Genesis, members: usize) -> Option<&'static 
 }
 
 /// Returns the error probability of finality that a member currently reports. If no member
-/// responds, it is calculated from the founding members in the genesis file.
+/// responds, the probability is calculated from the founding members in the genesis file.
 pub(super) async fn current(targets: &Targets) -> Option<Chance> {
     let genesis = targets.genesis.as_ref();
     let founded = genesis.and_then(|genesis| for_members(genesis, genesis.founders.len()).ok());
@@ -54,7 +54,7 @@ pub(super) fn write_proof(path: &Path, proof: &Proof, targets: &Targets) -> Resu
     written.map_err(|error| Failure::file(path, &error))
 }
 
-/// Prints `value` as JSON, or prints `text`. Adds the error probability, if there is one.
+/// Prints `value` as JSON, or the output of the `text` callback, with any error probability.
 pub(super) fn print(
     common: &Common,
     value: impl Serialize,

@@ -130,7 +130,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// Converts a member's error response. Its text is untrusted, so it is kept to one line.
+/// Converts a member's error response. The text is untrusted, so it is kept to one line.
 impl From<&Problem> for Failure {
     fn from(problem: &Problem) -> Self {
         let next = if problem.help.is_empty() {

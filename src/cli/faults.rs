@@ -322,7 +322,7 @@ pub(crate) fn accusations(path: &Path) -> Result<Vec<Vec<u8>>, Failure> {
     }
 }
 
-/// Passes every field named `wanted` to `take`, at any depth.
+/// Passes the value of every JSON field named `wanted`, at any depth, to the `take` callback.
 fn collect(document: &Value, wanted: &str, take: &mut impl FnMut(&Value)) {
     match document {
         Value::Array(items) => items.iter().for_each(|item| collect(item, wanted, take)),

@@ -165,8 +165,8 @@ fn expects_value(operation: &[u8]) -> bool {
     matches!(read, Ok(kv::Operation::CompareAndSet { old: Some(_), .. }))
 }
 
-/// If `value` contains the salted digest of a forgettable value, replaces the digest with the
-/// actual value.
+/// If the member's response (`value`) contains the salted digest of a forgettable value, replaces
+/// the digest with the actual value.
 pub(super) async fn reveal(targets: &Targets, key: &[u8], value: Value) -> Result<Value, Failure> {
     let held = value.value.as_ref();
     let Some(held) = held.filter(|text| digest_in(text.as_bytes()).is_some()) else {

@@ -45,8 +45,8 @@ impl FoundingArgs {
         tools::known_application(self.application.as_deref().unwrap_or(usual))
     }
 
-    /// Returns the number of members: the length of `--names`, or else `given` (from `--members`).
-    /// Fails if both options are present and disagree.
+    /// Returns the number of members: the number of names in `--names`, or else the value of
+    /// `--members` (`given`). Fails if both options are present and disagree.
     pub(crate) fn members(&self, given: Option<u16>) -> Result<Option<u16>, Failure> {
         let count = u16::try_from(self.names.len()).unwrap_or(u16::MAX);
         match given {

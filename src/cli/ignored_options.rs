@@ -21,7 +21,7 @@ struct Rule {
     why: &'static str,
 }
 
-/// Returns the rules of `command`, evaluated for the options that were `given`.
+/// Returns the rules for which options `command` ignores, given its parsed arguments (`given`).
 fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
     let has = |option| source(given, option).is_some_and(|it| it != ValueSource::DefaultValue);
     let mut rules = Vec::new();
@@ -104,7 +104,7 @@ fn rules(command: &str, given: &ArgMatches) -> Vec<Rule> {
     rules
 }
 
-/// Returns a note for each option in `matches` that the command ignores.
+/// Returns a note for each option in the parsed arguments (`matches`) that the command ignores.
 pub(super) fn notes(matches: &ArgMatches) -> Vec<String> {
     let Some((command, given)) = matches.subcommand() else {
         return Vec::new();

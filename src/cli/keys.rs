@@ -73,7 +73,7 @@ pub(super) fn public(dir: &Path, name: &str, address: &str) -> Result<Founder, F
     Ok(keys::show(dir, name, &address)?)
 }
 
-/// Creates a member's keys. If the member has no `member.toml`, also creates one for `address`.
+/// Creates a member's keys, and a `member.toml` with the given address if that file is missing.
 pub(crate) fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder, Failure> {
     let config = new_settings(dir, name, address)?;
     let address = match address {

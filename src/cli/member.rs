@@ -216,7 +216,7 @@ pub(crate) struct ParametersArgs {
 }
 
 impl ParametersArgs {
-    /// Returns the `present` rules with the given options applied.
+    /// Returns the current rules for views (`present`) with the given options applied.
     fn rules(&self, present: &ViewRules) -> Result<ViewRules, Failure> {
         let mut rules = *present;
         let set = |field: &mut u32, given: Option<u32>| *field = given.unwrap_or(*field);
@@ -329,7 +329,7 @@ pub(crate) async fn renew(common: &Common) -> Result<(), Failure> {
     submit_operation(common, &targets, &[own_folder(common)?], &Operation::Renew).await
 }
 
-/// Replaces this member's identity key with the one in the directory `heir`. It then announces a
+/// Replaces this member's identity key with the key in the new directory (`heir`). Then announces a
 /// new address, because the old and the new member process must run side by side for a while.
 async fn identity(
     common: &Common,
@@ -435,9 +435,9 @@ async fn log(common: &Common, targets: &Targets, member: Option<MemberId>) -> Re
     Output::new(common).document(&log, Log::table)
 }
 
-/// Returns the newest member list on which f + 1 members agree. Several members are compared
-/// because the list comes without a proof, and a member that has just started may have an outdated
-/// one.
+/// Returns the newest member list on which f + 1 members agree. Several members' lists are compared
+/// because a list comes without a proof, and a member that has just started may have an outdated
+/// list.
 async fn membership(targets: &Targets, history: bool) -> Result<Membership, Failure> {
     let ask = async |api: Api, limit| api.membership(history, limit).await;
     let is_same = |a: &Membership, b: &Membership| {

@@ -125,7 +125,7 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Runs `act` to completion on a new Tokio runtime.
+/// Runs the future `act` to completion on a new Tokio runtime.
 fn on_runtime<T>(act: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     runtime()?.block_on(act)
 }

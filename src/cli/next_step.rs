@@ -141,7 +141,7 @@ impl<T: Into<String>> From<T> for NextStep {
     }
 }
 
-/// Returns the options that select the same ledger as `common`, or `None` if it has none.
+/// Returns the command-line options that select the user's ledger, or `None` if none were given.
 fn ledger_options(common: &Common) -> Option<String> {
     if common.api.is_empty() {
         // If the directory belongs to one member of a test ledger, suggest the whole ledger's

@@ -94,7 +94,7 @@ impl Kind {
     }
 }
 
-/// Returns the result of an operation of `kind` as one line.
+/// Formats an operation's result as one line. `kind` says what kind of operation it was.
 pub(crate) fn describe(kind: Kind, outcome: &Outcome) -> String {
     describe_as(kind, outcome, code_name(outcome.code))
 }

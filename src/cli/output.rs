@@ -32,7 +32,7 @@ impl Output {
         self.format == Format::Json
     }
 
-    /// Prints `value` as a JSON document, or as the text that `table` returns.
+    /// Prints `value` as a JSON document, or as the text that the `table` callback returns.
     pub(crate) fn document<T: Serialize>(
         self,
         value: &T,
@@ -45,7 +45,7 @@ impl Output {
         self.lines(&text)
     }
 
-    /// Prints one item of a stream on one line, as JSON or as the text that `row` returns.
+    /// Prints one stream item on one line, as JSON or as the text that the `row` callback returns.
     pub(crate) fn line<T: Serialize>(
         self,
         value: &T,
@@ -199,7 +199,7 @@ impl Meter {
         }
     }
 
-    /// Marks `done` units as completed earlier, so that they do not inflate the rate.
+    /// Records that `done` units were completed earlier, so that they do not inflate the rate.
     pub(crate) fn resumed(mut self, done: u64) -> Self {
         self.before = done;
         if let Some(bar) = &self.bar {

@@ -17,7 +17,7 @@ use crate::application::{code_name, kv};
 use crate::client::Client;
 use crate::node::shell_quoting::word;
 
-/// Returns an error if the result of `submitted` is a rejection.
+/// Returns an error if the submitted transaction executed but was rejected.
 pub(super) async fn judge(
     client: &Client,
     operation: &[u8],

@@ -47,8 +47,8 @@ impl Signing {
     }
 
     /// Returns the key that `--key` or `--as` names. Without those options, returns the identity
-    /// key of the member in `--dir`. If `--dir` is a `dev` ledger, it uses the member named
-    /// `preferred`, falling back to the first member.
+    /// key of the member in `--dir`. If `--dir` is a `dev` ledger, the function uses the member
+    /// whose name is in `preferred`, falling back to the first member.
     pub(crate) fn or_member(
         &self,
         common: &Common,
@@ -72,8 +72,8 @@ impl Signing {
         identity(folder)
     }
 
-    /// Returns a copy of `common` in which `--dir` is the directory of the member that `--as`
-    /// names.
+    /// Returns a copy of the global options (`common`) in which `--dir` is the directory of the
+    /// member that `--as` names.
     pub(crate) fn of_member(&self, common: &Common) -> Result<Common, Failure> {
         let named = self.member.as_ref().map(|name| folder_of(common, name));
         Ok(Common {
@@ -102,7 +102,7 @@ pub(super) fn client_key(name: &str) -> Result<SecretKey, Failure> {
     Ok(secret)
 }
 
-/// Prints a note for each of `names` (`MEMBER` or `MEMBER/CLIENT`) that the ledger does not know.
+/// Prints a note for each signer name (`MEMBER` or `MEMBER/CLIENT`) that the ledger does not know.
 pub(super) async fn note_unknown_signers(targets: &Targets, names: &[String]) {
     if names.is_empty() {
         return;

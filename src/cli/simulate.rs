@@ -260,8 +260,8 @@ fn many(common: &Common, options: &Options, count: u64) -> Result<Vec<Violation>
     Ok(summary.violations)
 }
 
-/// Calls `run` while showing a progress bar of `count` items. `run` reports each finished item,
-/// from any thread.
+/// Calls the function `run` while showing a progress bar of `count` items. That function reports
+/// each finished item, from any thread.
 fn metered<T>(
     common: &Common,
     what: &'static str,

@@ -146,8 +146,8 @@ impl Runner<'_> {
         Ok(next)
     }
 
-    /// Starts the member and waits until it stops. Returns the node, and whether this process was
-    /// asked to stop. Returns `None` if the request to stop came during startup.
+    /// Starts the member and waits until it stops. Returns the member's node handle, and whether
+    /// this process was asked to stop. Returns `None` if the request to stop came during startup.
     async fn run(
         &mut self,
         launch: &Launch,
@@ -174,7 +174,7 @@ impl Runner<'_> {
 }
 
 /// Shows the progress of startup as a bar on a terminal, or as JSON lines if requested. In other
-/// cases the member logs it.
+/// cases the member logs the progress.
 async fn show(common: &Common, progress: &node::Progress) -> Infallible {
     let is_bar = common.progress == Progress::Auto && std::io::stderr().is_terminal();
     if !is_bar && common.progress != Progress::Json {
@@ -253,7 +253,7 @@ async fn bind(
     }
 }
 
-/// Returns advice for a failure to listen on the address in `setting`.
+/// Returns advice for a failure to listen on an address. `setting` names the address's setting.
 fn advice_for_address(setting: &str, error: &io::Error) -> NextStep {
     if error.kind() == io::ErrorKind::AddrInUse {
         return format!(

@@ -162,8 +162,8 @@ pub(crate) async fn run(common: &Common) -> Result<(), Failure> {
     Err(targets.all_unreachable(answers.iter().filter_map(|it| it.as_ref().err())))
 }
 
-/// Picks the member whose status represents the whole ledger. It finds the worst condition (live,
-/// stalled or dead) that more than f members report, and returns one of those members.
+/// Picks the member whose status represents the whole ledger. Finds the worst condition (live,
+/// stalled or dead) that more than f members report, and returns the status of one such member.
 pub(crate) fn representative<'a>(
     serving: impl Iterator<Item = &'a Status> + Clone,
 ) -> Option<&'a Status> {

@@ -51,7 +51,7 @@ pub(crate) fn operation_of_line(line: &str, application: &str) -> Result<Option<
     })
 }
 
-/// Encodes a JSON operation with the parser of `application`.
+/// Encodes a JSON operation with the parser of the application whose name is `application`.
 pub(crate) fn operation_of_json(text: &str, application: &str) -> Result<Bytes, Failure> {
     let registry = Registry::standard();
     let plugin = registry.and_then(|registry| registry.get(application));

@@ -31,7 +31,7 @@ use crate::node::{self, Config};
 /// One member to contact.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
-    /// Its entry in `cluster.json`, if it came from there.
+    /// The member's entry in `cluster.json`, if the member was found in that file.
     pub(crate) known: Option<ClusterMember>,
     pub(crate) api: Api,
 }
@@ -119,7 +119,7 @@ impl Targets {
         ))
     }
 
-    /// Returns the other members of the `dev` ledger that contains the directory `member`.
+    /// Returns the other members of the `dev` ledger, given one member's directory (`member`).
     pub(crate) fn siblings(common: &Common, member: &Path) -> Result<Self, Failure> {
         let folder = member.parent().unwrap_or(Path::new("."));
         let Some(mut cluster) = Cluster::read(folder)? else {
@@ -219,8 +219,8 @@ impl Targets {
         Ok(Client::new(transport, rules, &parameters, secret, options))
     }
 
-    /// Fetches the status of `target`. Fails if another ledger or another member has taken over its
-    /// address.
+    /// Fetches the status of the member `target`. Fails if another ledger or another member has
+    /// taken over that member's address.
     pub(crate) async fn standing(
         &self,
         target: &Target,
@@ -248,7 +248,7 @@ impl Targets {
         Ok(())
     }
 
-    /// Runs `ask`, and in parallel checks that the member serves the expected ledger.
+    /// Sends the request `ask`, and in parallel checks that the member serves the expected ledger.
     async fn of_ledger<T>(
         &self,
         ask: impl AsyncFn(Api, Duration) -> Result<T, AskError>,
@@ -260,8 +260,8 @@ impl Targets {
         }
         let standing = api.standing(limit.min(QUICK));
         let (answer, standing) = tokio::join!(ask(api.clone(), limit), standing);
-        // If the status request failed, `ask` most likely failed too and has the more relevant
-        // error.
+        // If the status request failed, the main request most likely failed too and has the more
+        // relevant error.
         if let Ok(standing) = standing {
             self.check_ledger(&standing)?;
         }
@@ -308,8 +308,8 @@ impl Targets {
         }
     }
 
-    /// Returns the first successful response to `ask`. Further members are tried as soon as one is
-    /// slow, fails or rejects the request.
+    /// Returns the first successful response to the request that `ask` sends. Further members are
+    /// tried as soon as a member is slow, fails or rejects the request.
     pub(crate) async fn first<T>(
         &self,
         ask: impl AsyncFn(Api, Duration) -> Result<T, AskError>,
@@ -322,8 +322,8 @@ impl Targets {
         asked.map_err(|error| self.request_failed(&error))
     }
 
-    /// Sends `ask` to all members in parallel. A member that is much slower than the first to
-    /// respond is treated as timed out.
+    /// Sends the request `ask` to all members in parallel. A member that is much slower than the
+    /// first to respond is treated as timed out.
     pub(crate) async fn every<T>(
         &self,
         ask: impl AsyncFn(Api, Duration) -> Result<T, AskError>,
@@ -443,7 +443,7 @@ fn name_of(standing: &Standing) -> &MemberName {
     }
 }
 
-/// Validates the number of seconds that was given to `flag`.
+/// Validates the number of seconds that was given to the command-line option named `flag`.
 pub(crate) fn seconds(value: f64, flag: &str) -> Result<Duration, Failure> {
     let bad = || {
         Failure::usage(

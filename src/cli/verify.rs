@@ -394,7 +394,7 @@ fn diagnose_proof(bytes: &[u8], genesis: &Genesis, what: String) -> (String, &'s
     (what.into(), AS_WRITTEN)
 }
 
-/// Returns whether the member in `dir` belongs to a different ledger than `genesis`.
+/// Returns whether the member in `dir` belongs to a ledger with a different genesis file.
 fn is_of_other_ledger(dir: &Path, genesis: &Genesis) -> bool {
     let own = member_dir::genesis_file(dir).and_then(|path| read_genesis(&path));
     own.is_ok_and(|own| own.chain() != genesis.chain())
@@ -402,7 +402,7 @@ fn is_of_other_ledger(dir: &Path, genesis: &Genesis) -> bool {
 
 /// Returns the name of the founder whose identity key is `key`. The founder must still be a member
 /// after the committee changes in `steps`. Returns `None` for a member that joined later, because
-/// it could have copied another member's name and the proof would not show that.
+/// such a member could have copied another member's name, and the proof would not show that.
 fn founder_of(key: &PublicKey, genesis: &Genesis, steps: &[Step]) -> Option<String> {
     let founders = || genesis.founders.iter();
     let name = &founders().find(|it| it.identity == *key)?.name;

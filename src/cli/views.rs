@@ -70,7 +70,7 @@ pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Repor
 }
 
 impl Report {
-    /// Fills in the newest view of `chain`.
+    /// Fills in the report's fields for the newest view (epoch) in the verified committee history.
     fn fill_views(&mut self, chain: &ViewChain, genesis: &Genesis) {
         let newest = chain.newest();
         let (view, opening) = (&newest.view, newest.view.opening());

@@ -104,7 +104,7 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure
     reports.iter().try_for_each(check_report)
 }
 
-/// Runs `act`, or fails if a signal arrives first.
+/// Runs the future `act`, or fails if a signal arrives first.
 async fn until_signal<T>(
     signals: &mut Signals,
     act: impl Future<Output = Result<T, Failure>>,

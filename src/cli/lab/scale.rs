@@ -180,8 +180,8 @@ impl Report {
         )
     }
 
-    /// Formats a table with one row per simulated ledger. `part` selects a set of its results, and
-    /// `columns` formats them.
+    /// Formats a table with one row per simulated ledger. The function `part` selects which of a
+    /// ledger's results to show, and `columns` gives each column's heading and formatter.
     fn table<T>(&self, columns: &[Column<T>], part: fn(&Figures) -> &T) -> String {
         let mut heads = vec!["clients", "members"];
         heads.extend(columns.iter().map(|(head, _)| *head));

@@ -43,7 +43,7 @@ pub(super) async fn approve(common: &Common, targets: &Targets, id: Digest) -> R
     vote(common, targets, approval.name(), approval.to_bytes(), id).await
 }
 
-/// Submits `bytes` as each voter in turn, until the ballot `id` has passed or all have voted.
+/// Submits the encoded vote as each member in turn, until the ballot passes or all have voted.
 async fn vote(
     common: &Common,
     targets: &Targets,

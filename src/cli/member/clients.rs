@@ -124,7 +124,7 @@ pub(crate) async fn run(common: &Common, command: &ClientCommand) -> Result<(), 
 
 /// The member that signs the change.
 struct Member {
-    /// Its name on the ledger.
+    /// The member's name on the ledger.
     name: String,
     identity: SecretKey,
     /// The names and keys of all members and clients, as they were before the change.
@@ -154,7 +154,7 @@ impl Member {
         })
     }
 
-    /// Submits `act`, an operation on the client called `name` that belongs to this member.
+    /// Submits the operation `act`, which concerns this member's client called `name`.
     async fn submit(self, targets: &Targets, act: &Act, name: &str) -> Result<Changed, Failure> {
         let name = format!("{}/{name}", self.name);
         let submitted = submit_bytes(targets, self.identity, act.to_bytes()).await?;
@@ -238,7 +238,7 @@ fn read_consent(text: &str, member: &str, name: &str) -> Result<Option<Consent>,
     }
 }
 
-/// Signs a consent with the local key called `file`.
+/// Signs a client's consent to its name, using the local key whose name is `file`.
 async fn consent_of(
     targets: &Targets,
     file: &str,

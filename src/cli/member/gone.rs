@@ -58,8 +58,8 @@ pub(super) async fn remove(
     Output::new(common).document(&result, OperationResult::table)
 }
 
-/// Returns what each member's failure detector reports about the member `id`. Fails unless most of
-/// the detectors consider it dead.
+/// Returns what each member's failure detector reports about the accused member (`id`). Fails
+/// unless most of the detectors consider the accused member dead.
 fn detector_reports(
     overlays: Vec<OverlayStatus>,
     id: MemberId,

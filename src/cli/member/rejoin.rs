@@ -153,9 +153,9 @@ async fn reason_for_no_request(
     })
 }
 
-/// Moves the data in `folder` aside and returns the lock on the data directory. An earlier `rejoin`
-/// may already have begun to download new data for the current key. Such data stays in place unless
-/// `moves_all` is set.
+/// Moves the member's data in `folder` aside and returns the lock on the data directory. An earlier
+/// `rejoin` may already have begun to download new data for the current consensus key. Such data
+/// stays in place unless the `moves_all` flag is set.
 async fn replace(
     targets: &Targets,
     folder: &Path,
@@ -193,8 +193,8 @@ async fn replace(
     Ok(Some(data))
 }
 
-/// Fails if the ledger cannot commit a rejoin request now, or would lose its quorum once the member
-/// `me` discards its consensus key.
+/// Fails if the ledger cannot commit a rejoin request now, or would lose its quorum once the
+/// rejoining member (`me`) discards its consensus key.
 fn check_quorum_remains(order: &Order, views: &ViewStatus, me: MemberId) -> Result<(), Failure> {
     if views.condition != Condition::Live {
         let reason = views.reason.as_deref().unwrap_or("no quorum");

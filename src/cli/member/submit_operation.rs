@@ -29,8 +29,8 @@ pub(crate) struct OperationResult {
     votes_needed: Option<u32>,
 }
 
-/// Submits the operation on behalf of each member in `folders` in turn. Stops when the ballot is
-/// decided or all of them have voted.
+/// Submits the operation on behalf of each member in turn, given the members' directories
+/// (`folders`). Stops when the ballot is decided or all of these members have voted.
 pub(crate) async fn submit(
     targets: &Targets,
     folders: &[PathBuf],
@@ -39,8 +39,8 @@ pub(crate) async fn submit(
     submit_as(targets, folders, operation, &operation.to_bytes(), outcome).await
 }
 
-/// Like [`submit`], but sends `bytes`, which must have the same effect as `operation`, and reads
-/// each member's result with `decode`.
+/// Like [`submit`], but sends the encoded operation `bytes`, which must have the same effect as
+/// `operation`. The `decode` callback parses the result of each member's transaction.
 pub(super) async fn submit_as(
     targets: &Targets,
     folders: &[PathBuf],
@@ -99,7 +99,7 @@ pub(super) async fn submit_bytes(
     Ok(client.submit(Bytes::from(operation), Wait::Durable).await?)
 }
 
-/// Fails if the ledger has format 1, which lacks the feature `what`.
+/// Fails if the ledger has format 1. `what` names the feature that this format lacks.
 pub(super) fn check_format(targets: &Targets, what: &str) -> Result<(), Failure> {
     if targets.genesis.as_ref().is_none_or(Genesis::knows_acts) {
         Ok(())

@@ -143,8 +143,8 @@ fn given(text: &str) -> Result<Key, Failure> {
     text.trim().parse().map_err(refusal)
 }
 
-/// Returns what each member's keyring would be after `change`. Nothing is written yet, so all
-/// keyrings stay unchanged if the change is rejected for one of them.
+/// Returns what each member's keyring would be after applying the function `change`. Nothing is
+/// written yet, so all keyrings stay unchanged if the change is rejected for one keyring.
 fn changed(
     common: &Common,
     change: &dyn Fn(&Keyring) -> Result<Keyring, KeyringError>,
@@ -157,9 +157,9 @@ fn changed(
 }
 
 /// Checks that every other member can still exchange encrypted datagrams after a keyring change.
-/// `is_locked_out` returns true for a member that could not. The function waits briefly for the
-/// members to report their keys. If some would still be locked out, it fails with the message
-/// `what` followed by their names.
+/// The `is_locked_out` callback takes a member's key ids, and returns true if that member could
+/// not. This function waits briefly for the members to report their keys. If some members would
+/// still be locked out, it fails with the message `what` followed by their names.
 async fn check_lockout(
     common: &Common,
     args: &ChangeArgs,

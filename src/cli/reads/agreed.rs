@@ -20,8 +20,8 @@ use crate::committee::{Height, Sizes};
 const AGREED_WITHIN: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(50);
 
-/// Returns the newest response to `ask` on which enough members agree. If there is none, prints a
-/// note and returns an unconfirmed one.
+/// Sends the request `ask`, and returns the newest response on which enough members agree. If there
+/// is no such response, prints a note and returns an unconfirmed response.
 pub(crate) async fn agreed<T>(
     targets: &Targets,
     ask: impl AsyncFn(Api, Duration) -> Result<T, AskError> + Copy,

@@ -53,8 +53,8 @@ impl Progress {
         })
     }
 
-    /// Repeats `read` until its proof covers all the transactions in `self.executed`. After
-    /// `CERTIFIED_WITHIN`, an older result is accepted.
+    /// Repeats the request `read` until the proved state includes all the transactions that
+    /// `self.executed` counts. After the timeout `CERTIFIED_WITHIN`, an older state is accepted.
     pub(crate) async fn read<T: Proved>(
         &self,
         targets: &Targets,

@@ -167,7 +167,7 @@ async fn reach(targets: &Targets) -> Result<Reach, Failure> {
     })
 }
 
-/// Returns the last [`LAST`] events in `kept` that match `filter`, reading no event twice.
+/// Returns the last [`LAST`] matching events in the sequence range `kept`, reading no event twice.
 async fn last(
     targets: &Targets,
     filter: &EventFilter,
@@ -191,7 +191,7 @@ async fn last(
     Ok(found)
 }
 
-/// Returns the stream of events that match `filter`, which is verified if there is a genesis file.
+/// Returns the stream of events that match `filter`. It is verified if there is a genesis file.
 fn open(targets: &Targets, filter: &EventFilter, from: u64) -> Result<Tail, Failure> {
     let events = targets.asks().events(from).only(filter.clone());
     Ok(match &targets.genesis {
@@ -200,7 +200,7 @@ fn open(targets: &Targets, filter: &EventFilter, from: u64) -> Result<Tail, Fail
     })
 }
 
-/// Passes the `events` before sequence number `end` to `take`.
+/// Passes each event with a sequence number below `end` to the `take` callback.
 ///
 /// If `end` is `u64::MAX`, the function runs indefinitely, even while members restart. It fails if
 /// the timeout passes while all members are unreachable, or while an expected event is missing.

@@ -61,7 +61,7 @@ impl Reader {
         Ok(page)
     }
 
-    /// Appends the following pages to `first`, up to the limit in `how`.
+    /// Appends further pages to the page `first`, up to the `--limit` in the read options `how`.
     async fn gather(&self, first: Page, how: &Reading, bar: &ProgressBar) -> Result<Page, Failure> {
         let (mut all, mut page) = (first.clone(), first);
         while how.proof.is_none() && how.page_limit(count(&all.answer)) > 0 {
@@ -157,8 +157,8 @@ pub(super) async fn print(common: &Common, query: Query, how: &Reading) -> Resul
     Ok(())
 }
 
-/// Prints the versions of `key`. The list starts at the version `from`, or at the version that was
-/// current at the point in history given by `at`.
+/// Prints the versions of `key`. The list starts at version number `from`, or at the version that
+/// was current at the block height or time `at`.
 pub(super) async fn history(
     common: &Common,
     key: Bytes,
@@ -192,7 +192,7 @@ pub(super) async fn history(
     }
 }
 
-/// Prints the value that a key had at an earlier point in history, given by `at`.
+/// Prints the value that a key had at an earlier block height or time, which `at` gives.
 pub(crate) async fn get_at(common: &Common, args: &GetArgs, at: Moment) -> Result<Lookup, Failure> {
     let reader = Reader::find(common, args.certified || args.proof.is_some()).await?;
     let key = key_of(&args.key, args.hex)?;

@@ -9,8 +9,8 @@ use crate::blocks::time;
 /// Longer values are truncated in tables. `get` and JSON output show them in full.
 const VALUE_MAX: usize = 60;
 
-/// Describes `query` in words. If it asks about a time after `time_us` (the time of the state that
-/// was read), the text says that the answer is known only up to that time.
+/// Describes `query` in words. `time_us` is the time of the state that was read. If the query asks
+/// about a later time, the text says that the answer is known only up to `time_us`.
 pub(crate) fn question(query: &Query, time_us: u64) -> String {
     if query.looks_beyond(time_us) {
         format!(
@@ -45,7 +45,7 @@ fn describe(query: &Query) -> String {
     format!("{subject}, prefix {prefix}{}", from.unwrap_or_default())
 }
 
-/// Formats `answer` with one row per item.
+/// Formats the answer to a query as a table with one row per item.
 pub(crate) fn page(query: &Query, answer: &Answer) -> String {
     let entries = answer.entries.iter();
     match query {

@@ -207,8 +207,8 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
     }
 }
 
-/// Submits an operation on the space (registered key prefix) at `prefix`. If `is_voted`, asks the
-/// members to vote on the operation instead.
+/// Submits an operation on the space (registered key prefix) at `prefix`. If the `is_voted` flag is
+/// set, asks the members to vote on the operation instead.
 async fn decide(
     common: &Common,
     prefix: Bytes,

@@ -73,7 +73,7 @@ impl fmt::Display for Source<'_> {
     }
 }
 
-/// Runs `verify` on a member's directory, under a progress bar with the given `label`.
+/// Runs the `verify` callback on a member's directory, under a progress bar titled `label`.
 pub(crate) fn check_dir<T>(
     common: &Common,
     label: &'static str,
@@ -152,7 +152,7 @@ fn advice_for_dir(error: &VerifyError) -> &'static str {
     }
 }
 
-/// Prints the notes of `verdict` and converts it to the output of `verify`.
+/// Prints the notes in a verification result, and converts the result to the command's output.
 fn report(verdict: node::Verdict) -> Report {
     verdict.notes.iter().for_each(say);
     let found = |fault: node::Fault| Found {
