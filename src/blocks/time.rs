@@ -39,7 +39,7 @@ const ZONES: [(&str, i64); 20] = [
 /// A time after the year 9999 is written as the end of that year.
 pub fn write(timestamp_us: u64) -> String {
     let time = DateTime::from_timestamp_micros(timestamp_us.min(LAST_US) as i64);
-    let time = time.expect("a time up to the year 9999 must be a valid date");
+    let time = time.expect("converting a time up to the year 9999 to a date cannot fail");
     time.to_rfc3339_opts(SecondsFormat::Micros, true)
 }
 

@@ -431,7 +431,7 @@ impl Config {
             ),
             (
                 self.neighbours.observers.len() <= OBSERVERS_MAX,
-                "observers can have at most 64 entries",
+                "the list of observers can have at most 64 entries",
             ),
             (
                 !self.data.as_os_str().is_empty(),

@@ -239,7 +239,10 @@ impl Views {
                 Some(Effect::Assembled)
             }
             Body::Reconfiguration(body) => {
-                assert!(self.announced.is_some(), "the committee must be announced");
+                assert!(
+                    self.announced.is_some(),
+                    "an earlier block must have named the next committee"
+                );
                 assert_eq!(body.next, self.present.next(), "no view may be skipped");
                 *self = Self {
                     present: body.next,

@@ -1,4 +1,4 @@
-//! The parameters of the `swim` overlay, and the values derived from them and the number of
+//! The parameters of the `swim` overlay, and the values that follow from them for a given number of
 //! members.
 //!
 //! The formulas come from section 5 of the SWIM paper and from Lifeguard's "Local Health Aware

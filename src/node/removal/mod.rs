@@ -136,7 +136,10 @@ impl fmt::Display for Removal {
                 fault.name()
             ),
             Cause::Left => f.write_str(" at its own request"),
-            Cause::NewIdentity(heir) => write!(f, " because it continues as member {heir}"),
+            Cause::NewIdentity(heir) => write!(
+                f,
+                " because it replaced its identity key, and its new id is {heir}"
+            ),
             Cause::Unknown => Ok(()),
         }
     }

@@ -94,7 +94,7 @@ pub(super) async fn load(client: &Client) -> Result<Option<Kept>, Halt> {
     let ask = "SELECT owner, state FROM consortium.sources";
     for row in client.query_typed(ask, &[]).await? {
         let read = serde_json::from_str(row.get(1)).map_err(|why| {
-            let next = "drop the schema consortium and all copies, then run apply again";
+            let next = "drop the schema 'consortium' and the copied tables, then run apply again";
             Halt::stop(format!("consortium.sources cannot be read: {why}"), next)
         });
         sources.insert(row.get(0), read?);

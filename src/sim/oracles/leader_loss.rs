@@ -18,7 +18,7 @@ const DEATHS: usize = 2;
 const BLOCKS: usize = 4;
 /// How long the ledger is idle before the simulator crashes the leader.
 const REST_US: u64 = 10_000_000;
-/// An upper bound on the message delays between a crash and the next commit.
+/// An upper bound on the number of message delays between a crash and the next commit.
 const DELAYS: u64 = 30;
 /// An upper bound on the syncs and executions between a crash and the next commit.
 const WRITES: u64 = 15;
