@@ -1,4 +1,4 @@
-"""Performs calls for the table of behaviours that all clients share (tests/system/client/drivers.rs)."""
+"""Performs calls for the behaviours that all clients share (tests/system/client/drivers.rs)."""
 
 import json
 import sys
