@@ -90,8 +90,8 @@ pub struct Snapshot {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotProof {
     /// The chain of headers from the checkpoint block up to the block that the certificate is for.
-    /// If the last header links directly to the checkpoint block, the headers between the two may
-    /// be omitted.
+    /// If the last header's `checkpoint` field names the checkpoint block, the headers between the
+    /// two may be omitted.
     pub headers: Vec<String>,
     /// The body of the checkpoint block.
     pub body: String,

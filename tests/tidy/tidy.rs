@@ -81,7 +81,7 @@ const CODEC: &str = "src/blocks/codec.rs";
 const VOTER: &str = "src/committee/voter.rs";
 
 /// Tests that may sleep, because they pause tokio's clock.
-const VIRTUAL_CLOCKS: &[&str] = &["src/client/tests.rs"];
+const VIRTUAL_CLOCKS: &[&str] = &["src/client/tests.rs", "src/client/tail/tests.rs"];
 
 /// The other files that sign, and what they sign. None may name a ballot or the tag of a vote.
 const SIGNERS: &[(&str, &str)] = &[
