@@ -1,7 +1,7 @@
 //! Runs the commands of the page about writing an application, with the program of this package.
 //!
-//! Source: `docs/use/write-an-application.md`. In: the page. Out: what its commands said.
-//! Elsewhere: how pages are run, and the marks of their blocks (`tests/system/docs.rs`).
+//! The page is `docs/use/write-an-application.md`.
+//! `tests/system/docs.rs` explains how the blocks of a page are run.
 
 use std::fs;
 use std::path::Path;

@@ -62,7 +62,7 @@ pub struct Listing {
     pub has_note: bool,
 }
 
-/// What the user can do about a member whose snapshots could not be compared.
+/// The advice for a member whose snapshots could not be compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Remedy {
     AskAgain,

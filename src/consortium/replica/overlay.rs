@@ -95,7 +95,7 @@ impl Consortium {
         }
     }
 
-    /// Gives the overlay the current membership list and the configured observers.
+    /// Passes the current membership list and the configured observers to the overlay.
     pub(super) fn send_member_list(&mut self, now: Time, out: &mut Out) {
         let (members, connected) = (self.roster.list().identities(), self.catchup.connected());
         let outputs = self.overlay.list(now, members, connected);
