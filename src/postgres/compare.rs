@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consortium_application::records::{LIMIT_MAX, Moment, Query, Range};
 use consortium_client::{Members, Page, Rules};
-use consortium_tables::{Row, Schema};
+use consortium_tables::{LargeRow, Row, Schema};
 use futures_util::TryStreamExt;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::{Client, SimpleQueryMessage};
@@ -84,6 +84,16 @@ impl Ledger {
         let query = Query::Get(key.into(), state.moment());
         let entry = self.page(&query, state).await?.answer.entries.pop();
         Ok(entry.and_then(|entry| entry.version?.value))
+    }
+
+    /// Returns a stored row of `owner` as ordinary JSON, fetching its pieces if it is a large row.
+    /// If the pieces are missing or invalid, returns the head, which `Row::read` rejects.
+    pub(super) async fn whole(&self, owner: &str, stored: Bytes) -> Result<Bytes, Halt> {
+        let Some(head) = LargeRow::of(&stored) else {
+            return Ok(stored);
+        };
+        let joined = head.fetch(owner, &self.members, &self.rules).await?;
+        Ok(joined.map_or(stored, Bytes::from))
     }
 
     pub(super) fn list(&self, prefix: String, state: State) -> Listing {

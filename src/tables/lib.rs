@@ -10,21 +10,28 @@
 //! _tables/alice/position           how far alice's database has been copied to the ledger
 //! _tables/alice/schema/invoice     the table's columns and key
 //! _tables/alice/table/invoice/17   {"id":"17","status":"paid"}
+//! _tables/alice/piece/52/0         the first piece of a row that is too large for one key
 //! ```
 
 mod cloud_events;
+mod large;
 mod part;
 mod place;
 mod position;
 mod row;
 mod schema;
+mod types;
 
 #[cfg(test)]
 mod tests;
 
 pub use self::cloud_events::row_events;
+pub use self::large::{LargeRow, PIECES_MAX, Piece, ROW_BYTES_MAX};
 pub use self::part::{Change, Part, PartError, Stamp};
-pub use self::place::{NAME_BYTES_MAX, Place, is_table_name, join_key, space_of, split_key};
+pub use self::place::{
+    NAME_BYTES_MAX, Place, is_table_name, join_key, owner_of, space_of, split_key,
+};
 pub use self::position::{Position, Totals, Unfinished};
 pub use self::row::Row;
-pub use self::schema::{Column, Schema, TABLES_MAX, is_portable};
+pub use self::schema::{Column, REASON_BYTES_MAX, Schema, TABLES_EVER_MAX, TABLES_MAX};
+pub use self::types::{is_portable, keeps_text};

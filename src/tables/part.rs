@@ -1,7 +1,8 @@
 //! Extracts the changes to shared tables from a ledger event or from a listing of the state.
 //!
 //! The ledger's result for the operation says whether a row already existed, so the table's owner
-//! cannot lie about that. Keys that are not a position, a schema or a row are ignored.
+//! cannot lie about that. Keys that are not a position, a schema, a row or a piece of a large row
+//! are ignored.
 
 use std::collections::BTreeMap;
 
@@ -11,6 +12,7 @@ use consortium_application::records::{Effect, Entry, Operation, Records};
 use consortium_blocks::time;
 use serde::{Deserialize, Serialize};
 
+use super::large::Piece;
 use super::place::{Place, is_table_name};
 use super::position::Position;
 use super::schema::Schema;
@@ -27,6 +29,9 @@ pub struct Part {
     pub schemas: BTreeMap<String, Schema>,
     /// The changed rows. Each row appears once.
     pub changes: Vec<Change>,
+    /// The pieces of large rows. The rows themselves are among the changes of this part, or of a
+    /// later part of the same transaction.
+    pub pieces: Vec<Piece>,
 }
 
 /// An insertion, update or deletion of one row.
@@ -37,7 +42,8 @@ pub struct Change {
     pub table: String,
     /// The row's key, as encoded by [`join_key`](super::join_key).
     pub key: String,
-    /// The new [`Row`](super::Row) as JSON, or `None` if the row was deleted.
+    /// The new [`Row`](super::Row) as JSON, or `None` if the row was deleted. For a
+    /// [`LargeRow`](super::LargeRow), this is only its head.
     pub row: Option<String>,
     /// Whether the row existed before this change.
     pub existed: bool,
@@ -106,6 +112,11 @@ impl Part {
             let effect = effects.next().unwrap_or(Err(
                 "the operation's result does not list its effect on this key",
             ));
+            if let Some((owner, piece)) = Piece::of(key, value.as_ref())
+                && is_wanted(owner)
+            {
+                parts.entry(owner.into()).or_default().pieces.push(piece);
+            }
             let Some((owner, place)) = Place::of(key).filter(|(owner, _)| is_wanted(owner)) else {
                 continue;
             };
@@ -116,7 +127,7 @@ impl Part {
                 Effect::Nothing => continue,
             };
             let part = parts.entry(owner.into()).or_default();
-            let added = part.add(place, value.as_deref(), (existed, version, None));
+            let added = part.add(place, value.as_deref(), existed, version, None);
             added.map_err(wrong)?;
         }
         Ok(parts)
@@ -129,6 +140,9 @@ impl Part {
     /// Fails if the entry is invalid or its version is no longer retained.
     pub fn add_entry(&mut self, entry: &Entry) -> Result<(), PartError> {
         let Some((owner, place)) = Place::of(&entry.key) else {
+            let value = entry.version.as_ref().and_then(|it| it.value.as_ref());
+            self.pieces
+                .extend(Piece::of(&entry.key, value).map(|(_, piece)| piece));
             return Ok(());
         };
         let wrong = |why: String| PartError::new(owner, place, why);
@@ -140,8 +154,8 @@ impl Part {
             time_us: version.time_us,
             signer: (version.signer.clone()).unwrap_or_else(|| version.client.to_string()),
         };
-        let how = (false, version.number, Some(stamp));
-        self.add(place, version.value.as_deref(), how)
+        let value = version.value.as_deref();
+        self.add(place, value, false, version.number, Some(stamp))
             .map_err(wrong)
     }
 
@@ -149,7 +163,9 @@ impl Part {
         &mut self,
         place: Place<'_>,
         value: Option<&[u8]>,
-        (existed, version, stamp): (bool, u64, Option<Stamp>),
+        existed: bool,
+        version: u64,
+        stamp: Option<Stamp>,
     ) -> Result<(), String> {
         match (place, value) {
             (Place::Schema(table) | Place::Row(table, _), _) if !is_table_name(table) => {

@@ -52,9 +52,16 @@ pub fn space_of(owner: &str) -> String {
     [TABLES, owner, "/"].concat()
 }
 
+/// Returns the member in whose space `key` lies. Unlike [`Place::of`], this also accepts the keys
+/// that store the pieces of large rows.
+pub fn owner_of(key: &[u8]) -> Option<&str> {
+    let key = str::from_utf8(key).ok()?.strip_prefix(TABLES)?;
+    key.split_once('/').map(|(owner, _)| owner)
+}
+
 /// Returns whether a table can be shared under this name.
 pub fn is_table_name(name: &str) -> bool {
-    let is_odd = |letter: char| letter.is_control() || letter == '/' || letter == '.';
+    let is_odd = |letter: char| letter.is_control() || letter == '/';
     (1..=NAME_BYTES_MAX).contains(&name.len()) && !name.contains(is_odd)
 }
 

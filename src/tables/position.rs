@@ -27,6 +27,11 @@ pub struct Position {
     /// finished.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub copying: bool,
+    /// Whether the source's stream includes the tables of which only insertions are published. It
+    /// has no meaning for readers.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub inserts: bool,
     /// The amount of data that has been shared so far.
     pub totals: Totals,
 }

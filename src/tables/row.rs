@@ -1,24 +1,25 @@
 //! The encoding of a row on the ledger, which is a JSON object with a string for each column.
 //!
 //! Equal values always produce equal bytes. Null columns are omitted, so adding a nullable column
-//! does not change any existing row.
+//! does not change any existing row. Each value is stored under its column's field (see `schema`).
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
 use super::place::join_key;
-use super::schema::Schema;
+use super::schema::{Column, Schema};
 
 /// The JSON field that lists the columns whose values were too long to share. Its name is empty, so
 /// it cannot collide with a column.
-const LEFT_OUT: &str = "";
+pub(super) const LEFT_OUT: &str = "";
 
 /// The values of a row, in the order of its schema's columns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row<'a> {
-    schema: &'a Schema,
+    pub(super) schema: &'a Schema,
     /// The text of each column, or `None` for null.
     pub values: Vec<Option<Cow<'a, str>>>,
     /// The indexes of the columns whose values were too long to share. They read as null.
@@ -36,23 +37,26 @@ impl<'a> Row<'a> {
     }
 
     /// Parses the output of [`Row::to_json`], which may have been written under a different schema.
-    /// Returns `None` if it is not a valid row.
+    /// Returns `None` if it is not a valid row. The head of a [`LargeRow`](super::LargeRow) must be
+    /// joined with its pieces first.
     pub fn read(schema: &'a Schema, json: &[u8]) -> Option<Self> {
         let mut read: BTreeMap<String, serde_json::Value> = serde_json::from_slice(json).ok()?;
         let names = read.remove(LEFT_OUT).map(serde_json::from_value);
         let names: BTreeSet<String> = names.transpose().ok()?.unwrap_or_default();
         let mut row = Self::new(schema, []);
         for (place, column) in schema.columns.iter().enumerate() {
-            let value = read.remove(&column.name).map(serde_json::from_value);
+            let field = schema.field(column);
+            let value = read.remove(field).map(serde_json::from_value);
             row.values.push(value.transpose().ok()?.flatten());
-            row.left_out
-                .extend(names.contains(&column.name).then_some(place));
+            row.left_out.extend(names.contains(field).then_some(place));
         }
         Some(row)
     }
 
-    /// Returns the key that consists of the columns at `places`, or `None` if one of them is null.
+    /// Returns the key that consists of the columns at `places`, or `None` if one of them is null
+    /// or there are none.
     pub fn key(&self, places: &[usize]) -> Option<String> {
+        places.first()?;
         let values = places.iter().map(|at| self.values.get(*at)?.as_deref());
         values.collect::<Option<Vec<_>>>().map(join_key)
     }
@@ -74,16 +78,26 @@ impl<'a> Row<'a> {
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("a row must serialise to JSON")
     }
-}
 
-impl Serialize for Row<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        use serde::ser::SerializeMap;
-        let (mut object, mut left_out) = (serializer.serialize_map(None)?, Vec::new());
+    /// Returns the row as a JSON object with the current names of its columns, for display.
+    pub fn by_name(&self) -> String {
+        let mut json = Vec::new();
+        self.write(&mut serde_json::Serializer::new(&mut json), |it| &it.name)
+            .expect("a row must serialise to JSON");
+        String::from_utf8(json).expect("JSON must be UTF-8")
+    }
+
+    fn write<S: Serializer>(
+        &self,
+        serializer: S,
+        label: impl Fn(&'a Column) -> &'a str,
+    ) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_map(None)?;
+        let mut left_out = Vec::new();
         for (place, (column, value)) in self.schema.columns.iter().zip(&self.values).enumerate() {
             match value {
-                Some(value) => object.serialize_entry(&column.name, value)?,
-                None if self.left_out.contains(&place) => left_out.push(&column.name),
+                Some(value) => object.serialize_entry(label(column), value)?,
+                None if self.left_out.contains(&place) => left_out.push(label(column)),
                 None => {}
             }
         }
@@ -91,5 +105,11 @@ impl Serialize for Row<'_> {
             object.serialize_entry(LEFT_OUT, &left_out)?;
         }
         object.end()
+    }
+}
+
+impl Serialize for Row<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.write(serializer, |column| self.schema.field(column))
     }
 }

@@ -31,6 +31,7 @@ fn event(changes: Value, code: u16, effects: &str) -> DetailedEvent {
 fn a_type_is_a_known_name_and_numbers() {
     for kind in [
         "integer",
+        "money[]",
         "numeric(12,2)",
         "numeric(5,-2)[]",
         "timestamp(3) with time zone",
@@ -41,7 +42,7 @@ fn a_type_is_a_known_name_and_numbers() {
     for kind in [
         "",
         "oid",
-        "money[]",
+        "regclass[]",
         "public.text",
         "text[][]",
         "character(256)",
@@ -123,6 +124,111 @@ fn an_event_tells_which_rows_were_there() {
     assert_eq!(wrong.owner, "bob");
     let refused = Part::of_event(&event(changes, 8, "unmet"), |_| true);
     assert_eq!(refused.map(|parts| parts.len()), Ok(0));
+}
+
+#[test]
+fn only_a_type_that_prints_every_old_value_unchanged_keeps_the_text() {
+    for (old, new, want) in [
+        ("integer", "bigint", true),
+        ("bigint", "integer", false),
+        ("integer[]", "bigint[]", true),
+        ("integer[]", "bigint", false),
+        ("integer", "numeric", true),
+        ("integer", "numeric(12,2)", false),
+        ("numeric(9,2)", "numeric(12,2)", true),
+        ("numeric(9,2)", "numeric(12,3)", false),
+        ("numeric(9,2)", "numeric", true),
+        ("numeric", "numeric(9,2)", false),
+        ("character varying(5)", "character varying(6)", true),
+        ("character varying(6)", "character varying(5)", false),
+        ("character varying", "character varying(5)", false),
+        ("character(5)", "character(6)", false),
+        ("boolean", "text", true),
+        ("text", "integer", false),
+        ("real", "double precision", false),
+        ("time(3) with time zone", "time with time zone", true),
+        ("time without time zone", "time with time zone", false),
+    ] {
+        assert_eq!(keeps_text(old, new), want, "{old} to {new}");
+    }
+}
+
+#[test]
+fn a_renamed_column_reads_the_values_that_were_stored_under_its_field() {
+    let mut schema = schema(&[("id", "text"), ("state", "text")], &["id"]).expect("a schema");
+    schema.fields.insert("state".into(), "status".into());
+    let stored = br#"{"id":"1","state":"of a dropped column","status":"due"}"#;
+    let row = Row::read(&schema, stored).expect("a row");
+    assert_eq!(row.by_name(), r#"{"id":"1","state":"due"}"#);
+    assert_eq!(row.to_json(), br#"{"id":"1","status":"due"}"#);
+}
+
+#[test]
+fn readers_of_the_first_format_reject_exactly_the_schemas_that_they_would_misread() {
+    #[derive(Debug, serde::Deserialize)]
+    struct FirstFormat {
+        key: Vec<String>,
+    }
+    let plain = schema(&[("id", "text"), ("a", "text")], &["id"]).expect("a schema");
+    let changes: [(fn(&mut Schema), bool); 5] = [
+        (|it| it.origin = Some(json!({"oid": 7})), true),
+        (|it| it.converting.extend(["a".into()]), true),
+        (|it| it.fields.extend([("a".into(), "b".into())]), false),
+        (|it| it.key.clear(), false),
+        (|it| it.ended = Some("it was dropped".into()), false),
+    ];
+    for (change, is_readable) in changes {
+        let mut schema = plain.clone();
+        change(&mut schema);
+        let json = serde_json::to_vec(&schema).expect("JSON");
+        let key = serde_json::from_slice::<FirstFormat>(&json).map(|it| it.key);
+        assert_eq!(key.ok(), is_readable.then(|| plain.key.clone()));
+        assert_eq!(Schema::read(&json), Ok(schema));
+    }
+}
+
+#[test]
+fn a_schema_with_invalid_fields_or_an_unknown_format_is_rejected() {
+    let columns = json!([{"name": "a", "type": "text"}, {"name": "b", "type": "text"}]);
+    let valid = json!({"format": 2, "columns": columns, "key": "", "key_columns": []});
+    assert!(Schema::read(valid.to_string().as_bytes()).is_ok());
+    for (name, value) in [
+        ("format", json!(3)),
+        ("format", json!(null)),
+        ("columns", json!([])),
+        ("fields", json!({"a": "b"})),
+        ("fields", json!({"a": ""})),
+        ("fields", json!({"c": "d"})),
+        ("converting", json!(["c"])),
+        ("ended", json!("x".repeat(REASON_BYTES_MAX + 1))),
+    ] {
+        let mut json = valid.clone();
+        json[name] = value;
+        assert!(Schema::read(json.to_string().as_bytes()).is_err(), "{json}");
+    }
+}
+
+#[test]
+fn a_large_row_is_joined_only_from_its_own_pieces_and_bytea_is_not_doubled() {
+    let columns = [("id", "text"), ("scan", "bytea"), ("note", "text")];
+    let schema = schema(&columns, &["id"]).expect("a schema");
+    let scan = format!("\\x{}", "00ff".repeat(1_000));
+    let mut row = Row::new(&schema, [Some("é\n"), Some(&scan), None]);
+    row.left_out.push(2);
+    let (head, mut pieces) = LargeRow::split(&row, 7, 500).expect("it is below the limit");
+    assert_eq!(pieces.len(), 5);
+    assert_eq!(Row::read(&schema, &head.to_json()), None);
+    let head = LargeRow::of(&head.to_json()).expect("a head");
+    let joined = head.join(&pieces).expect("a row");
+    assert_eq!(Row::read(&schema, joined.as_bytes()), Some(row));
+    pieces.swap(0, 1);
+    assert!(head.join(&pieces).is_err() && head.join(&pieces[1..]).is_err());
+
+    let too_many = json!({"": {"id": 1, "pieces": PIECES_MAX + 1, "digest": ""}});
+    assert_eq!(LargeRow::of(too_many.to_string().as_bytes()), None);
+    let too_long = "x".repeat(ROW_BYTES_MAX);
+    let row = Row::new(&schema, [Some("1"), None, Some(&too_long)]);
+    assert_eq!(LargeRow::split(&row, 7, 100_000), None);
 }
 
 proptest! {

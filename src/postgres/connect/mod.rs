@@ -27,7 +27,7 @@ pub(super) const SETTINGS: &str = "\
     SET quote_all_identifiers = off; SET row_security = off; SET jit = off;
     SET default_transaction_isolation = 'read committed'; SET statement_timeout = 0;
     SET idle_in_transaction_session_timeout = 0; SET client_min_messages = error;
-    SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 10;
+    SET lc_monetary = 'C'; SET tcp_keepalives_idle = 10; SET tcp_keepalives_interval = 10;
     SELECT set_config(name, '0', false) FROM pg_settings
     WHERE name IN ('idle_session_timeout', 'transaction_timeout')";
 
