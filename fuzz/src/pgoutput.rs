@@ -20,7 +20,7 @@ pub const PGOUTPUT: Target = Target {
 /// Returns one message of each kind, written by hand because we have no encoder for this format.
 fn seeds() -> Vec<Vec<u8>> {
     let messages: [&[u8]; 8] = [
-        b"B\0\0\0\0\0\0\0\x09\0\0\0\0\0\x0f\x42\x40",
+        b"B\0\0\0\0\0\0\0\x09\0\0\0\0\0\x0f\x42\x40\0\0\0\x05",
         b"C\0\0\0\0\0\0\0\0\x09\0\0\0\0\0\0\0\x0a",
         b"R\0\0\0\x07public\0t\0d\0\x01\x01id\0\0\0\0\x17\xff\xff\xff\xff",
         b"I\0\0\0\x07N\0\x01t\0\0\0\0",

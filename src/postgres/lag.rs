@@ -18,6 +18,17 @@ pub struct Lag {
     pub seconds: f64,
 }
 
+/// The state of the tables that `share` follows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sharing {
+    /// One line for each selected table that is not shared, or not in full.
+    pub problems: Vec<String>,
+    /// The number of tables whose rows on the ledger may be out of date until a comparison ends.
+    pub comparing_tables: u64,
+    /// The number of rows that background comparisons have repaired since the process started.
+    pub repaired_rows: u64,
+}
+
 /// Receives the status of a running `share` or `apply`.
 pub trait Report {
     /// Reports something that the operator should know.
@@ -32,6 +43,8 @@ pub trait Report {
     fn end(&self);
     /// Reports the latest lag measurement.
     fn lag(&self, lag: Lag);
+    /// Reports the state of the tables that `share` follows.
+    fn sharing(&self, sharing: Sharing);
 }
 
 /// Returns the seconds since `time`, or 0 if it is in the future.

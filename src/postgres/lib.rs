@@ -7,11 +7,10 @@
 //!
 //! ```text
 //! alice's database --pgoutput--> share --operations--> ledger --events--> apply --> bob's database
-//!                  --snapshot--> (compare)                    --pages---> (fill, check)
+//!                  --chunks----> (compare)                    --pages---> (fill, check)
 //! ```
 
 pub mod apply;
-mod catalog;
 mod compare;
 mod connect;
 mod halt;
@@ -23,4 +22,4 @@ pub mod share;
 pub use self::compare::Ledger;
 pub use self::connect::Address;
 pub use self::halt::Halt;
-pub use self::lag::{Lag, Report};
+pub use self::lag::{Lag, Report, Sharing};

@@ -20,12 +20,16 @@ pub(super) struct Unreadable(&'static str);
 pub(super) enum Message<'a> {
     /// Everything below `lsn` has been sent. The server may request a status update.
     Keepalive { lsn: u64, wants_answer: bool },
-    /// Starts a transaction whose commit record starts at `lsn`.
-    Begin { lsn: u64, time: SystemTime },
+    /// Starts the transaction `xid`, whose commit record starts at `lsn`.
+    Begin {
+        lsn: u64,
+        time: SystemTime,
+        xid: u32,
+    },
     /// Ends a transaction whose commit record ends at `lsn`.
     Commit { lsn: u64 },
     /// Gives a table's OID and the columns that its rows have from now on.
-    Relation(u32, Vec<Attribute<'a>>),
+    Relation(u32, Vec<Attribute>),
     /// A change within the current transaction.
     Change(Change<'a>),
     /// An Origin or Type message, which we ignore.
@@ -43,13 +47,14 @@ pub(super) enum Change<'a> {
 }
 
 /// A column of a relation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Attribute<'a> {
-    pub(super) name: &'a str,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Attribute {
+    pub(super) name: String,
     /// Whether the column is part of the replica identity, and is therefore included in old rows.
     pub(super) is_identity: bool,
-    /// The OID of the column's type, and its modifier.
-    pub(super) kind: (u32, i32),
+    pub(super) type_oid: u32,
+    /// The type's modifier, such as a maximum length.
+    pub(super) modifier: i32,
 }
 
 pub(super) type Tuple<'a> = Vec<Cell<'a>>;
@@ -88,12 +93,12 @@ impl<'a> Message<'a> {
     }
 }
 
-/// Encodes a status update which confirms everything below `lsn`. `wants_answer` requests a
-/// keepalive in response.
-pub(super) fn status(lsn: u64, wants_answer: bool) -> Vec<u8> {
+/// Encodes a status update. Everything below `received` has arrived, and the server may discard the
+/// WAL below `flushed`. A position of 0 means "unknown". `wants_answer` requests a keepalive.
+pub(super) fn status(received: u64, flushed: u64, wants_answer: bool) -> Vec<u8> {
     let now = (SystemTime::UNIX_EPOCH + EPOCH).elapsed();
     let now = u64::try_from(now.unwrap_or_default().as_micros()).unwrap_or_default();
-    let numbers = [lsn, lsn, lsn, now].map(u64::to_be_bytes);
+    let numbers = [received, flushed, 0, now].map(u64::to_be_bytes);
     [b"r", numbers.as_flattened(), &[wants_answer.into()]].concat()
 }
 
@@ -104,7 +109,8 @@ fn message<'a>(reader: &mut Reader<'a>) -> Result<Message<'a>, Unreadable> {
         b'B' => {
             let (lsn, since) = (reader.u64_be()?, Duration::from_micros(reader.u64_be()?));
             let time = SystemTime::UNIX_EPOCH + EPOCH + since;
-            Message::Begin { lsn, time }
+            let xid = reader.u32_be()?;
+            Message::Begin { lsn, time, xid }
         }
         b'C' => {
             let (_flags, _begins, lsn) = (reader.u8()?, reader.u64_be()?, reader.u64_be()?);
@@ -139,11 +145,12 @@ fn change<'a>(reader: &mut Reader<'a>, kind: u8) -> Result<Change<'a>, Unreadabl
     })
 }
 
-fn attribute<'a>(reader: &mut Reader<'a>) -> Result<Attribute<'a>, Unreadable> {
+fn attribute(reader: &mut Reader<'_>) -> Result<Attribute, Unreadable> {
     Ok(Attribute {
         is_identity: reader.u8()? & 1 == 1,
-        name: name(reader)?,
-        kind: (reader.u32_be()?, reader.u32_be()?.cast_signed()),
+        name: name(reader)?.into(),
+        type_oid: reader.u32_be()?,
+        modifier: reader.u32_be()?.cast_signed(),
     })
 }
 
@@ -181,12 +188,12 @@ mod tests {
     /// Written by hand from the documentation, field by field.
     fn golden() -> Vec<(Vec<u8>, Message<'static>)> {
         let data = |body: &[u8]| [&b"w"[..], &[0; 24], body].concat();
-        let attribute = |name, is_identity, kind| Attribute {
-            name,
-            is_identity,
-            kind,
-        };
-        let columns = vec![attribute("id", true, (23, -1))];
+        let columns = vec![Attribute {
+            name: "id".into(),
+            is_identity: true,
+            type_oid: 23,
+            modifier: -1,
+        }];
         let update = Change::Update(7, Some(vec![Text("1"), Null]), vec![Text("é"), Unchanged]);
         vec![
             (
@@ -197,10 +204,11 @@ mod tests {
                 },
             ),
             (
-                data(b"B\0\0\0\0\0\0\0\x09\0\0\0\0\0\x0f\x42\x40"),
+                data(b"B\0\0\0\0\0\0\0\x09\0\0\0\0\0\x0f\x42\x40\0\0\0\x05"),
                 Message::Begin {
                     lsn: 9,
                     time: SystemTime::UNIX_EPOCH + Duration::from_secs(946_684_801),
+                    xid: 5,
                 },
             ),
             (

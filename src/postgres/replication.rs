@@ -42,15 +42,6 @@ pub(super) struct Replication {
     read: BytesMut,
 }
 
-/// A snapshot that was exported with a new slot. It can be imported until the connection that
-/// created it runs another command or closes.
-pub(super) struct Snapshot {
-    /// The snapshot contains the transactions whose commit record starts below this position.
-    pub(super) lsn: u64,
-    /// The name to pass to `SET TRANSACTION SNAPSHOT`.
-    pub(super) name: String,
-}
-
 impl Replication {
     pub(super) async fn open(address: &Address) -> Result<Self, Halt> {
         in_time(address, async {
@@ -74,35 +65,27 @@ impl Replication {
         .await
     }
 
-    /// Creates a replication slot and exports its snapshot. The server first waits for open
-    /// transactions that have written something.
-    pub(super) async fn make_slot(
-        &mut self,
-        name: &str,
-        is_temporary: bool,
-    ) -> Result<Snapshot, Halt> {
-        let how = if is_temporary { "TEMPORARY" } else { "" };
+    /// Creates a replication slot, and returns the WAL position at which its stream starts. The
+    /// server first waits for open transactions that have written something.
+    pub(super) async fn make_slot(&mut self, name: &str) -> Result<u64, Halt> {
         let name = quoted(name);
-        let make = format!("CREATE_REPLICATION_SLOT {name} {how} LOGICAL pgoutput EXPORT_SNAPSHOT");
+        let make = format!("CREATE_REPLICATION_SLOT {name} LOGICAL pgoutput NOEXPORT_SNAPSHOT");
         let row = self.command(&make, b'Z').await?;
-        let field = |place| row.as_ref().and_then(|row| field(row, place));
-        let lsn = field(1).and_then(|lsn| lsn.parse::<PgLsn>().ok());
-        let (lsn, name) = lsn
-            .zip(field(2))
-            .ok_or_else(|| odd("a new replication slot"))?;
-        let (lsn, name) = (lsn.into(), name.into());
-        Ok(Snapshot { lsn, name })
+        let lsn = row.and_then(|row| field(&row, 1)?.parse::<PgLsn>().ok());
+        lsn.map(u64::from)
+            .ok_or_else(|| odd("a new replication slot"))
     }
 
     /// Starts streaming the transactions whose commit record starts at or after `lsn`.
     pub(super) async fn start(
         &mut self,
         slot: &str,
-        publication: &str,
+        publications: &[String],
         lsn: u64,
     ) -> Result<(), Halt> {
+        let names: Vec<String> = publications.iter().map(|name| quoted(name)).collect();
         // Replication commands do not support the backslash escapes that `escape_literal` produces.
-        let names = quoted(publication).replace('\'', "''");
+        let names = names.join(",").replace('\'', "''");
         let (slot, lsn, version) = (quoted(slot), PgLsn::from(lsn), escape_literal("1"));
         let start = format!(
             "START_REPLICATION SLOT {slot} LOGICAL {lsn} \
@@ -125,8 +108,22 @@ impl Replication {
     }
 
     /// Tells the server that it may discard the WAL below `lsn`.
-    pub(super) async fn confirm(&mut self, lsn: u64, wants_answer: bool) -> Result<(), Halt> {
-        let status = pgoutput::status(lsn, wants_answer);
+    ///
+    /// The server counts a connection as a synchronous standby only while its last status update
+    /// has a flush position, so we withdraw that position at once. The slot keeps it.
+    pub(super) async fn confirm(&mut self, lsn: u64) -> Result<(), Halt> {
+        self.send_status(pgoutput::status(lsn, lsn, false)).await?;
+        self.acknowledge(lsn, false).await
+    }
+
+    /// Tells the server that everything below `lsn` has arrived, without releasing any WAL. That is
+    /// enough for a server that is shutting down.
+    pub(super) async fn acknowledge(&mut self, lsn: u64, wants_answer: bool) -> Result<(), Halt> {
+        self.send_status(pgoutput::status(lsn, 0, wants_answer))
+            .await
+    }
+
+    async fn send_status(&mut self, status: Vec<u8>) -> Result<(), Halt> {
         self.send(|out| frontend::CopyData::new(&status[..]).map(|data| data.write(out)))
             .await
     }

@@ -12,11 +12,14 @@ use rand::rngs::ChaCha8Rng;
 use tables::Rig;
 
 mod applying;
+mod coexisting;
 mod connecting;
+mod migrating;
 #[expect(dead_code, reason = "campaigns use the rest")]
 #[path = "../support/postgres.rs"]
 mod postgres;
 mod sharing;
+mod source;
 #[expect(dead_code, reason = "campaigns use the rest")]
 #[path = "../support/tables.rs"]
 mod tables;

@@ -234,11 +234,11 @@ fn a_large_transaction_is_seen_whole_and_a_large_row_has_a_way_on() {
     // The row above the bound stops `share` half way through the transaction.
     rig.alice.sql(
         "alice",
-        "INSERT INTO t SELECT id, repeat('x', (id = 9000)::int * 140000) \
+        "INSERT INTO t SELECT id, repeat('x', (id = 9000)::int * 17000000) \
         FROM generate_series(1, 20000) id",
     );
     let said = rig.stopped("share");
-    assert_says(&said, "the row 9000 of t has 140023 bytes");
+    assert_says(&said, "the row 9000 of t is larger than the limit");
     assert_says(&said, "--leave-out");
     rig.arrives("EXISTS (SELECT FROM consortium.parts)");
     assert_eq!(rig.bob.sql("bob", "SELECT count(*) FROM alice.t"), "0");
@@ -271,8 +271,7 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
     rig.alice.start();
     rig.alice.sql(
         "alice",
-        "CREATE TABLE keyless (a int); INSERT INTO keyless VALUES (1);
-        CREATE TABLE t (id int PRIMARY KEY, price money); ALTER TABLE t REPLICA IDENTITY NOTHING;
+        "CREATE TABLE t (id int PRIMARY KEY, price money); ALTER TABLE t REPLICA IDENTITY NOTHING;
         INSERT INTO t VALUES (1, '2.50'); CREATE TABLE busy (body text);
         CREATE TABLE parted (id int PRIMARY KEY) PARTITION BY LIST (id);
         CREATE UNLOGGED TABLE fleeting PARTITION OF parted DEFAULT",
@@ -289,21 +288,22 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
         "10GB"
     );
     for (tables, what) in [
-        ("keyless", "ADD PRIMARY KEY"),
         ("parted", "public.fleeting are not written to the WAL"),
         ("nothing", "no table nothing"),
     ] {
         rig.share(&["--tables", tables]);
         assert_says(&rig.stopped("share"), what);
     }
-    rig.share(&["--tables", "t"]);
-    let said = rig.stopped("share");
     assert_eq!(rig.alice.sql("alice", made), "0|0");
-    rig.alice.sql("alice", &statements(&said));
 
     rig.share(&["--tables", "t", "--metrics", "127.0.0.1:0"]);
     rig.apply(&[]);
     rig.equal("t");
+    let advice = "ALTER TABLE public.t REPLICA IDENTITY DEFAULT;";
+    assert_says(&rig.said("share"), advice);
+    rig.alice.sql("alice", advice);
+    let is_moved = "EXISTS (SELECT FROM pg_publication_tables WHERE pubname !~ 'inserts')";
+    rig.holds(is_moved);
     // A quiet table of a busy database keeps no log.
     let busy = "INSERT INTO busy SELECT repeat('x', 999) FROM generate_series(1, 3000);
         SELECT pg_current_wal_lsn()";
@@ -324,17 +324,6 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
     let scraped = run(std::process::Command::new("curl").args(["-sf", url.expect("an address")]));
     assert_says(&scraped.expect("metrics"), "consortium_share_lag_rows 0");
 
-    // A table that loses its key leaves the publication, where nobody could update it.
-    rig.alice
-        .sql("alice", "ALTER TABLE t DROP CONSTRAINT t_pkey");
-    assert_says(&rig.stopped("share"), "no primary key");
-    rig.alice.sql(
-        "alice",
-        "UPDATE t SET price = 3; ALTER TABLE t ADD PRIMARY KEY (id)",
-    );
-    rig.share(&["--tables", "t"]);
-    rig.equal("t");
-
     // While the ledger is away the slot grows up to its bound.
     rig.kill("apply");
     let member = rig.kill("alice");
@@ -342,7 +331,7 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
         .sql("alice", &format!("INSERT INTO t VALUES (2, 1); {busy}"));
     rig.share(&["--tables", "t", "--keep-mib", "1"]);
     assert_says(&rig.stopped("share"), "exceeds --keep-mib");
-    assert_eq!(rig.alice.sql("alice", made), "1|0");
+    assert_eq!(rig.alice.sql("alice", made), "2|0");
     rig.start("alice", &Vec::from_iter(member.iter().map(String::as_str)));
     rig.share(&["--tables", "t"]);
     assert_says(&rig.stopped("share"), "add --again");
@@ -368,15 +357,13 @@ fn a_copy_that_was_cut_off_goes_on_and_so_does_a_table_that_was_replaced_or_rest
         "alice",
         "CREATE TABLE small (id int PRIMARY KEY);
         CREATE TABLE t (id int PRIMARY KEY, body text);
-        INSERT INTO t SELECT id, repeat('x', 50000 + (id = 7)::int * 90000)
+        INSERT INTO t SELECT id, repeat('x', 50000 + (id = 7)::int * 17000000)
             FROM generate_series(1, 9) id",
     );
     rig.apply(&[]);
     rig.share(&["--tables", "small,t"]);
     assert_says(&rig.stopped("share"), "the row 7 of t");
     rig.arrives("EXISTS (SELECT FROM consortium.parts)");
-    rig.share(&["--tables", "small"]);
-    assert_says(&rig.stopped("share"), "cannot stop sharing t now");
     rig.alice.sql(
         "alice",
         "DELETE FROM t WHERE id IN (1, 7); UPDATE t SET body = '' WHERE id = 2",

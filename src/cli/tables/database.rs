@@ -9,6 +9,7 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 
@@ -41,18 +42,36 @@ struct DatabaseArgs {
 pub(crate) struct ShareArgs {
     #[command(flatten)]
     at: DatabaseArgs,
-    /// Tables to share, separated by commas. A table that you later omit stays on the ledger.
-    #[arg(long, value_delimiter = ',', required_unless_present_any = ["publication", "end"])]
+    /// Tables to share, separated by commas. A table that you later omit keeps its last rows on the
+    /// ledger, and is marked as no longer shared.
+    #[arg(
+        long,
+        value_delimiter = ',',
+        required_unless_present_any = ["schema", "all_tables", "publication", "end", "check"]
+    )]
     tables: Vec<String>,
+    /// Share all tables of these schemas, including tables that are created later.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    schema: Vec<String>,
+    /// Share all tables of the database, including tables that are created later.
+    #[arg(long)]
+    all_tables: bool,
     /// Share the tables of this existing publication, with its column lists and row filters.
-    #[arg(long, value_name = "NAME", conflicts_with = "tables")]
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["tables", "schema", "all_tables"])]
     publication: Option<String>,
-    /// If a row is too large, omit its longest values instead of stopping.
+    /// If a row exceeds 16 MiB, omit its longest values instead of stopping.
     #[arg(long)]
     leave_out: bool,
     /// Drop the replication slot once it retains this much write-ahead log.
     #[arg(long, value_name = "MIB", default_value_t = 10_240)]
     keep_mib: u32,
+    /// The pause between background comparisons of the tables with the ledger; 0 turns them off.
+    #[arg(long, value_name = "TIME", default_value = "1h")]
+    #[arg(value_parser = humantime::parse_duration)]
+    compare_every: Duration,
+    /// Compare the tables with the ledger and exit, with code 4 if they differ.
+    #[arg(long, conflicts_with_all = ["again", "end"])]
+    check: bool,
     /// Start from a new replication slot, and share the differences from the ledger.
     #[arg(long)]
     again: bool,
@@ -116,7 +135,7 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
     let report = Reporter::new(common, dir.as_deref(), "share", address.database());
     if args.end {
         say(
-            if share::end(&address, (ledger.rules.chain(), &owner), &report).await? {
+            if share::end(&address, ledger.rules.chain(), &owner, &report).await? {
                 "the replication slot and the publication were removed. The shared rows remain \
                      on the ledger"
             } else {
@@ -132,7 +151,11 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
         ..Options::default()
     };
     let bounds = targets.need_genesis()?.parameters.bounds();
-    let own = || Choice::Tables(args.tables.clone());
+    let own = || Choice::Own {
+        tables: args.tables.clone(),
+        schemas: args.schema.clone(),
+        has_all_tables: args.all_tables,
+    };
     let plan = share::Plan {
         address,
         choice: args
@@ -145,10 +168,42 @@ pub(super) async fn share(common: &Common, args: &ShareArgs) -> Result<ExitCode,
         operation_bytes_max: bounds.transaction_bytes_max,
         leaves_out: args.leave_out,
         kept_bytes_max: u64::from(args.keep_mib) << 20,
+        compare_every: args.compare_every,
         is_again: Cell::new(args.again),
         report: &report,
     };
+    if args.check {
+        return print_share_check(common, &share::check(&plan).await?);
+    }
     args.at.until_ended(&report, share::run(&plan)).await
+}
+
+fn print_share_check(common: &Common, checked: &[share::Checked]) -> Result<ExitCode, Failure> {
+    Output::new(common).document(&checked, |checked| {
+        let mut rows = Vec::new();
+        let mut details = String::new();
+        for it in *checked {
+            let name = it.table.escape_debug().to_string();
+            for (key, how) in &it.differences {
+                details += &format!("\n{name} {}: {how}", key.escape_debug());
+            }
+            rows.push(vec![
+                name,
+                it.rows.to_string(),
+                it.differences_count.to_string(),
+            ]);
+        }
+        table(&["table", "rows", "differences"], &rows) + &details
+    })?;
+    if checked.iter().all(|it| it.differences_count == 0) {
+        Ok(ExitCode::SUCCESS)
+    } else {
+        Err(Failure::violation(
+            "the tables in this database differ from their rows on the ledger",
+            "a running share repairs differences in the background. To repair them now, restart it \
+             with --again",
+        ))
+    }
 }
 
 pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode, Failure> {

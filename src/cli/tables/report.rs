@@ -15,6 +15,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::routing::get;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
@@ -24,7 +25,7 @@ use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::output::{Meter, say};
 use super::standing::{FOLDER, Standing};
-use crate::postgres::{Lag, Report};
+use crate::postgres::{Lag, Report, Sharing};
 
 const WRITE_EVERY: Duration = Duration::from_secs(1);
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -153,6 +154,14 @@ impl Report for Reporter<'_> {
             (it.lag_rows, it.lag_bytes, it.lag_seconds) = (lag.rows, lag.bytes, lag.seconds);
         });
     }
+
+    fn sharing(&self, sharing: Sharing) {
+        self.standing.send_modify(|it| {
+            it.problems = sharing.problems;
+            it.comparing_tables = sharing.comparing_tables;
+            it.repaired_rows = sharing.repaired_rows;
+        });
+    }
 }
 
 fn metrics(standing: &Standing) -> String {
@@ -184,7 +193,33 @@ fn metrics(standing: &Standing) -> String {
         gauge.set(value);
         registry.register(name, help, gauge);
     }
+    if standing.verb == "share" {
+        register_share_metrics(&mut registry, standing);
+    }
     let mut text = String::new();
     encode(&mut text, &registry).expect("encoding the metrics as text should not fail");
     text
+}
+
+fn register_share_metrics(registry: &mut Registry, standing: &Standing) {
+    for (name, help, value) in [
+        (
+            "table_problems",
+            "Selected tables that are not shared, or not in full",
+            standing.problems.len() as u64,
+        ),
+        (
+            "comparing_tables",
+            "Tables that may be out of date until a comparison has finished",
+            standing.comparing_tables,
+        ),
+    ] {
+        let gauge = Gauge::<u64, AtomicU64>::default();
+        gauge.set(value);
+        registry.register(name, help, gauge);
+    }
+    let repaired = Counter::<u64>::default();
+    repaired.inc_by(standing.repaired_rows);
+    let help = "Rows that background comparisons have repaired";
+    registry.register("repaired_rows", help, repaired);
 }

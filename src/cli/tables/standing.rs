@@ -26,6 +26,13 @@ pub(crate) struct Standing {
     pub(super) lag_rows: u64,
     pub(super) lag_bytes: u64,
     pub(super) lag_seconds: f64,
+    /// The selected tables that `share` is not sharing, or not in full.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) problems: Vec<String>,
+    #[serde(default)]
+    pub(super) comparing_tables: u64,
+    #[serde(default)]
+    pub(super) repaired_rows: u64,
 }
 
 /// Reads all status files of the member in `dir`.
@@ -57,6 +64,12 @@ impl fmt::Display for Standing {
                  --end`",
             )?,
             (false, _) => f.write_str("not running")?,
+        }
+        if self.running && self.comparing_tables > 0 {
+            write!(f, "; comparing {} tables", self.comparing_tables)?;
+        }
+        for problem in self.problems.iter().filter(|_| self.running) {
+            write!(f, "; {problem}")?;
         }
         let trouble = self.trouble.as_deref().and_then(|it| it.lines().next());
         trouble.map_or(Ok(()), |trouble| write!(f, "; {trouble}"))

@@ -32,13 +32,38 @@ const KEYS: [(&str, &str); 15] = [
     ("sslrootcert", "PGSSLROOTCERT"),
     ("user", "PGUSER"),
 ];
-/// The prefixes of parameters that are accepted but ignored.
-const PASSED_OVER: [&str; 5] = [
-    "client_encoding",
-    "fallback_application_name",
-    "keepalives",
-    "target_session_attrs",
-    "tcp_user_timeout",
+/// The parameters of libpq that we do not implement, each with the values for which ignoring it is
+/// harmless. `*` stands for any value. Any other value would restrict which servers are trusted, or
+/// change where we connect.
+const IGNORED: [(&str, &[&str]); 28] = [
+    ("client_encoding", &["*"]),
+    ("fallback_application_name", &["*"]),
+    ("gssdelegation", &["*"]),
+    ("gssencmode", &["disable", "prefer"]),
+    ("gsslib", &["*"]),
+    ("keepalives", &["*"]),
+    ("keepalives_count", &["*"]),
+    ("keepalives_idle", &["*"]),
+    ("keepalives_interval", &["*"]),
+    ("krbsrvname", &["*"]),
+    ("load_balance_hosts", &["*"]),
+    ("max_protocol_version", &["*"]),
+    ("min_protocol_version", &["3.0"]),
+    ("replication", &["0", "false", "no", "off", "database"]),
+    ("require_auth", &[]),
+    ("requirepeer", &[]),
+    ("service", &[]),
+    ("ssl_max_protocol_version", &["TLSv1.3"]),
+    ("ssl_min_protocol_version", &["TLSv1", "TLSv1.1", "TLSv1.2"]),
+    ("sslcertmode", &["allow"]),
+    ("sslcompression", &["*"]),
+    ("sslcrl", &[]),
+    ("sslcrldir", &[]),
+    ("sslkeylogfile", &["*"]),
+    ("sslnegotiation", &["postgres"]),
+    ("sslsni", &["*"]),
+    ("target_session_attrs", &["*"]),
+    ("tcp_user_timeout", &["*"]),
 ];
 /// Environment variables that we do not support, and that restrict which servers `psql` trusts.
 /// Setting one is an error, because ignoring it could make us trust the wrong server.
@@ -89,9 +114,25 @@ impl Address {
             Some(_) => return Err("a URL must start with postgres://".into()),
             None => [("dbname".into(), text.into())].into(),
         };
-        given.retain(|key, value| {
-            !value.is_empty() && !PASSED_OVER.iter().any(|start| key.starts_with(start))
-        });
+        given.retain(|_, value| !value.is_empty());
+        for (key, harmless) in IGNORED {
+            let is_harmless = |value: &str| harmless == ["*"] || harmless.contains(&value);
+            if given.remove(key).is_some_and(|value| !is_harmless(&value)) {
+                return Err(format!(
+                    "this value of the parameter {key} is not supported"
+                ));
+            }
+        }
+        // libpq accepts these two as older spellings of `sslmode`.
+        for (key, required, optional) in [("ssl", "true", None), ("requiressl", "1", Some("0"))] {
+            match given.remove(key).as_deref() {
+                Some(value) if value == required => {
+                    given.entry("sslmode".into()).or_insert("require".into());
+                }
+                value if value.is_none() || value == optional => {}
+                _ => return Err(format!("use sslmode instead of the parameter {key}")),
+            }
+        }
         let is_known = |key: &String| KEYS.iter().any(|(known, _)| known == key);
         if !given.keys().all(is_known) {
             let known = KEYS.map(|(key, _)| key).join(", ");
@@ -333,6 +374,27 @@ mod tests {
         ] {
             let why = read(text).err().expect(text);
             assert!(!why.contains("sec"), "{why}");
+        }
+    }
+
+    #[test]
+    fn a_parameter_is_ignored_only_if_that_cannot_weaken_the_connection() {
+        for (parameters, want) in [
+            (
+                "gssencmode=disable sslcompression=0 sslsni=1",
+                Some(Tls::Prefer),
+            ),
+            (
+                "ssl_min_protocol_version=TLSv1.2 krbsrvname=postgres",
+                Some(Tls::Prefer),
+            ),
+            ("requiressl=1 load_balance_hosts=random", Some(Tls::Require)),
+            ("gssencmode=require", None),
+            ("ssl_min_protocol_version=TLSv1.3", None),
+            ("require_auth=scram-sha-256", None),
+            ("sslcertmode=require", None),
+        ] {
+            assert_eq!(read(parameters).ok().map(|it| it.tls), want, "{parameters}");
         }
     }
 

@@ -1,44 +1,57 @@
-//! Turns the logical replication stream into row changes in the outbox.
+//! Reads the logical replication stream, and interleaves it with polls and comparisons.
 //!
-//! The server sends committed transactions in order, each as Begin, its changes and Commit. We
-//! confirm a WAL position only when everything below it is durable on the ledger, so the server can
-//! resend whatever a crash loses.
+//! The server sends committed transactions in order, each as Begin, its changes and Commit. A large
+//! transaction is split over several ledger operations, and the position records how many of its
+//! changes are complete. After a restart, the server resends the whole transaction and we skip that
+//! many changes. A split can also fall inside one change, such as a `TRUNCATE` or an update of a
+//! key. That change is then repeated, so every change must be idempotent.
 //!
-//! A large transaction is split over several ledger operations, and the position records how many
-//! of its changes are complete. After a restart, the server resends the whole transaction and we
-//! skip that many changes. A split can also fall inside one change, such as a `TRUNCATE` or an
-//! update of a key. That change is then repeated, so every change must be idempotent.
-//!
-//! If the stream cannot describe a table completely, for example after `ALTER TABLE`, the table is
-//! marked as stale. `follow` then returns at the end of the transaction, and `copy` compares the
-//! table with a snapshot.
+//! Invariants:
+//! - We confirm no WAL position beyond the one that is durable on the ledger. If the slot is ahead
+//!   of the ledger, someone else has therefore moved it.
+//! - We confirm nothing on a connection that the server would count as a synchronous standby.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::{Duration, SystemTime};
 
-use consortium_tables::{Place, Row, Schema, Unfinished};
-use tokio::time::{MissedTickBehavior, interval};
+use consortium_tables::Unfinished;
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::super::Halt;
-use super::super::catalog::{Table, column, type_names};
 use super::super::lag::LOOK_EVERY;
-use super::super::pgoutput::{Attribute, Cell, Change, Message, Tuple};
+use super::super::pgoutput::Message;
 use super::super::replication::Replication;
-use super::Plan;
+use super::changes::Relation;
+use super::comparisons::Comparisons;
+use super::entry::{Entries, Entry};
 use super::outbox::Outbox;
+use super::reconcile::Overview;
+use super::scan::Finding;
+use super::selection::Selection;
 use super::source::{COMPARE_AGAIN, Source};
+use super::start::publications;
+use super::watch::Poll;
+use super::{Exchange, Plan};
 
-/// A table whose changes are being shared, with the columns that the stream last described.
-struct Followed {
-    name: String,
-    schema: Schema,
-    key_places: Vec<usize>,
-}
+/// While no shared table changes, the position on the ledger must still advance, or the slot would
+/// retain the WAL of all other tables. It is written once the stream is this many bytes ahead of it
+/// and no operation has been sent for this long.
+const IDLE_POSITIONS: [(u64, Duration); 3] = [
+    (16 << 20, Duration::from_secs(1)),
+    (64 << 10, Duration::from_secs(10)),
+    (1, Duration::from_secs(600)),
+];
+/// How often the slot is advanced if we cannot confirm positions in the stream. The stream has to
+/// be restarted each time.
+const ADVANCE_EVERY: Duration = Duration::from_secs(30);
 
 /// The source transaction that is being read.
 struct Current {
     /// The WAL position at which its commit record starts.
     lsn: u64,
+    xid: u32,
     /// The number of the transaction's changes that have been read so far. The first `shared`
     /// changes are skipped, because they are already on the ledger. If `shared` is `u64::MAX`, the
     /// whole transaction is skipped.
@@ -46,116 +59,239 @@ struct Current {
     shared: u64,
 }
 
-struct Follower<'a, 'b> {
-    plan: &'a Plan<'a>,
-    source: &'a Source,
-    tables: &'a [Table],
-    outbox: &'a mut Outbox<'b>,
-    followed: BTreeMap<u32, Arc<Followed>>,
+/// The only writer of the member's tables on the ledger. `changes`, `reconcile` and `comparisons`
+/// contain its handlers for the three kinds of input.
+pub(super) struct Follower<'a> {
+    pub(super) plan: &'a Plan<'a>,
+    pub(super) source: &'a Source,
+    pub(super) exchange: &'a Exchange,
+    pub(super) outbox: Outbox<'a>,
+    /// The tables that the ledger will have once all pending changes have executed.
+    pub(super) entries: Entries,
+    /// The most recent selection, which can be ahead of the stream.
+    pub(super) selection: Rc<Selection>,
+    /// The tables that the stream has described, by OID.
+    pub(super) relations: BTreeMap<u32, Relation>,
+    /// When the stream last changed a table's columns. An earlier poll could undo that change.
+    pub(super) altered_at: Instant,
+    pub(super) comparisons: Comparisons,
+    pub(super) overview: Overview,
     current: Option<Current>,
     /// All transactions below this WAL position have been read.
     seen: u64,
-    /// Whether some table has to be compared with a snapshot.
-    is_stale: bool,
+    confirmed: u64,
+    advanced_at: Option<Instant>,
 }
 
-/// Shares the transactions whose commit record starts below `until`. If `until` is `None`,
-/// continues until some table has to be compared with a snapshot.
-pub(super) async fn follow(
-    plan: &Plan<'_>,
-    source: &Source,
-    tables: &[Table],
-    outbox: &mut Outbox<'_>,
-    until: Option<u64>,
-) -> Result<(), Halt> {
-    let mut stream = Replication::open(&plan.address).await?;
-    let seen = outbox.position.lsn;
-    source.free_slot().await?;
-    stream
-        .start(&source.slot, &source.publication, seen)
-        .await?;
-    let mut follower = Follower {
-        plan,
-        source,
-        tables,
-        outbox,
-        followed: BTreeMap::new(),
-        current: None,
-        seen,
-        is_stale: false,
-    };
-    let mut looks = interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while !follower.is_over(until) {
-        tokio::select! {
-            biased;
-            settled = follower.outbox.settle() => settled?,
-            _ = looks.tick() => {
-                stream.confirm(follower.safe(), until.is_some()).await?;
-                follower.look().await?;
+impl<'a> Follower<'a> {
+    pub(super) async fn new(
+        plan: &'a Plan<'a>,
+        source: &'a Source,
+        exchange: &'a Exchange,
+        outbox: Outbox<'a>,
+        entries: Entries,
+        selection: Rc<Selection>,
+    ) -> Result<Self, Halt> {
+        Ok(Self {
+            plan,
+            source,
+            exchange,
+            seen: outbox.position.lsn,
+            outbox,
+            entries,
+            selection,
+            relations: BTreeMap::new(),
+            altered_at: Instant::now(),
+            comparisons: Comparisons::new(plan).await?,
+            overview: Overview::default(),
+            current: None,
+            confirmed: 0,
+            advanced_at: None,
+        })
+    }
+
+    pub(super) async fn follow(&mut self) -> Result<Infallible, Halt> {
+        let mut stream = self.open_stream().await?;
+        if self.outbox.position.copying {
+            self.compare_all().await?;
+        }
+        let mut polls = self.exchange.polls.subscribe();
+        self.exchange.is_started.set(true);
+        self.exchange.poll_now.notify_one();
+        self.plan.report.waits(None);
+        let mut ticks = interval(LOOK_EVERY);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut poll: Option<Rc<Poll>> = None;
+        let mut finding: Option<Finding> = None;
+        loop {
+            if let Some(poll) = poll.take_if(|it| self.has_reached(it.watermark)) {
+                stream = self.on_poll(&poll, stream).await?;
             }
-            bytes = stream.next() => {
-                let bytes = bytes.map_err(|halt| halt.or_next(COMPARE_AGAIN))?;
-                let message = Message::read(&bytes).map_err(|why| Halt::stop(why, COMPARE_AGAIN))?;
-                if let (Message::Begin { lsn, .. }, Some(until)) = (&message, until)
-                    && *lsn >= until
-                {
-                    break;
+            if let Some(finding) = finding.take_if(|it| self.has_reached(it.watermark)) {
+                self.on_finding(finding).await?;
+                self.flush().await?;
+            }
+            tokio::select! {
+                biased;
+                settled = self.outbox.settle() => settled?,
+                _ = ticks.tick() => stream = self.on_tick(stream).await?,
+                _ = polls.changed(), if poll.is_none() => {
+                    poll = polls.borrow_and_update().clone();
+                    stream.acknowledge(self.seen, true).await?;
                 }
-                if follower.take(message).await? {
-                    stream.confirm(follower.safe(), false).await?;
+                found = self.comparisons.next_finding(), if finding.is_none() => {
+                    finding = found;
+                    stream.acknowledge(self.seen, true).await?;
+                }
+                bytes = stream.next() => {
+                    let bytes = bytes.map_err(|halt| halt.or_next(COMPARE_AGAIN))?;
+                    let message =
+                        Message::read(&bytes).map_err(|why| Halt::stop(why, COMPARE_AGAIN))?;
+                    if self.on_message(message).await? {
+                        stream.acknowledge(self.seen, false).await?;
+                    }
                 }
             }
         }
     }
-    Ok(())
-}
 
-impl Follower<'_, '_> {
-    fn is_over(&self, until: Option<u64>) -> bool {
-        self.current.is_none() && until.map_or(self.is_stale, |until| self.seen >= until)
-    }
-
-    /// Returns the WAL position that can be confirmed to the server.
-    ///
-    /// If no change is waiting to reach the ledger, we confirm all the WAL that we have read, even
-    /// beyond the position stored on the ledger. Without this rule, a busy database would retain
-    /// its WAL indefinitely if its shared tables rarely changed.
-    fn safe(&self) -> u64 {
-        if self.outbox.is_idle() && self.outbox.position.unfinished.is_none() {
-            self.seen
-        } else {
-            self.outbox.durable_lsn
+    /// Starts the stream at `seen`. If the slot is already beyond that, compares all tables.
+    async fn open_stream(&mut self) -> Result<Replication, Halt> {
+        let (plan, source) = (self.plan, self.source);
+        let mut stream = Replication::open(&plan.address).await?;
+        source.free_slot().await?;
+        let publications = publications(plan, source, &self.outbox.position);
+        let started = stream.start(&source.slot, &publications, self.seen).await;
+        started.map_err(|halt| halt.or_next(COMPARE_AGAIN))?;
+        self.relations.clear();
+        // Nobody else can move the slot while we are reading it.
+        self.confirmed = source.confirmed_lsn().await?;
+        if self.confirmed > self.seen {
+            plan.report.note(
+                "the replication slot is ahead of the ledger, so it may have skipped changes. All \
+                 tables will be compared",
+            );
+            // If the rest of a transaction was skipped, only the comparison can complete it.
+            let position = &mut self.outbox.position;
+            position.copying |= position.unfinished.take().is_some();
+            self.compare_all().await?;
+            self.seen = self.confirmed;
+            self.outbox.position.lsn = self.seen;
+            self.outbox.send().await?;
         }
+        Ok(stream)
     }
 
-    /// Polls the catalog for changed table definitions. The stream does not report an altered table
-    /// until one of its rows changes.
-    async fn look(&mut self) -> Result<(), Halt> {
-        let now = self.source.tables().await?;
-        let marks = |tables: &[Table]| -> Vec<(String, Option<String>)> {
-            let mark = |table: &Table| (table.name.clone(), table.schema.copied.clone());
-            tables.iter().map(mark).collect()
-        };
-        self.is_stale |= marks(&now) != marks(self.tables);
+    async fn compare_all(&mut self) -> Result<(), Halt> {
+        let live = self.entries.iter().filter(|(_, entry)| entry.is_live());
+        for name in live.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.compare_later(&name).await?;
+        }
         Ok(())
     }
 
+    /// Returns whether the stream is between two transactions, at or after the position `lsn`.
+    fn has_reached(&self, lsn: u64) -> bool {
+        self.current.is_none() && self.outbox.position.unfinished.is_none() && self.seen >= lsn
+    }
+
+    /// Sends the changes that were made between two source transactions.
+    pub(super) async fn flush(&mut self) -> Result<(), Halt> {
+        self.outbox.committed = SystemTime::now();
+        self.outbox.finish(self.seen).await
+    }
+
+    /// Writes a table's entry to the ledger if it has changed.
+    pub(super) async fn store(&mut self, name: &str, entry: Entry) -> Result<(), Halt> {
+        let old = self.entries.get(name);
+        if old == Some(&entry) {
+            return Ok(());
+        }
+        for oid in old.into_iter().chain([&entry]).map(|it| it.origin.oid) {
+            self.relations.entry(oid).and_modify(Relation::forget);
+        }
+        self.outbox.set_schema(name, &entry.stored()).await?;
+        self.entries.insert(name.into(), entry);
+        Ok(())
+    }
+
+    async fn on_poll(&mut self, poll: &Poll, stream: Replication) -> Result<Replication, Halt> {
+        self.selection = poll.selection.clone();
+        if poll.started_at > self.altered_at {
+            self.reconcile().await?;
+            self.flush().await?;
+        }
+        // The slot of an earlier release must advance before it can use the second publication.
+        let lacks_inserts =
+            self.plan.choice.publication().is_none() && !self.outbox.position.inserts;
+        if lacks_inserts && poll.can_stream_inserts {
+            self.outbox.position.inserts = true;
+            self.write_position().await?;
+            drop(stream);
+            return self.open_stream().await;
+        }
+        let is_awaited = poll.is_checked || lacks_inserts && self.overview.has_unpublished_tables();
+        if is_awaited && self.outbox.is_idle() && self.seen > self.outbox.durable_lsn {
+            self.write_position().await?;
+        }
+        Ok(stream)
+    }
+
+    async fn write_position(&mut self) -> Result<(), Halt> {
+        self.outbox.committed = SystemTime::now();
+        self.outbox.position.lsn = self.seen;
+        self.outbox.send().await
+    }
+
+    /// Lets the server discard the WAL whose changes are durable on the ledger.
+    async fn on_tick(&mut self, mut stream: Replication) -> Result<Replication, Halt> {
+        let (plan, source) = (self.plan, self.source);
+        let durable = self.outbox.durable_lsn;
+        let is_idle = self.has_reached(0) && self.outbox.is_idle();
+        let shared = if is_idle { self.seen } else { durable };
+        self.exchange.shared_lsn.set(shared);
+        let silence = self.outbox.sent_at.elapsed();
+        let is_due = |(bytes, time): &(u64, Duration)| shared >= durable + bytes && silence > *time;
+        if IDLE_POSITIONS.iter().any(is_due) {
+            self.write_position().await?;
+        }
+        let is_listed = source.is_listed_as_standby(&plan.address).await?;
+        if is_listed {
+            plan.report.note(
+                "synchronous_standby_names matches the connection of share, which does not act as \
+                 a synchronous standby. Commits wait for your real standbys. To avoid regular \
+                 restarts of the stream, list those standbys by name",
+            );
+        }
+        let may_restart = self.has_reached(0)
+            && self
+                .advanced_at
+                .is_none_or(|it| it.elapsed() > ADVANCE_EVERY);
+        if durable > self.confirmed && !is_listed {
+            stream.confirm(durable).await?;
+            self.confirmed = durable;
+        } else if durable > self.confirmed && may_restart {
+            drop(stream);
+            source.free_slot().await?;
+            source.advance_slot(durable).await?;
+            stream = self.open_stream().await?;
+            self.advanced_at = Some(Instant::now());
+        }
+        stream.acknowledge(self.seen, false).await?;
+        Ok(stream)
+    }
+
     /// Handles one message, and returns whether the server requested a status update.
-    async fn take(&mut self, message: Message<'_>) -> Result<bool, Halt> {
+    async fn on_message(&mut self, message: Message<'_>) -> Result<bool, Halt> {
         match (message, &mut self.current) {
             (Message::Keepalive { lsn, wants_answer }, current) => {
                 self.seen = self.seen.max(if current.is_none() { lsn } else { 0 });
                 return Ok(wants_answer);
             }
-            (Message::Begin { lsn, time }, None) => {
+            (Message::Begin { lsn, time, xid }, None) => {
                 let unfinished = &mut self.outbox.position.unfinished;
                 let Unfinished { lsn: due, changes } =
                     *unfinished.get_or_insert(Unfinished { lsn, changes: 0 });
-                // After a restart, the transaction at WAL position `due` may be only partly on the
-                // ledger. The server may resend earlier transactions before it. Skip those
-                // entirely, because they contained no changes to share.
-                let (count, shared) = (0, if lsn < due { u64::MAX } else { changes });
                 if lsn > due {
                     return Err(Halt::stop(
                         "the replication stream skipped a transaction that is only partly shared \
@@ -163,25 +299,34 @@ impl Follower<'_, '_> {
                         COMPARE_AGAIN,
                     ));
                 }
-                self.current = Some(Current { lsn, count, shared });
+                // After a restart, the transaction at WAL position `due` may be only partly on the
+                // ledger. The server may resend earlier transactions before it. Skip those
+                // entirely, because they contained no changes to share.
+                self.current = Some(Current {
+                    lsn,
+                    xid,
+                    count: 0,
+                    shared: if lsn < due { u64::MAX } else { changes },
+                });
                 self.outbox.committed = time;
             }
             (Message::Commit { lsn }, Some(current)) => {
                 if current.shared < u64::MAX {
                     self.outbox.finish(lsn).await?;
                 }
-                (self.current, self.seen) = (None, lsn);
+                self.current = None;
+                self.seen = lsn;
             }
             (Message::Change(change), Some(current)) => {
-                let (lsn, changes) = (current.lsn, current.count);
+                let (lsn, xid, changes) = (current.lsn, current.xid, current.count);
                 current.count += 1;
                 if changes >= current.shared {
                     self.outbox.position.unfinished = Some(Unfinished { lsn, changes });
-                    self.change(change).await?;
+                    self.on_change(change, xid).await?;
                 }
             }
-            (Message::Relation(number, attributes), Some(_)) => {
-                self.describe(number, &attributes).await?;
+            (Message::Relation(oid, attributes), Some(_)) => {
+                self.relations.insert(oid, Relation::new(attributes));
             }
             (Message::Other, _) => {}
             _ => {
@@ -191,159 +336,5 @@ impl Follower<'_, '_> {
             }
         }
         Ok(false)
-    }
-
-    /// Handles a Relation message, which gives the columns of a table's subsequent changes.
-    ///
-    /// The table is followed only if the ledger has its schema and the replica identity includes
-    /// its key. If the key is missing or the columns changed, the table is marked as stale.
-    async fn describe(&mut self, number: u32, attributes: &[Attribute<'_>]) -> Result<(), Halt> {
-        self.followed.remove(&number);
-        let table = self.tables.iter().find(|table| table.number == number);
-        let known = table.and_then(|table| self.outbox.schemas.get_key_value(&table.name));
-        let Some((name, mut schema)) = known.map(|(name, it)| (name.clone(), it.clone())) else {
-            return Ok(());
-        };
-        let kinds = type_names(&self.source.client, attributes.iter().map(|it| it.kind)).await?;
-        let columns = attributes.iter().zip(&kinds);
-        let columns: Vec<_> = columns.map(|(it, kind)| column(it.name, kind)).collect();
-        let is_told = |key: &String| attributes.iter().any(|it| it.is_identity && it.name == key);
-        let has_key = schema.key.iter().all(is_told);
-        if !has_key || columns != schema.columns {
-            schema.columns = if has_key { columns } else { schema.columns };
-            self.compare_later(&name, schema.clone()).await?;
-        }
-        if has_key {
-            let key_places = schema.key_places();
-            let followed = Followed {
-                name,
-                schema,
-                key_places,
-            };
-            self.followed.insert(number, followed.into());
-        }
-        Ok(())
-    }
-
-    /// Records that a table must be compared with a snapshot again. This is written to the ledger
-    /// with the current transaction, so it survives a restart.
-    async fn compare_later(&mut self, table: &str, mut schema: Schema) -> Result<(), Halt> {
-        (schema.copied, self.is_stale) = (None, true);
-        self.outbox.set_schema(table, schema).await
-    }
-
-    async fn change(&mut self, change: Change<'_>) -> Result<(), Halt> {
-        let (number, old, new) = match change {
-            Change::Truncate(numbers) => return self.truncate(&numbers).await,
-            Change::Insert(number, new) => (number, None, Some(new)),
-            Change::Delete(number, old) => (number, Some(old), None),
-            Change::Update(number, old, new) => {
-                (number, Some(old.unwrap_or_else(|| new.clone())), Some(new))
-            }
-        };
-        let Some(table) = self.followed.get(&number).cloned() else {
-            return Ok(());
-        };
-        let old_key = old
-            .as_ref()
-            .map(|old| table.key_of(&table.row(old)))
-            .transpose()?;
-        let mut new_key = None;
-        if let Some(mut new) = new {
-            for (new, old) in new.iter_mut().zip(old.iter().flatten()) {
-                if (*new, matches!(old, Cell::Text(_))) == (Cell::Unchanged, true) {
-                    *new = *old;
-                }
-            }
-            let mut row = table.row(&new);
-            if new.contains(&Cell::Unchanged) {
-                self.complete(&table, old_key.as_deref(), (&new, &mut row))
-                    .await?;
-            }
-            let key = new_key.insert(table.key_of(&row)?);
-            let row = self.outbox.fitted(&table.name, key, row)?;
-            let existed = old_key.as_ref() == Some(key);
-            self.outbox
-                .set_row((&table.name, key), existed, Some(row))
-                .await?;
-        }
-        // If the update changed the row's key, delete the old row only after writing the new one.
-        // If a crash makes us repeat this update, we need the old row for its large unchanged
-        // (TOASTed) values, which the stream omits.
-        match old_key.filter(|old| Some(old) != new_key.as_ref()) {
-            Some(key) => self.outbox.set_row((&table.name, &key), true, None).await,
-            None => Ok(()),
-        }
-    }
-
-    /// Fills in the unchanged TOASTed values, which the stream omits, from the row on the ledger.
-    async fn complete<'r>(
-        &mut self,
-        table: &'r Followed,
-        key: Option<&str>,
-        (cells, row): (&Tuple<'_>, &mut Row<'r>),
-    ) -> Result<(), Halt> {
-        if self
-            .tables
-            .iter()
-            .any(|it| it.name == table.name && it.may_be_full)
-        {
-            self.plan.report.note(&format!(
-                "updates of {0} omit unchanged long values, so share has to read them from the \
-                 ledger. To make this faster, run: ALTER TABLE {0} REPLICA IDENTITY FULL;",
-                table.name
-            ));
-        }
-        let held = match key {
-            Some(key) => self.outbox.row(&table.name, key).await?,
-            None => None,
-        };
-        // The old row may be absent from the ledger, for example if it did not match the
-        // publication's row filter before this update.
-        let Some(mut held) = held.and_then(|held| Row::read(&table.schema, &held)) else {
-            return self.compare_later(&table.name, table.schema.clone()).await;
-        };
-        let places = row.values.iter_mut().zip(cells).enumerate();
-        for (place, (value, _)) in places.filter(|(_, (_, cell))| **cell == Cell::Unchanged) {
-            *value = held.values.get_mut(place).and_then(Option::take);
-            row.left_out
-                .extend(held.left_out.contains(&place).then_some(place));
-        }
-        Ok(())
-    }
-
-    /// Deletes each row of the truncated tables from the ledger individually, so that no proof can
-    /// still show one of them as present.
-    async fn truncate(&mut self, numbers: &[u32]) -> Result<(), Halt> {
-        let tables = numbers
-            .iter()
-            .filter_map(|number| self.followed.get(number));
-        for Followed { name, .. } in tables.map(Arc::as_ref) {
-            for key in self.outbox.drafted(name) {
-                self.outbox.set_row((name, &key), false, None).await?;
-            }
-            let mut held = self.outbox.list(Place::Row(name, "")).await?;
-            while let Some((key, _)) = held.next().await? {
-                self.outbox.set_row((name, &key), true, None).await?;
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Followed {
-    fn row<'a>(&'a self, cells: &Tuple<'a>) -> Row<'a> {
-        Row::new(&self.schema, cells.iter().map(|cell| cell.text()))
-    }
-
-    fn key_of(&self, row: &Row<'_>) -> Result<String, Halt> {
-        let lacking = || {
-            format!(
-                "the replication stream sent a row of {} without its key",
-                self.name
-            )
-        };
-        let key = row.key(&self.key_places);
-        key.ok_or_else(|| Halt::stop(lacking(), COMPARE_AGAIN))
     }
 }

@@ -1,31 +1,52 @@
 //! The `share` command, which copies tables to the ledger and then follows their changes.
 //!
 //! `share` keeps no local state. At startup and after every transient error, it reads its position
-//! from the ledger and continues from there. `source` manages the slot and the publication, and
-//! `outbox` packs changes into ledger operations.
+//! and its tables from the ledger and continues from there. Three activities run side by side, so
+//! that neither the database nor the ledger can make the other wait:
 //!
 //! ```text
-//!            a table is new, or its definition changed
-//!          +--------------------------------------------------------+
-//!          v                                                        |
-//!  take a snapshot -> follow up to it -> share the differences -> follow
+//! watch   polls the catalog, maintains the publications --- definitions ---+
+//! scan    reads tables in short chunks -------------------- chunks --------+--> follow --> outbox
+//!         the replication slot ---------------------------- transactions --+
 //! ```
+//!
+//! Only `follow` writes to the ledger. Definitions and chunks carry a WAL position, and `follow`
+//! handles them between two transactions once the stream has reached that position. The initial
+//! copy of a table, the repair after a migration and the background check are all the same
+//! comparison (see `tally`).
 
-mod copy;
+mod catalog;
+mod changes;
+mod check;
+mod comparisons;
+mod entry;
 mod follow;
 mod outbox;
+mod reconcile;
+mod rows;
+mod scan;
+mod selection;
 mod source;
+mod start;
+mod table;
+mod tally;
 mod watch;
 
 use std::cell::Cell;
 use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::Duration;
 
 use consortium_client::Client;
 use consortium_crypto::Digest;
 use futures_util::future::LocalBoxFuture;
+use tokio::sync::Notify;
+use tokio::time::Instant;
 
-use self::outbox::{Backlog, Outbox};
+pub use self::check::{Checked, check};
+use self::outbox::Backlog;
 use self::source::Source;
+use self::watch::Poll;
 use super::compare::Ledger;
 use super::halt::persist;
 use super::{Address, Halt, Report};
@@ -33,8 +54,15 @@ use super::{Address, Halt, Report};
 /// Selects the tables to share.
 #[derive(Clone, Debug)]
 pub enum Choice {
-    /// The tables with these names, which are resolved as in `psql`.
-    Tables(Vec<String>),
+    /// Tables for which `share` maintains its own publications.
+    Own {
+        /// The names of tables, which are resolved as in `psql`.
+        tables: Vec<String>,
+        /// The names of schemas whose tables are all shared.
+        schemas: Vec<String>,
+        /// Whether the tables of all schemas are shared.
+        has_all_tables: bool,
+    },
     /// The tables of a publication that the database's owner manages.
     Publication(String),
 }
@@ -58,81 +86,97 @@ pub struct Plan<'a> {
     pub leaves_out: bool,
     /// The maximum amount of WAL that the slot may retain before it is dropped (`--keep-mib`).
     pub kept_bytes_max: u64,
+    /// The pause between two background comparisons of all tables, or zero to run none.
+    pub compare_every: Duration,
     /// Whether to start with a new slot and compare all rows (`--again`).
     pub is_again: Cell<bool>,
     /// Receives progress and warnings.
     pub report: &'a dyn Report,
 }
 
+/// The state that `watch` and `follow` share, and that outlives their connections.
+#[derive(Default)]
+struct Exchange {
+    /// The latest result of polling the catalog.
+    polls: tokio::sync::watch::Sender<Option<Rc<Poll>>>,
+    /// Makes `watch` poll at once.
+    poll_now: Notify,
+    /// Whether the slot and the publications exist, so that `watch` may publish tables.
+    is_started: Cell<bool>,
+    /// Whether the chosen tables have been accepted. After that, none of them can end the process.
+    is_choice_accepted: Cell<bool>,
+    /// Whether the slot serves an unfinished copy, which can start again without it.
+    is_slot_disposable: Cell<bool>,
+    backlog: Cell<Backlog>,
+    /// Every change below this WAL position is durable on the ledger.
+    shared_lsn: Cell<u64>,
+    /// When the next background comparison starts.
+    sweep_at: Cell<Option<Instant>>,
+    /// The number of rows that background comparisons have repaired.
+    repaired_rows: Cell<u64>,
+}
+
+impl Choice {
+    fn publication(&self) -> Option<&str> {
+        match self {
+            Self::Own { .. } => None,
+            Self::Publication(name) => Some(name),
+        }
+    }
+}
+
 /// Shares the tables until an error needs the operator, and returns that error.
 pub fn run<'a>(plan: &'a Plan<'a>) -> LocalBoxFuture<'a, Halt> {
     // Boxing compiles the loop in this crate, which is optimised more than the command line.
     Box::pin(async move {
-        let backlog = Cell::default();
-        let beyond = tokio::select! {
-            halt = persist(plan.report, async || round(plan, &backlog).await) => return halt,
-            beyond = watch::watch(plan, &backlog) => beyond,
-        };
-        watch::give_up(plan, beyond).await
+        let exchange = Exchange::default();
+        persist(plan.report, async || round(plan, &exchange).await).await
     })
 }
 
-/// Drops the slot and the publication that `share` created. Returns whether either existed.
+/// Drops the slot and the publications that `share` created. Returns whether any of them existed.
 pub async fn end(
     address: &Address,
-    (chain, owner): (&Digest, &str),
+    chain: &Digest,
+    owner: &str,
     report: &dyn Report,
 ) -> Result<bool, Halt> {
     let source = Source::open(address, chain, owner).await?;
     source.claim().await?;
-    source
-        .other_slots()
-        .await?
-        .iter()
-        .for_each(|advice| report.note(advice));
-    Ok(source.drop_slot().await? | source.drop_publication().await?)
+    for advice in source.other_slots().await? {
+        report.note(&advice);
+    }
+    Ok(source.drop_slot().await? | source.drop_publications().await?)
 }
 
-async fn round(plan: &Plan<'_>, backlog: &Cell<Backlog>) -> Result<Infallible, Halt> {
-    let mut source = Source::open(&plan.address, plan.ledger.rules.chain(), &plan.owner).await?;
+/// Shares the tables for as long as the database is available.
+///
+/// If the database shuts down, `watch` fails and ends the round. That closes the replication
+/// connection, for which the server would otherwise wait, even if `follow` is blocked on the
+/// ledger.
+async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt> {
+    let source = Source::of(plan).await?;
     source.claim().await?;
-    let advice = source.check_server().await?;
-    let before = Outbox::position_of(plan).await?;
-    let is_again = plan.is_again.get();
-    if let Some((position, _)) = before.as_ref().filter(|_| !is_again) {
-        source.check_continues(position, &plan.choice).await?;
+    for advice in source.check_server().await? {
+        plan.report.note(&advice);
     }
-    let is_open = !is_again && before.as_ref().is_some_and(|(it, _)| it.is_open());
-    source.publish(&plan.choice, is_open).await?;
-    let mut outbox = Outbox::claim(plan, (&source.identity, before), backlog).await?;
-    plan.is_again.set(false);
-    plan.report.waits(None);
-    advice.iter().for_each(|advice| plan.report.note(advice));
-    let Err(halt) = share(plan, &mut source, &mut outbox).await;
-    if let Halt::Stop(..) = halt {
-        // The operations that were already sent are valid, so let them finish before we exit.
-        let _shared_later = outbox.drain().await;
+    exchange.is_started.set(false);
+    let halt = tokio::select! {
+        halt = persist(plan.report, async || start::share(plan, exchange).await) => halt,
+        watched = watch::watch(plan, &source, exchange) => match watched {
+            Ok(kept_bytes) => watch::give_up(&source, kept_bytes).await,
+            Err(halt) => halt,
+        },
+    };
+    if matches!(halt, Halt::Stop(..)) && exchange.is_slot_disposable.get() {
+        let dropped = source
+            .drop_slot()
+            .await
+            .and(source.drop_publications().await);
+        plan.report.note(match dropped {
+            Ok(_) => "the replication slot was dropped, because the copy did not finish",
+            Err(_) => "the replication slot remains. To drop it, run `consortium share URL --end`",
+        });
     }
     Err(halt)
-}
-
-async fn share(
-    plan: &Plan<'_>,
-    source: &mut Source,
-    outbox: &mut Outbox<'_>,
-) -> Result<Infallible, Halt> {
-    loop {
-        let tables = source.tables().await?;
-        outbox.demand_room(&tables)?;
-        copy::catch_up(plan, source, &tables, outbox).await?;
-        if tables.iter().any(|table| !outbox.has(table)) {
-            continue;
-        }
-        let names: Vec<&str> = tables.iter().map(|table| &table.name[..]).collect();
-        let names = names.join(", ");
-        plan.report.note(&format!("{} shares: {names}", plan.owner));
-        follow::follow(plan, source, &tables, outbox, None).await?;
-        // A name may now refer to a different table, so resolve the names again.
-        source.publish(&plan.choice, false).await?;
-    }
 }

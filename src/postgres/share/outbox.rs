@@ -17,16 +17,17 @@ use consortium_application::records::{
     Code, Condition, Operation, Rules, Transaction, Who, code_name,
 };
 use consortium_client::ClientError;
-use consortium_tables::{Place, Position, Row, Schema, TABLES_MAX, space_of};
+use consortium_tables::{LargeRow, Piece, Place, Position, Row, Schema, space_of};
 use rand::TryRng;
 use rand::rngs::SysRng;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::super::Halt;
-use super::super::catalog::Table;
 use super::super::compare::{Listing, State};
 use super::super::halt::plain;
 use super::Plan;
+use super::rows::Limits;
 
 /// The limits on the number and size of operations in flight. All of them may end up in one block,
 /// and members must be able to execute that block well within the leader timeout.
@@ -63,8 +64,10 @@ pub(super) struct Outbox<'a> {
     pub(super) position: Position,
     /// When the current source transaction was committed.
     pub(super) committed: SystemTime,
-    /// The schemas that the ledger will have once all pending changes have executed.
-    pub(super) schemas: BTreeMap<String, Schema>,
+    /// The heads of the large rows by table and key. The ledger has the same list under `large/`,
+    /// because the pieces of a row must be deleted with it, and reading every row before it is
+    /// replaced would be too slow.
+    large_rows: BTreeMap<String, LargeRow>,
     /// The encoded replication position that the last ledger operation wrote.
     written: Option<Bytes>,
     /// Whether the last ledger operation ended in the middle of a source transaction or table copy.
@@ -76,7 +79,10 @@ pub(super) struct Outbox<'a> {
     /// The WAL position in the last durable operation.
     pub(super) durable_lsn: u64,
     durable_rows: u64,
-    height: u64,
+    /// The height of the last durable operation.
+    pub(super) height: u64,
+    /// When the last operation was sent.
+    pub(super) sent_at: Instant,
 }
 
 impl<'a> Outbox<'a> {
@@ -88,32 +94,26 @@ impl<'a> Outbox<'a> {
         Ok(held.map(read))
     }
 
-    /// Makes this process the only one that shares the database `source`. It rewrites the
-    /// replication position on the ledger, currently `before`, with a new random `run` number. Any
-    /// pending operations of an earlier `share` process then fail, because they expect the old
-    /// position.
+    /// Makes this process the only one that shares the member's tables. It replaces the stored
+    /// position `written` with `position` and a new random `run` number. Any pending operations of
+    /// an earlier `share` process then fail, because they expect the old position.
     pub(super) async fn claim(
         plan: &'a Plan<'a>,
-        (source, before): (&str, Option<(Position, Bytes)>),
+        mut position: Position,
+        written: Option<Bytes>,
         backlog: &'a Cell<Backlog>,
     ) -> Result<Self, Halt> {
-        if before.is_none() {
+        if written.is_none() {
             make_space(plan).await?;
         }
-        let (position, written) = before.unzip();
-        let mut position = position.unwrap_or_default();
-        position.source = source.into();
         position.run = SysRng.try_next_u32().map_err(Halt::passing)?;
-        if plan.is_again.get() || position.lsn == 0 {
-            (position.lsn, position.unfinished, position.copying) = (0, None, true);
-        }
         let mut outbox = Self {
             plan,
             backlog,
             durable_rows: position.totals.rows,
             position,
             committed: backlog.get().since.unwrap_or_else(SystemTime::now),
-            schemas: BTreeMap::new(),
+            large_rows: BTreeMap::new(),
             written,
             is_open: false,
             draft: BTreeMap::new(),
@@ -122,54 +122,48 @@ impl<'a> Outbox<'a> {
             under_way_bytes: 0,
             durable_lsn: 0,
             height: 0,
+            sent_at: Instant::now(),
         };
         outbox.send().await?;
-        let mut listed = outbox.list(Place::Schema("")).await?;
-        while let Some((table, json)) = listed.next().await? {
-            let schema = Schema::read(&json).ok();
-            outbox.schemas.extend(schema.map(|schema| (table, schema)));
+        let mut listed = outbox.list(outbox.index_key("")).await?;
+        while let Some((row, json)) = listed.next().await? {
+            let head = LargeRow::of(&json);
+            outbox.large_rows.extend(head.map(|head| (row, head)));
         }
         Ok(outbox)
     }
 
-    /// Returns whether `table` has been copied to the ledger, and its definition has not changed
-    /// since.
-    pub(super) fn has(&self, table: &Table) -> bool {
-        self.schemas.get(&table.name) == Some(&table.schema)
-    }
-
-    /// Fails if sharing `tables` would exceed the number of tables that `apply` accepts from one
-    /// member.
-    pub(super) fn demand_room(&self, tables: &[Table]) -> Result<(), Halt> {
-        let new = tables
-            .iter()
-            .filter(|it| !self.schemas.contains_key(&it.name));
-        let what = format!(
-            "a member can share at most {TABLES_MAX} tables, including those that it shared earlier"
-        );
-        if self.schemas.len() + new.count() > TABLES_MAX {
-            Err(Halt::stop(what, "share fewer new tables"))
-        } else {
-            Ok(())
+    /// Deletes the pieces of a large row that an earlier process did not finish.
+    pub(super) async fn delete_unfinished_row(&mut self) -> Result<(), Halt> {
+        let prefix = Piece::prefix(&self.plan.owner, self.position.totals.rows);
+        let mut listed = self.list(prefix.clone()).await?;
+        while let Some((index, _)) = listed.next().await? {
+            self.set(format!("{prefix}{index}"), None).await?;
         }
+        Ok(())
     }
 
     /// Waits until all sent operations are durable, and then lists the ledger's entries under
-    /// `place`.
-    pub(super) async fn list(&mut self, place: Place<'_>) -> Result<Listing, Halt> {
+    /// `prefix`.
+    pub(super) async fn list(&mut self, prefix: String) -> Result<Listing, Halt> {
         self.drain().await?;
-        let prefix = place.key(&self.plan.owner);
         Ok(self.plan.ledger.list(prefix, State::Since(self.height)))
     }
 
     /// Returns the latest value of a row, from the unsent changes or else from the ledger.
     pub(super) async fn row(&mut self, table: &str, key: &str) -> Result<Option<Bytes>, Halt> {
-        let key = Place::Row(table, key).key(&self.plan.owner);
-        if let Some(drafted) = self.draft.get(&key) {
-            return Ok(drafted.clone());
+        let Plan { ledger, owner, .. } = self.plan;
+        let key = Place::Row(table, key).key(owner);
+        match self.draft.get(&key) {
+            Some(Some(drafted)) if LargeRow::of(drafted).is_some() => self.send().await?,
+            Some(drafted) => return Ok(drafted.clone()),
+            None => {}
         }
         self.drain().await?;
-        self.plan.ledger.get(key, State::Since(self.height)).await
+        match ledger.get(key, State::Since(self.height)).await? {
+            Some(stored) => ledger.whole(owner, stored).await.map(Some),
+            None => Ok(None),
+        }
     }
 
     /// Returns the keys of `table` that have changes which have not been sent yet.
@@ -182,11 +176,22 @@ impl<'a> Outbox<'a> {
         keys.map(str::to_owned).collect()
     }
 
-    /// Encodes `row` so that it fits into one operation, leaving out values if the options allow
-    /// it.
-    pub(super) fn fitted(&self, table: &str, key: &str, mut row: Row<'_>) -> Result<Bytes, Halt> {
-        let key_bytes = Place::Row(table, "").key(&self.plan.owner).len() + key.len();
-        let named = || format!("the row {} of {table}", plain(key));
+    /// Returns the key for the next row of a table without a key.
+    pub(super) fn serial_key(&self) -> String {
+        self.position.totals.rows.to_string()
+    }
+
+    /// Writes a row. `existed` says whether the row existed before, and only affects the
+    /// statistics.
+    pub(super) async fn put_row(
+        &mut self,
+        table: &str,
+        key: &str,
+        row: &Row<'_>,
+        existed: bool,
+    ) -> Result<(), Halt> {
+        let key_bytes = Place::Row(table, key).key(&self.plan.owner).len();
+        let named = || format!("the row {} of {}", plain(key), plain(table));
         if key_bytes > KEY_BYTES_MAX {
             let what = format!("{} has a key longer than {KEY_BYTES_MAX} bytes", named());
             return Err(Halt::stop(
@@ -194,58 +199,100 @@ impl<'a> Outbox<'a> {
                 "shorten the row's key, then run share with --again",
             ));
         }
-        let most = self.room().saturating_sub(key_bytes + CHANGE_BYTES);
-        loop {
-            let (json, most) = (row.to_json(), most.min(VALUE_BYTES_MAX));
-            if json.len() <= most {
-                return Ok(json.into());
-            }
-            if !self.plan.leaves_out || !row.leave_out_longest() {
-                return Err(Halt::stop(
-                    format!(
-                        "{} has {} bytes, but the ledger accepts at most {most}",
-                        named(),
-                        json.len()
-                    ),
-                    "add --leave-out to share such rows without their longest values, or shorten \
-                     the row and run share with --again",
-                ));
-            }
+        let most = room(self.plan).saturating_sub(key_bytes + CHANGE_BYTES);
+        let most = most.min(VALUE_BYTES_MAX);
+        let text_bytes: usize = row.values.iter().flatten().map(|text| text.len()).sum();
+        let json = (text_bytes <= most).then(|| row.to_json());
+        if let Some(json) = json.filter(|json| json.len() <= most) {
+            self.position.totals.bytes += json.len() as u64;
+            return self.set_row(table, key, Some(json), None, existed).await;
         }
+        let limits = limits(self.plan);
+        let id = self.position.totals.rows;
+        let Some((head, pieces)) = LargeRow::split(row, id, limits.piece_bytes) else {
+            let most = limits.row_bytes_max();
+            return Err(Halt::stop(
+                format!("{} is larger than the limit of {most} bytes", named()),
+                "add --leave-out to share such rows without their longest values, or shorten the \
+                 row and run share with --again",
+            ));
+        };
+        // The pieces and the head must form one transaction, even during a comparison.
+        let was_copying = self.position.copying;
+        self.position.copying |= self.position.unfinished.is_none();
+        let bytes: usize = pieces.iter().map(Bytes::len).sum();
+        for (index, piece) in (0..).zip(pieces) {
+            let key = Piece::key(&self.plan.owner, id, index);
+            self.set(key, Some(piece)).await?;
+        }
+        let json = Some(head.to_json());
+        self.set_row(table, key, json, Some(head), existed).await?;
+        self.position.totals.bytes += bytes as u64;
+        self.position.copying = was_copying;
+        Ok(())
     }
 
-    /// Writes a row that was encoded by [`fitted`](Self::fitted), or deletes it if `row` is `None`.
-    /// `existed` says whether the row existed before, and only affects the statistics.
-    pub(super) async fn set_row(
+    pub(super) async fn delete_row(
         &mut self,
-        (table, key): (&str, &str),
+        table: &str,
+        key: &str,
         existed: bool,
-        row: Option<Bytes>,
     ) -> Result<(), Halt> {
-        let (exists, bytes) = (
-            row.is_some(),
-            key.len() + row.as_ref().map_or(0, Bytes::len),
-        );
-        self.set(Place::Row(table, key), row).await?;
+        self.set_row(table, key, None, None, existed).await
+    }
+
+    /// Sets or deletes a row's key. The same operation updates the list of large rows, and deletes
+    /// the pieces of the row's previous version.
+    async fn set_row(
+        &mut self,
+        table: &str,
+        key: &str,
+        json: Option<Vec<u8>>,
+        head: Option<LargeRow>,
+        existed: bool,
+    ) -> Result<(), Halt> {
+        let owner = &self.plan.owner;
+        let exists = json.is_some();
+        let mut changes = vec![(Place::Row(table, key).key(owner), json.map(Bytes::from))];
+        let row = format!("{table}/{key}");
+        let old = self.large_rows.remove(&row);
+        if old.is_some() || head.is_some() {
+            let json = head.as_ref().map(|head| head.to_json().into());
+            changes.push((self.index_key(&row), json));
+        }
+        if let Some(LargeRow { id, pieces, .. }) = old {
+            changes.extend((0..pieces).map(|index| (Piece::key(owner, id, index), None)));
+        }
+        self.large_rows.extend(head.map(|head| (row, head)));
+        let bytes = changes.iter().map(|(key, value)| size(key, value.as_ref()));
+        let bytes: usize = bytes.sum();
+        // If the new row nearly fills an operation, the old pieces are deleted in the next one.
+        self.make_room(bytes.min(room(self.plan))).await?;
+        for (key, value) in changes {
+            self.set(key, value).await?;
+        }
         let totals = &mut self.position.totals;
         totals.rows += 1;
-        totals.bytes += bytes as u64;
+        totals.bytes += key.len() as u64;
         totals.held = (totals.held + u64::from(exists)).saturating_sub(existed.into());
         Ok(())
     }
 
-    pub(super) async fn set_schema(&mut self, table: &str, schema: Schema) -> Result<(), Halt> {
-        let json = serde_json::to_vec(&schema).expect("a schema must serialise to JSON");
-        if json.len() + KEY_BYTES_MAX > self.room().min(VALUE_BYTES_MAX) {
-            let what =
-                format!("the columns of {table} do not fit into one operation on the ledger");
+    fn index_key(&self, row: &str) -> String {
+        format!("{}large/{row}", space_of(&self.plan.owner))
+    }
+
+    pub(super) async fn set_schema(&mut self, table: &str, schema: &Schema) -> Result<(), Halt> {
+        let json = serde_json::to_vec(schema).expect("a schema must serialise to JSON");
+        if json.len() + KEY_BYTES_MAX > room(self.plan).min(VALUE_BYTES_MAX) {
+            let table = plain(table);
             return Err(Halt::stop(
-                what,
+                format!("the columns of {table} do not fit into one operation on the ledger"),
                 "create a publication with fewer columns, and pass it with --publication",
             ));
         }
-        self.schemas.insert(table.into(), schema);
-        self.set(Place::Schema(table), Some(json.into())).await
+        let key = Place::Schema(table).key(&self.plan.owner);
+        self.set(key, Some(json.into())).await
     }
 
     /// Ends a source transaction or a table copy at the WAL position `lsn`. A ledger operation is
@@ -289,17 +336,16 @@ impl<'a> Outbox<'a> {
         Ok(())
     }
 
-    fn room(&self) -> usize {
-        let most = self.plan.operation_bytes_max;
-        most.saturating_sub(POSITIONS_BYTES)
-    }
-
-    async fn set(&mut self, place: Place<'_>, value: Option<Bytes>) -> Result<(), Halt> {
-        let key = place.key(&self.plan.owner);
-        let bytes = CHANGE_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len);
-        if self.draft_bytes + bytes > self.room() {
+    async fn make_room(&mut self, bytes: usize) -> Result<(), Halt> {
+        if self.draft_bytes + bytes > room(self.plan) {
             self.send().await?;
         }
+        Ok(())
+    }
+
+    async fn set(&mut self, key: String, value: Option<Bytes>) -> Result<(), Halt> {
+        let bytes = size(&key, value.as_ref());
+        self.make_room(bytes).await?;
         self.draft_bytes += bytes;
         self.draft.insert(key, value);
         Ok(())
@@ -307,11 +353,12 @@ impl<'a> Outbox<'a> {
 
     /// Sends the accumulated changes and the new replication position as one ledger operation. If
     /// the limit on operations in flight has been reached, it waits first.
-    async fn send(&mut self) -> Result<(), Halt> {
+    pub(super) async fn send(&mut self) -> Result<(), Halt> {
         while self.under_way.len() >= UNDER_WAY_MAX || self.under_way_bytes > UNDER_WAY_BYTES_MAX {
             self.settle().await?;
         }
         self.position.step += 1;
+        self.sent_at = Instant::now();
         let position =
             serde_json::to_vec(&self.position).expect("a position must serialise to JSON");
         let (key, position) = (Place::Position.key(&self.plan.owner), Bytes::from(position));
@@ -345,6 +392,24 @@ impl<'a> Outbox<'a> {
             since: self.under_way.front().map(|oldest| oldest.committed),
         });
     }
+}
+
+pub(super) fn limits(plan: &Plan<'_>) -> Limits {
+    let longest_key = Piece::key(&plan.owner, u64::MAX, u32::MAX);
+    let piece_bytes = room(plan).saturating_sub(size(&longest_key, None));
+    Limits {
+        piece_bytes: piece_bytes.min(VALUE_BYTES_MAX),
+        leaves_out: plan.leaves_out,
+    }
+}
+
+/// Returns the bytes that one operation has for changes.
+fn room(plan: &Plan<'_>) -> usize {
+    plan.operation_bytes_max.saturating_sub(POSITIONS_BYTES)
+}
+
+fn size(key: &str, value: Option<&Bytes>) -> usize {
+    CHANGE_BYTES + key.len() + value.map_or(0, Bytes::len)
 }
 
 /// Creates the space (the key prefix with its access rules) for the owner's tables, unless it

@@ -1,26 +1,30 @@
-//! Checks the source database's settings, and manages its replication slot and publication.
+//! A session with the source database, which checks the server and manages the replication slot.
 //!
 //! Invariants:
-//! - A table with a flaw (see `catalog`) is never added to our publication.
+//! - No statement waits longer than [`SETTINGS`] allows for a lock, or at all for a standby.
 //! - The stream is resumed only from the slot that produced the position on the ledger.
 
 use std::time::Duration;
 
 use consortium_crypto::Digest;
-use consortium_tables::Position;
 use tokio::time::sleep;
 use tokio_postgres::Client;
 use tokio_postgres::types::{PgLsn, Type};
 
-use super::super::catalog::{self, Table, demand_fit};
-use super::super::connect::{alone, quoted, session};
-use super::super::halt::plain;
+use super::super::connect::{alone, application, session};
 use super::super::{Address, Halt};
-use super::Choice;
+use super::catalog::{Catalog, Definition};
+use super::entry::short_hash;
+use super::{Choice, Plan};
 
+/// The lock timeout is far below the default `deadlock_timeout` of one second, so we give up before
+/// the server would cancel one of the owner's transactions. Generic plans save planning the catalog
+/// queries at every poll.
+const SETTINGS: &str = "SET lock_timeout = '20ms'; SET synchronous_commit = local; \
+    SET default_transaction_read_only = off; SET plan_cache_mode = force_generic_plan";
 /// PostgreSQL 13 is the first version that reports whether a slot has lost WAL.
-const VERSION_LEAST: i32 = 130_000;
-/// The interval for checking whether the slot's previous reader has exited.
+const VERSION_LEAST: i32 = 13;
+/// The interval for checking whether the slot's reader has exited, or a commit has become visible.
 const AGAIN: Duration = Duration::from_millis(20);
 const BOUND: &str = "ALTER SYSTEM SET max_slot_wal_keep_size = '10GB';";
 pub(super) const COMPARE_AGAIN: &str = "add --again to compare the tables with the ledger, \
@@ -29,35 +33,43 @@ pub(super) const COMPARE_AGAIN: &str = "add --again to compare the tables with t
 /// An SQL session with the source database.
 pub(super) struct Source {
     pub(super) client: Client,
+    pub(super) catalog: Catalog,
+    /// The server's major version.
+    pub(super) version: i32,
     /// A digest that identifies the server, its timeline and the database. It does not depend on
     /// the address that is used to connect.
     pub(super) identity: String,
-    /// The name of the replication slot. The publication has the same name, unless the operator
-    /// chose an existing publication.
+    /// The name of the replication slot, and of our main publication.
     pub(super) slot: String,
-    pub(super) publication: String,
 }
 
 impl Source {
+    pub(super) async fn of(plan: &Plan<'_>) -> Result<Self, Halt> {
+        Self::open(&plan.address, plan.ledger.rules.chain(), &plan.owner).await
+    }
+
     pub(super) async fn open(address: &Address, chain: &Digest, owner: &str) -> Result<Self, Halt> {
         let client = session(address).await?;
-        // Without a timeout, a catalog query could block forever behind an `ALTER TABLE` that is
-        // itself waiting for our snapshot's locks.
-        client.batch_execute("SET lock_timeout = '10s'").await?;
         let who = "SELECT system_identifier || left(pg_walfile_name(pg_current_wal_lsn()), 8), \
-            oid::text FROM pg_control_system(), pg_database WHERE datname = current_database()";
+                oid::text, current_setting('server_version_num')::int4 / 10000 \
+            FROM pg_control_system(), pg_database WHERE datname = current_database()";
         let row = client.query_typed_one(who, &[]).await?;
-        let (system, database): (&str, &str) = (row.get(0), row.get(1));
-        let short = |text: String| blake3::hash(text.as_bytes()).to_hex()[..16].to_owned();
-        let slot = format!(
-            "consortium_{}",
-            short(format!("{chain} {database} {owner}"))
-        );
+        let (system, database, version): (&str, &str, i32) = (row.get(0), row.get(1), row.get(2));
+        if version < VERSION_LEAST {
+            return Err(Halt::stop(
+                "the server is too old",
+                "use PostgreSQL 13 or later",
+            ));
+        }
+        let catalog = Catalog::prepare(&client).await?;
+        client.batch_execute(SETTINGS).await?;
+        let hash = short_hash(&format!("{chain} {database} {owner}"));
         Ok(Self {
-            identity: short(format!("{system} {database}")),
-            publication: slot.clone(),
-            slot,
+            identity: short_hash(&format!("{system} {database}")),
+            slot: format!("consortium_{hash}"),
             client,
+            catalog,
+            version,
         })
     }
 
@@ -68,18 +80,11 @@ impl Source {
 
     /// Fails if the server cannot stream changes. Otherwise returns warnings for the operator.
     pub(super) async fn check_server(&self) -> Result<Vec<String>, Halt> {
-        let ask = "SELECT current_setting('server_version_num')::int4, \
-            current_setting('wal_level') = 'logical', \
-            current_setting('max_slot_wal_keep_size', true) = '-1'";
+        let ask = "SELECT current_setting('wal_level') = 'logical', \
+            current_setting('max_slot_wal_keep_size') = '-1'";
         let row = self.client.query_typed_one(ask, &[]).await?;
-        if row.get::<_, i32>(0) < VERSION_LEAST {
-            return Err(Halt::stop(
-                "the server is too old",
-                "use PostgreSQL 13 or later",
-            ));
-        }
-        let is_unbounded: bool = row.get(2);
-        if !row.get::<_, bool>(1) {
+        let is_unbounded: bool = row.get(1);
+        if !row.get::<_, bool>(0) {
             let bound = if is_unbounded { BOUND } else { "" };
             return Err(Halt::stop(
                 "logical replication is disabled, because the server's wal_level is not 'logical'",
@@ -115,168 +120,122 @@ impl Source {
             format!(
                 "an inactive slot of another ledger or member is also retaining WAL. If you no \
                  longer need it, run: SELECT pg_drop_replication_slot('{slot}'); DROP PUBLICATION \
-                 IF EXISTS {slot};"
+                 IF EXISTS {slot}, {slot}_inserts;"
             )
         };
         Ok(rows.iter().map(|row| advice(row.get(0))).collect())
     }
 
-    /// Fails unless this database can still deliver every change after `position`.
-    pub(super) async fn check_continues(
-        &self,
-        position: &Position,
-        choice: &Choice,
-    ) -> Result<(), Halt> {
-        if position.source != self.identity {
-            let what = "this member's tables were shared from another database, or from this one \
-                before a restore";
-            let next = format!(
-                "a member can share only one database. To switch to this one, {COMPARE_AGAIN}"
-            );
-            return Err(Halt::stop(what, next));
-        }
-        let ask = "SELECT EXISTS (SELECT FROM pg_replication_slots \
-                WHERE slot_name = $1 AND wal_status <> 'lost' AND pg_current_wal_lsn() >= $3), \
-            EXISTS (SELECT FROM pg_publication WHERE pubname = $2)";
-        let (slot, publication) = (&self.slot, self.publication_of(choice));
-        let lsn = (&PgLsn::from(position.lsn) as _, Type::PG_LSN);
-        let names = [
-            (slot as _, Type::TEXT),
-            (&publication as _, Type::TEXT),
-            lsn,
+    /// Returns whether the slot and `publications` exist, and the WAL still reaches `lsn`.
+    pub(super) async fn can_stream(&self, lsn: u64, publications: &[String]) -> Result<bool, Halt> {
+        let ask = "SELECT $2 <@ ARRAY(SELECT pubname::text FROM pg_publication) AND EXISTS ( \
+            SELECT FROM pg_replication_slots WHERE slot_name = $1 AND plugin = 'pgoutput' \
+                AND wal_status <> 'lost' AND pg_current_wal_lsn() >= $3)";
+        let parameters = [
+            (&self.slot as _, Type::TEXT),
+            (&publications as _, Type::TEXT_ARRAY),
+            (&PgLsn::from(lsn) as _, Type::PG_LSN),
         ];
-        let row = self.client.query_typed_one(ask, &names).await?;
-        if position.lsn == 0 || row.get(0) && row.get(1) {
-            Ok(())
-        } else {
-            Err(Halt::stop(
-                "the changes since the last shared transaction are no longer available: the slot \
-                 or the publication was dropped, the slot exceeded its WAL limit, or the database \
-                 was restored",
-                COMPARE_AGAIN,
-            ))
-        }
+        Ok(self.client.query_typed_one(ask, &parameters).await?.get(0))
     }
 
-    fn publication_of<'a>(&'a self, choice: &'a Choice) -> &'a str {
-        match choice {
-            Choice::Tables(_) => &self.slot,
-            Choice::Publication(name) => name,
-        }
+    /// Returns the WAL position below which the slot delivers no transaction.
+    pub(super) async fn confirmed_lsn(&self) -> Result<u64, Halt> {
+        let ask = "SELECT max(confirmed_flush_lsn) FROM pg_replication_slots WHERE slot_name = $1";
+        let named = [(&self.slot as _, Type::TEXT)];
+        let lsn: Option<PgLsn> = self.client.query_typed_one(ask, &named).await?.get(0);
+        Ok(lsn.map_or(0, u64::from))
     }
 
-    /// Makes sure that the publication contains the chosen tables.
+    /// Lets the server discard the WAL below `lsn`. The slot must not be in use.
+    pub(super) async fn advance_slot(&self, lsn: u64) -> Result<(), Halt> {
+        let advance = "SELECT FROM pg_replication_slot_advance($1::name, $2)";
+        let parameters = [
+            (&self.slot as _, Type::TEXT),
+            (&PgLsn::from(lsn) as _, Type::PG_LSN),
+        ];
+        self.client.execute_typed(advance, &parameters).await?;
+        Ok(())
+    }
+
+    /// Returns whether `synchronous_standby_names` matches our replication connection.
+    pub(super) async fn is_listed_as_standby(&self, address: &Address) -> Result<bool, Halt> {
+        let ask = "SELECT current_setting('synchronous_standby_names')";
+        let row = self.client.query_typed_one(ask, &[]).await?;
+        Ok(lists(row.get(0), application(address)))
+    }
+
+    /// Returns a WAL position after all transactions that have committed so far.
     ///
-    /// `is_open` is true if a source transaction is only partly on the ledger. No table may be
-    /// removed from the publication then, because other members' copies would show only part of
-    /// that transaction.
-    pub(super) async fn publish(&mut self, choice: &Choice, is_open: bool) -> Result<(), Halt> {
-        self.publication = self.publication_of(choice).into();
-        let ask = "SELECT pubinsert AND pubupdate AND pubdelete AND pubtruncate \
-                AND coalesce(to_jsonb(p) ->> 'pubgencols', 'n') = 'n' \
-            FROM pg_publication p WHERE pubname = $1";
-        let named = [(&self.publication as _, Type::TEXT)];
-        let is_whole = self.client.query_typed_opt(ask, &named).await?;
-        match (choice, is_whole.map(|row| row.get(0))) {
-            (Choice::Tables(names), there) => {
-                self.publish_own(names, there.is_some(), is_open).await
+    /// The stream reaches only positions that have been flushed. If the end of the WAL has not, we
+    /// commit an empty message, which flushes it without touching any table.
+    pub(super) async fn watermark(&self) -> Result<u64, Halt> {
+        let ask = "SELECT CASE WHEN pg_current_wal_flush_lsn() >= lsn THEN lsn \
+                ELSE pg_logical_emit_message(true, 'consortium', '') END \
+            FROM pg_current_wal_insert_lsn() lsn";
+        let lsn: PgLsn = self.client.query_typed_one(ask, &[]).await?.get(0);
+        Ok(lsn.into())
+    }
+
+    /// Returns a transaction ID above those of all transactions that have finished.
+    pub(super) async fn next_xid(&self) -> Result<u32, Halt> {
+        let ask = "SELECT pg_snapshot_xmax(pg_current_snapshot())::text::int8";
+        let xid: i64 = self.client.query_typed_one(ask, &[]).await?.get(0);
+        // The stream and the rows have only the lower 32 bits.
+        Ok(xid as u32)
+    }
+
+    /// Waits until queries can see the transaction `xid`, and returns false if they cannot after
+    /// `attempts`. The stream can deliver a transaction a moment earlier, or much earlier if the
+    /// transaction is waiting for a synchronous standby.
+    pub(super) async fn becomes_visible(&self, xid: u32, attempts: u32) -> Result<bool, Halt> {
+        let ask = "SELECT pg_visible_in_snapshot( \
+                (xmax + ($1 - xmax)::bit(32)::int4)::text::xid8, s) \
+            FROM pg_current_snapshot() s, CAST(pg_snapshot_xmax(s)::text AS int8) xmax";
+        let xid = [(&i64::from(xid) as _, Type::INT8)];
+        for _ in 0..attempts {
+            if self.client.query_typed_one(ask, &xid).await?.get(0) {
+                return Ok(true);
             }
-            (Choice::Publication(name), Some(true)) if *name == self.slot => Ok(()),
-            (Choice::Publication(_), Some(true)) => self.drop_publication().await.map(drop),
-            (Choice::Publication(name), Some(false) | None) => Err(Halt::stop(
-                format!(
-                    "the publication {name:?} does not exist, omits some kinds of change, or \
-                     publishes generated columns"
-                ),
-                "create one with CREATE PUBLICATION name FOR TABLE …, or use --tables instead",
-            )),
+            sleep(AGAIN).await;
         }
+        Ok(false)
     }
 
-    async fn publish_own(
-        &self,
-        names: &[String],
-        is_there: bool,
-        is_open: bool,
-    ) -> Result<(), Halt> {
-        let published = self.published().await?;
-        let wanted = catalog::tables(&self.client, &self.find(names).await?, "").await?;
-        demand_fit(&wanted)?;
-        let same = |(one, other): (&Table, &Table)| one.number == other.number;
-        if published.len() == wanted.len() && published.iter().zip(&wanted).all(same) {
-            return Ok(());
-        }
-        let leaves = |old: &&Table| wanted.iter().all(|new| new.number != old.number);
-        if let Some(table) = published.iter().find(leaves).filter(|_| is_open) {
-            return Err(Halt::stop(
-                format!(
-                    "cannot stop sharing {} now, because a transaction or copy is only partly on \
-                     the ledger",
-                    plain(&table.name)
-                ),
-                "add the table to --tables again, with --leave-out if a row is too large. Or add \
-                 --again to leave the table incomplete on the ledger",
-            ));
-        }
-        let targets: Vec<&str> = wanted.iter().map(|table| &table.target[..]).collect();
-        let (name, targets) = (quoted(&self.publication), targets.join(", "));
-        let statement = if is_there {
-            format!("ALTER PUBLICATION {name} SET TABLE {targets}")
-        } else {
-            format!(
-                "CREATE PUBLICATION {name} FOR TABLE {targets} WITH (publish_via_partition_root)"
-            )
-        };
-        Ok(self.client.batch_execute(&statement).await?)
+    pub(super) async fn definition(&self, oid: u32) -> Result<Option<Definition>, Halt> {
+        Ok(self.catalog.definitions(&self.client, &[oid]).await?.pop())
     }
 
-    /// Resolves table names to OIDs, using the role's default search path.
-    async fn find(&self, names: &[String]) -> Result<Vec<u32>, Halt> {
-        let ask = "SELECT c.oid FROM pg_catalog.pg_class c \
-            WHERE c.oid = pg_catalog.to_regclass($1) AND relkind IN ('r', 'p') \
-                AND relpersistence = 'p' AND NOT EXISTS (SELECT FROM pg_catalog.pg_trigger \
-                    WHERE tgrelid = c.oid AND tgname = 'consortium_copy')";
-        let begin = "BEGIN; SET LOCAL search_path TO DEFAULT";
-        self.client.batch_execute(begin).await?;
-        let mut numbers = Vec::new();
-        for name in names {
-            let found = self
-                .client
-                .query_typed_opt(ask, &[(name, Type::TEXT)])
-                .await?;
-            let lacking = || {
-                let what = format!(
-                    "this database has no table {} that can be shared",
-                    plain(name)
-                );
-                let next = "write the name as you would in psql. Views, unlogged tables and copies \
-                    of other members' tables cannot be shared";
-                Halt::stop(what, next)
-            };
-            numbers.push(found.ok_or_else(lacking)?.get(0));
-        }
-        self.client.batch_execute("COMMIT").await?;
-        Ok(numbers)
+    pub(super) fn publication_of<'a>(&'a self, choice: &'a Choice) -> &'a str {
+        choice.publication().unwrap_or(&self.slot)
     }
 
-    /// Returns the published tables. Fails if any of them cannot be shared.
-    pub(super) async fn tables(&self) -> Result<Vec<Table>, Halt> {
-        let tables = self.published().await?;
-        demand_fit(&tables).map(|()| tables)
+    pub(super) fn inserts_publication(&self) -> String {
+        format!("{}_inserts", self.slot)
     }
 
-    /// Returns the published tables. If a table has lost its primary key, this also removes the
-    /// table from the publication that `share` created. Otherwise PostgreSQL would reject all
-    /// updates and deletions on that table.
-    async fn published(&self) -> Result<Vec<Table>, Halt> {
-        let tables = catalog::tables(&self.client, &[], &self.publication).await?;
-        let is_harmed = |table: &&Table| table.flaws.iter().any(|flaw| flaw.breaks_writes);
-        let own = tables.iter().filter(|_| self.publication == self.slot);
-        for Table { target, .. } in own.filter(is_harmed) {
-            let leave = format!("ALTER PUBLICATION {} DROP TABLE {target}", self.slot);
-            self.client.batch_execute(&leave).await?;
+    /// Creates those of our publications that do not exist, without tables.
+    pub(super) async fn create_publications(&self) -> Result<(), Halt> {
+        for (name, publish) in [
+            (self.slot.clone(), "insert, update, delete, truncate"),
+            (self.inserts_publication(), "insert, truncate"),
+        ] {
+            if !self.has_publication(&name).await? {
+                let options = format!("publish = '{publish}', publish_via_partition_root");
+                let create = format!("CREATE PUBLICATION {name} WITH ({options})");
+                self.client.batch_execute(&create).await?;
+            }
         }
-        Ok(tables)
+        Ok(())
+    }
+
+    async fn has_publication(&self, name: &str) -> Result<bool, Halt> {
+        let ask = "SELECT FROM pg_publication WHERE pubname = $1";
+        Ok(self
+            .client
+            .execute_typed(ask, &[(&name, Type::TEXT)])
+            .await?
+            > 0)
     }
 
     /// Terminates any PostgreSQL backend that is still reading the replication slot. Such a backend
@@ -300,13 +259,39 @@ impl Source {
         Ok(self.client.execute_typed(drop, &named).await? > 0)
     }
 
-    /// Drops our own publication, and returns whether it existed.
-    pub(super) async fn drop_publication(&self) -> Result<bool, Halt> {
-        let ask = "SELECT FROM pg_publication WHERE pubname = $1";
-        let named = [(&self.slot as _, Type::TEXT)];
-        let was_there = self.client.execute_typed(ask, &named).await? > 0;
-        let drop = format!("DROP PUBLICATION IF EXISTS {}", self.slot);
+    /// Drops our own publications, and returns whether the main one existed.
+    pub(super) async fn drop_publications(&self) -> Result<bool, Halt> {
+        let was_there = self.has_publication(&self.slot).await?;
+        let inserts = self.inserts_publication();
+        let drop = format!("DROP PUBLICATION IF EXISTS {}, {inserts}", self.slot);
         self.client.batch_execute(&drop).await?;
         Ok(was_there)
+    }
+}
+
+/// Returns whether a value of `synchronous_standby_names` matches the connection name `name`.
+fn lists(setting: &str, name: &str) -> bool {
+    let (setting, name) = (setting.to_lowercase(), name.to_lowercase());
+    let mut words = setting.split(|it: char| it.is_whitespace() || "(),\"".contains(it));
+    let quoted = format!("\"{}\"", name.replace('"', "\"\""));
+    words.any(|word| word == "*" || word == name) || setting.contains(&quoted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::lists;
+
+    #[test]
+    fn a_standby_list_matches_a_star_or_the_whole_name_in_any_case() {
+        for (setting, name, want) in [
+            ("", "consortium", false),
+            ("*", "consortium", true),
+            ("ANY 1 (a,*)", "consortium", true),
+            ("FIRST 2 (a, Consortium)", "consortium", true),
+            ("consortium_standby", "consortium", false),
+            ("a, \"my share\"", "My share", true),
+        ] {
+            assert_eq!(lists(setting, name), want, "{setting}");
+        }
     }
 }

@@ -1,69 +1,109 @@
-//! Measures how much WAL the slot retains, and drops the slot if that exceeds the limit.
+//! Polls the source database for its table definitions and for the WAL that the slot retains.
 //!
-//! The watcher has its own session and runs concurrently with sharing, because the WAL grows
-//! precisely when sharing is blocked on the ledger.
+//! The watcher has its own session and never waits for the ledger, because it protects the owner's
+//! database precisely when sharing is blocked. It drops the slot if that retains too much WAL, and
+//! stops publishing the updates of a table that has lost its key.
 
-use std::cell::Cell;
+use std::rc::Rc;
 
-use tokio::time::sleep;
-use tokio_postgres::types::Type;
+use tokio::time::{Instant, timeout};
+use tokio_postgres::types::{PgLsn, Type};
 
 use super::super::Halt;
 use super::super::lag::{LOOK_EVERY, Lag, age};
-use super::Plan;
+use super::check::is_running;
 use super::outbox::Backlog;
+use super::selection::Selection;
 use super::source::{COMPARE_AGAIN, Source};
+use super::{Exchange, Plan};
 
-/// Selects the number of WAL bytes that are unconfirmed, and the number that the slot retains.
-const BEHIND: &str = "SELECT coalesce(pg_current_wal_lsn() - confirmed_flush_lsn, 0)::int8, \
-        coalesce(pg_current_wal_lsn() - restart_lsn, 0)::int8 \
+/// Selects the end of the WAL, the slot's confirmed position and the number of bytes that it
+/// retains. The last value says whether the publication `$2` is older than everything that the slot
+/// can still decode, because PostgreSQL fails on changes that precede a publication.
+const SLOT: &str = "SELECT pg_current_wal_lsn(), confirmed_flush_lsn, \
+        coalesce(pg_current_wal_lsn() - restart_lsn, 0)::int8, \
+        EXISTS (SELECT FROM pg_publication p \
+            WHERE pubname = $2 AND age(p.xmin) > age(catalog_xmin)) \
     FROM pg_replication_slots WHERE slot_name = $1";
 
-/// Reports the lag periodically. Returns the number of retained bytes once it exceeds the limit.
-pub(super) async fn watch(plan: &Plan<'_>, backlog: &Cell<Backlog>) -> u64 {
-    loop {
-        // Ignore errors, because the sharing task already reports an unavailable database.
-        if let Ok(kept) = measure(plan, backlog).await {
-            return kept;
-        }
-        sleep(LOOK_EVERY).await;
-    }
+/// The chosen tables at one moment, as a message to `follow`.
+pub(super) struct Poll {
+    pub(super) selection: Rc<Selection>,
+    /// The definitions reflect every transaction that had become visible by this time.
+    pub(super) started_at: Instant,
+    /// A WAL position after every schema change that the definitions reflect.
+    pub(super) watermark: u64,
+    /// Whether the stream can include our publication for insertions.
+    pub(super) can_stream_inserts: bool,
+    /// Whether `share --check` is waiting to see our position on the ledger.
+    pub(super) is_checked: bool,
 }
 
-async fn measure(plan: &Plan<'_>, backlog: &Cell<Backlog>) -> Result<u64, Halt> {
-    let source = open(plan).await?;
+/// Polls until the slot retains too much WAL, and returns the number of retained bytes.
+pub(super) async fn watch(
+    plan: &Plan<'_>,
+    source: &Source,
+    exchange: &Exchange,
+) -> Result<u64, Halt> {
+    let mut previous: Option<Rc<Poll>> = None;
+    let inserts = source.inserts_publication();
     loop {
-        let named = [(&source.slot as _, Type::TEXT)];
-        let row = source.client.query_typed_opt(BEHIND, &named).await?;
-        let bytes = |place: usize| row.as_ref().map_or(0, |row| row.get::<_, i64>(place));
-        let [bytes, kept] = [0, 1].map(|place| bytes(place).try_into().unwrap_or(0));
-        let Backlog { rows, since } = backlog.get();
-        let seconds = since.map_or(0.0, age);
-        plan.report.lag(Lag {
-            rows,
-            bytes,
-            seconds,
-        });
+        let names = [(&source.slot as _, Type::TEXT), (&inserts as _, Type::TEXT)];
+        let slot = source.client.query_typed_opt(SLOT, &names).await?;
+        let kept = slot.as_ref().map_or(0, |slot| slot.get::<_, i64>(2));
+        let kept = kept.try_into().unwrap_or(0);
+        report_lag(plan, exchange, slot.as_ref());
         if kept > plan.kept_bytes_max && !plan.is_again.get() {
             return Ok(kept);
         }
-        sleep(LOOK_EVERY).await;
+        let started_at = Instant::now();
+        let is_started = exchange.is_started.get();
+        let mut selection = Selection::read(source, &plan.choice).await?;
+        if plan.choice.publication().is_none() && selection.publish(source, is_started).await? {
+            selection = Selection::read(source, &plan.choice).await?;
+        }
+        if is_started {
+            let (selection, watermark) = match previous {
+                Some(poll) if *poll.selection == selection => {
+                    (poll.selection.clone(), poll.watermark)
+                }
+                Some(_) | None => (Rc::new(selection), source.watermark().await?),
+            };
+            previous = Some(Rc::new(Poll {
+                selection,
+                started_at,
+                watermark,
+                can_stream_inserts: slot.is_some_and(|slot| slot.get(3)),
+                is_checked: is_running(source).await?,
+            }));
+            exchange.polls.send_replace(previous.clone());
+        }
+        let _is_due = timeout(LOOK_EVERY, exchange.poll_now.notified()).await;
     }
 }
 
+fn report_lag(plan: &Plan<'_>, exchange: &Exchange, slot: Option<&tokio_postgres::Row>) {
+    let lsn = |place: usize| {
+        let lsn = slot.and_then(|slot| slot.get::<_, Option<PgLsn>>(place));
+        lsn.map(u64::from)
+    };
+    let shared = lsn(1).map(|confirmed| confirmed.max(exchange.shared_lsn.get()));
+    let Backlog { rows, since } = exchange.backlog.get();
+    plan.report.lag(Lag {
+        rows,
+        bytes: (lsn(0).zip(shared)).map_or(0, |(end, shared)| end.saturating_sub(shared)),
+        seconds: since.map_or(0.0, age),
+    });
+}
+
 /// Drops the slot, which retains `kept` bytes, and returns the error to report.
-pub(super) async fn give_up(plan: &Plan<'_>, kept: u64) -> Halt {
-    let dropped = async { open(plan).await?.drop_slot().await };
+pub(super) async fn give_up(source: &Source, kept: u64) -> Halt {
     let what = format!("the replication slot retained {} MiB of WAL", kept >> 20);
-    match dropped.await {
+    match source.drop_slot().await {
         Ok(_) => Halt::stop(
             format!("{what}, which exceeds --keep-mib, so it was dropped"),
             COMPARE_AGAIN,
         ),
         Err(_) => Halt::stop(what, "drop the slot: consortium share URL --end"),
     }
-}
-
-async fn open(plan: &Plan<'_>) -> Result<Source, Halt> {
-    Source::open(&plan.address, plan.ledger.rules.chain(), &plan.owner).await
 }

@@ -1,0 +1,177 @@
+//! The `row` command, which prints one verified row of a shared table.
+//!
+//! The ledger stores a renamed column under its first name, keeps the values of dropped columns,
+//! and splits large rows. `row` undoes all three with the help of the table's schema. A proof
+//! covers the row as it is stored.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use bytes::Bytes;
+use clap::Args;
+use serde_json::json;
+
+use super::super::args::{Common, GetArgs};
+use super::super::chance;
+use super::super::failure::Failure;
+use super::super::next_step::{next, on_ledger};
+use super::super::output::{Output, say};
+use super::super::reads::{self, Lookup, proved};
+use super::super::target::Targets;
+use crate::application::records::{Moment, Query};
+use crate::client::{Page, Rules};
+use crate::tables::{LargeRow, Place, Row, Schema, join_key};
+
+#[derive(Debug, Args)]
+pub(crate) struct RowArgs {
+    /// The table, as MEMBER.TABLE.
+    table: String,
+    /// The value of each primary key column, as psql prints it.
+    #[arg(required = true, allow_negative_numbers = true)]
+    key: Vec<String>,
+    /// Read the row as of this block height or time (UTC unless it has an offset).
+    #[arg(long, value_name = "HEIGHT|TIME")]
+    at: Option<Moment>,
+    /// Write a proof of the row, or of its absence, to FILE.
+    #[arg(long, value_name = "FILE")]
+    proof: Option<PathBuf>,
+}
+
+/// Reads keys with proofs, at the moment that the arguments name.
+struct Reader<'a> {
+    args: &'a RowArgs,
+    targets: Targets,
+    rules: Rules,
+    progress: proved::Progress,
+}
+
+pub(super) async fn row(common: &Common, args: &RowArgs) -> Result<ExitCode, Failure> {
+    let unnamed = || {
+        Failure::usage(
+            "the table name must start with the name of the member that shares the table",
+            "write it as MEMBER.TABLE",
+        )
+    };
+    let (mut owner, mut table) = args.table.rsplit_once('.').ok_or_else(unnamed)?;
+    let targets = Targets::find(common)?;
+    let reader = Reader {
+        args,
+        rules: Rules::of(targets.need_genesis()?)?,
+        progress: proved::Progress::ask(&targets).await?,
+        targets,
+    };
+    let mut schema = None;
+    // The names of both the member and the table can contain dots.
+    for (dot, _) in args.table.rmatch_indices('.') {
+        let (member, name) = (&args.table[..dot], &args.table[dot + 1..]);
+        let page = reader.get(Place::Schema(name).key(member)).await?;
+        schema = value(&page).and_then(|json| Schema::read(json).ok());
+        if schema.is_some() {
+            (owner, table) = (member, name);
+            break;
+        }
+    }
+    let key = Place::Row(table, &join_key(args.key.iter().map(String::as_str))).key(owner);
+    if let Some(schema) = &schema {
+        note_state(&args.table, schema);
+        if reader.print_converted(common, owner, schema, &key).await? {
+            return Ok(ExitCode::SUCCESS);
+        }
+    }
+    let get = GetArgs {
+        key,
+        hex: false,
+        at: args.at,
+        certified: true,
+        proof: args.proof.clone(),
+    };
+    let Lookup::Absent(absent) = reads::look_up(common, &get).await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    let rows = Place::Row(table, "").key(owner);
+    let rows = shlex::try_quote(&rows).unwrap_or_default();
+    let next = next![
+        "list the rows of the table with ",
+        on_ledger(format!("list {rows}"))
+    ];
+    Err(Failure::refused(absent.what, next))
+}
+
+fn note_state(table: &str, schema: &Schema) {
+    if let Some(reason) = &schema.ended {
+        say(format!(
+            "note: {table} is no longer shared ({}), so this is its last shared state",
+            reason.escape_debug()
+        ));
+    } else if schema.copied.is_none() {
+        say(format!(
+            "note: {table} is being compared with its source, so the row may be out of date"
+        ));
+    }
+}
+
+fn value(page: &Page) -> Option<&Bytes> {
+    page.answer
+        .entries
+        .first()?
+        .version
+        .as_ref()?
+        .value
+        .as_ref()
+}
+
+impl Reader<'_> {
+    async fn get(&self, key: String) -> Result<Page, Failure> {
+        let query = Query::Get(key.into(), self.args.at);
+        query.to_bytes().map_err(|why| {
+            Failure::usage(why, "check the name of the table and the values of its key")
+        })?;
+        let read = async || self.targets.asks().query(query.clone(), &self.rules).await;
+        self.progress.read(&self.targets, read).await
+    }
+
+    /// Prints the row `key` if it reads differently from its stored form. Returns whether it did.
+    async fn print_converted(
+        &self,
+        common: &Common,
+        owner: &str,
+        schema: &Schema,
+        key: &str,
+    ) -> Result<bool, Failure> {
+        let targets = &self.targets;
+        let page = self.get(key.into()).await?;
+        let Some(stored) = value(&page) else {
+            return Ok(false);
+        };
+        let mut whole = stored.clone();
+        if let Some(head) = LargeRow::of(stored) {
+            let joined = head.fetch(owner, targets.asks(), &self.rules).await;
+            let joined = joined.map_err(|error| proved::failure(targets, &error))?;
+            whole = joined.map(Bytes::from).ok_or_else(|| {
+                Failure::refused(
+                    "the pieces of this large row are invalid or no longer retained",
+                    "read a newer version of the row",
+                )
+            })?;
+        }
+        let named = Row::read(schema, &whole).map(|row| row.by_name());
+        let Some(named) = named.filter(|named| named.as_bytes() != stored) else {
+            return Ok(false);
+        };
+        proved::note_stale(targets, page.height, page.stale_for);
+        if let Some(path) = &self.args.proof {
+            chance::write_proof(path, &page.proof, targets)?;
+        }
+        let output = Output::new(common);
+        if output.is_json() {
+            let document = json!({
+                "key": key, "value": named, "encoding": "utf8", "height": page.height.0,
+                "certified": true,
+            });
+            output.document(&document, |_| String::new())?;
+        } else {
+            output.value(named.as_bytes())?;
+        }
+        Ok(true)
+    }
+}

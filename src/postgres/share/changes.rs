@@ -1,0 +1,318 @@
+//! Turns the row changes of the replication stream into rows on the ledger.
+//!
+//! A Relation message gives the columns of a table's subsequent changes. If they differ from the
+//! schema on the ledger, the schema is altered in the same transaction. If we cannot tell which
+//! column is which, or the key has changed, the changes are skipped and the table is compared
+//! later.
+
+use std::rc::Rc;
+
+use consortium_tables::{Place, Row};
+use tokio::time::Instant;
+
+use super::super::Halt;
+use super::super::pgoutput::{self, Cell, Change, Tuple};
+use super::catalog::{Attribute, TypeId};
+use super::entry::Alignment;
+use super::follow::Follower;
+use super::outbox::limits;
+use super::rows::{Shape, digest};
+use super::table::{SourceColumn, published};
+
+/// How often we check whether a transaction has become visible, which takes about a second.
+const VISIBILITY_ATTEMPTS: u32 = 50;
+
+/// A table as the stream last described it.
+pub(super) struct Relation {
+    attributes: Vec<pgoutput::Attribute>,
+    handling: Handling,
+}
+
+#[derive(Clone)]
+enum Handling {
+    /// The decision is made at the table's next change.
+    Undecided,
+    Skipped,
+    Followed(Rc<Followed>),
+}
+
+struct Followed {
+    oid: u32,
+    shape: Shape,
+    /// Whether updates and deletions come with the key of the old row.
+    is_identified: bool,
+}
+
+impl Relation {
+    pub(super) fn new(attributes: Vec<pgoutput::Attribute>) -> Self {
+        Self {
+            attributes,
+            handling: Handling::Undecided,
+        }
+    }
+
+    pub(super) fn forget(&mut self) {
+        self.handling = Handling::Undecided;
+    }
+
+    /// Reconsiders a table whose changes are being skipped.
+    pub(super) fn retry(&mut self) {
+        if matches!(self.handling, Handling::Skipped) {
+            self.forget();
+        }
+    }
+}
+
+impl Follower<'_> {
+    /// Shares one change of the transaction `xid`.
+    pub(super) async fn on_change(&mut self, change: Change<'_>, xid: u32) -> Result<(), Halt> {
+        let (oid, old, new) = match change {
+            Change::Truncate(oids) => return self.truncate(&oids, xid).await,
+            Change::Insert(oid, new) => (oid, None, Some(new)),
+            Change::Delete(oid, old) => (oid, Some(old), None),
+            Change::Update(oid, old, new) => {
+                (oid, Some(old.unwrap_or_else(|| new.clone())), Some(new))
+            }
+        };
+        let Some(table) = self.followed(oid, xid).await? else {
+            return Ok(());
+        };
+        let Shape {
+            name, key_places, ..
+        } = &table.shape;
+        let mut old_key = None;
+        if let Some(old) = &old {
+            if table.shape.is_keyless() {
+                // The server's statistics will show the change and start a comparison.
+                return Ok(());
+            }
+            old_key = table.row(old).key(key_places);
+            if old_key.is_none() || !table.is_identified {
+                return self.compare_later(name).await;
+            }
+        }
+        let mut new_key = None;
+        if let Some(mut new) = new {
+            for (new, old) in new.iter_mut().zip(old.iter().flatten()) {
+                if *new == Cell::Unchanged && matches!(old, Cell::Text(_)) {
+                    *new = *old;
+                }
+            }
+            new_key = self.put(&table, old_key.as_deref(), &new, xid).await?;
+        }
+        // If the update changed the row's key, delete the old row only after writing the new one.
+        // If a crash makes us repeat this update, we need the old row for its large unchanged
+        // (TOASTed) values, which the stream omits.
+        if let Some(key) = old_key.filter(|old| Some(old) != new_key.as_ref()) {
+            if let Some(tally) = self.comparisons.tally(name) {
+                tally.streamed(&key);
+            }
+            self.outbox.delete_row(name, &key, true).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the row `cells`, which replaces the row `old_key`, and returns its key.
+    async fn put(
+        &mut self,
+        table: &Followed,
+        old_key: Option<&str>,
+        cells: &Tuple<'_>,
+        xid: u32,
+    ) -> Result<Option<String>, Halt> {
+        let Shape { name, .. } = &table.shape;
+        let mut row = table.row(cells);
+        let holes = (0..cells.len()).filter(|place| cells[*place] == Cell::Unchanged);
+        let holes: Vec<usize> = holes.collect();
+        let is_complete =
+            holes.is_empty() || self.complete(table, old_key, &holes, &mut row).await?;
+        limits(self.plan).fit(&mut row);
+        let key = if table.shape.is_keyless() {
+            Some(self.outbox.serial_key())
+        } else {
+            row.key(&table.shape.key_places)
+        };
+        // A comparison that is required anyway also supplies the values that we could not find.
+        let is_repaired = !table.shape.is_keyless() && self.comparisons.is_required(name);
+        if key.is_none() || !is_complete && !is_repaired {
+            self.compare_later(name).await?;
+        }
+        let Some(key) = key else {
+            return Ok(None);
+        };
+        match self.comparisons.tally(name) {
+            Some(tally) if table.shape.is_keyless() => {
+                tally.streamed_without_key(key.clone(), digest(&row), xid);
+            }
+            Some(tally) if is_repaired && !holes.is_empty() => {
+                tally.streamed_in_part(
+                    old_key.filter(|it| is_complete || *it == key),
+                    &key,
+                    &holes,
+                );
+            }
+            Some(tally) => tally.streamed(&key),
+            None => {}
+        }
+        let existed = is_complete && old_key == Some(&key);
+        self.outbox.put_row(name, &key, &row, existed).await?;
+        Ok(Some(key))
+    }
+
+    /// Fills in the unchanged TOASTed values, which the stream omits, from the row on the ledger.
+    ///
+    /// Returns false if the ledger does not have the old row, for example because it did not match
+    /// the publication's row filter. The values are then marked as left out.
+    async fn complete<'r>(
+        &mut self,
+        table: &'r Followed,
+        old_key: Option<&str>,
+        holes: &[usize],
+        row: &mut Row<'r>,
+    ) -> Result<bool, Halt> {
+        let Shape { name, schema, .. } = &table.shape;
+        let mut tables = self.selection.tables.iter();
+        if let Some(source) = tables.find(|it| it.definition.oid == table.oid && it.is_whole()) {
+            self.plan.report.note(&format!(
+                "updates of {0} omit unchanged long values, so share has to read them from the \
+                 ledger. To make this faster, run: ALTER TABLE {0} REPLICA IDENTITY FULL;",
+                source.target().trim_start_matches("public.")
+            ));
+        }
+        let stored = match old_key {
+            Some(key) => self.outbox.row(name, key).await?,
+            None => None,
+        };
+        let Some(mut stored) = stored.and_then(|json| Row::read(schema, &json)) else {
+            row.left_out.extend(holes);
+            return Ok(false);
+        };
+        for place in holes {
+            row.values[*place] = stored.values[*place].take();
+            row.left_out
+                .extend(stored.left_out.contains(place).then_some(place));
+        }
+        Ok(true)
+    }
+
+    /// Deletes each row of the truncated tables from the ledger individually, so that no proof can
+    /// still show one of them as present.
+    async fn truncate(&mut self, oids: &[u32], xid: u32) -> Result<(), Halt> {
+        for oid in oids {
+            let Some(table) = self.followed(*oid, xid).await? else {
+                continue;
+            };
+            let name = &table.shape.name;
+            self.comparisons.cancel(name);
+            for key in self.outbox.drafted(name) {
+                self.outbox.delete_row(name, &key, false).await?;
+            }
+            let prefix = Place::Row(name, "").key(&self.plan.owner);
+            let mut stored = self.outbox.list(prefix).await?;
+            while let Some((key, _)) = stored.next().await? {
+                self.outbox.delete_row(name, &key, true).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns how the changes of the table `oid` are shared, or `None` if they are skipped.
+    async fn followed(&mut self, oid: u32, xid: u32) -> Result<Option<Rc<Followed>>, Halt> {
+        let Some(relation) = self.relations.get(&oid) else {
+            return Ok(None);
+        };
+        match &relation.handling {
+            Handling::Followed(table) => Ok(Some(table.clone())),
+            Handling::Skipped => Ok(None),
+            Handling::Undecided => {
+                let attributes = relation.attributes.clone();
+                let table = self.adopt(oid, &attributes, xid).await?.map(Rc::new);
+                let handling = table.clone().map_or(Handling::Skipped, Handling::Followed);
+                let relation = Relation {
+                    attributes,
+                    handling,
+                };
+                self.relations.insert(oid, relation);
+                Ok(table)
+            }
+        }
+    }
+
+    /// Alters the table's schema on the ledger to match `attributes`, if that is possible.
+    async fn adopt(
+        &mut self,
+        oid: u32,
+        attributes: &[pgoutput::Attribute],
+        xid: u32,
+    ) -> Result<Option<Followed>, Halt> {
+        let mut entries = self.entries.iter();
+        let found = entries.find(|(_, entry)| entry.origin.oid == oid && entry.is_live());
+        let found = found.filter(|(name, _)| !self.comparisons.is_clearing(name));
+        let Some((name, old)) = found.map(|(name, entry)| (name.clone(), entry.clone())) else {
+            return Ok(None);
+        };
+        let source = self.source;
+        let names: Vec<&str> = attributes.iter().map(|it| &it.name[..]).collect();
+        // The catalog shows new columns only once the transaction is visible. If the columns look
+        // unchanged, we do not hold up the stream for long, and compare the table instead.
+        let looks_unchanged = old.schema.columns.iter().map(|it| &it.name).eq(&names);
+        let attempts = if looks_unchanged {
+            VISIBILITY_ATTEMPTS
+        } else {
+            u32::MAX
+        };
+        let is_visible = source.becomes_visible(xid, attempts).await?;
+        let now = source.definition(oid).await?.unwrap_or_default();
+        let published = published(&now, self.selection.column_list(oid));
+        let published: Vec<i16> = published.map(|it| it.number).collect();
+        let (numbers, is_certain) = match old.align(&names, &now, &published) {
+            Alignment::Certain(numbers) => (numbers, is_visible),
+            Alignment::Likely(numbers) => (numbers, false),
+            Alignment::Unknown => (Vec::new(), false),
+        };
+        let describe = |(it, number): (&pgoutput::Attribute, i16)| Attribute {
+            number,
+            name: it.name.clone(),
+            kind: TypeId {
+                type_oid: it.type_oid,
+                modifier: it.modifier,
+            },
+            is_filled: (now.columns.iter()).any(|it| it.number == number && it.is_filled),
+            ..Attribute::default()
+        };
+        let described: Vec<Attribute> = attributes.iter().zip(numbers).map(describe).collect();
+        let kinds = described.iter().map(|it| it.kind).collect();
+        let types = source.catalog.types(&source.client, kinds).await?;
+        let column = |it| SourceColumn::new(it, &types, self.selection.money_scale);
+        let columns: Vec<SourceColumn> = described.iter().map(column).collect();
+        if columns.is_empty() || !old.keeps_keys(&columns) {
+            self.comparisons.cancel(&name);
+            return self.compare_later(&name).await.map(|()| None);
+        }
+        let mut entry = old.clone();
+        let must_compare = entry.alter(&columns, &old.key_numbers(), self.outbox.position.step);
+        if entry != old {
+            self.altered_at = Instant::now();
+            self.comparisons.cancel(&name);
+        }
+        let shape = Shape::new(&name, &entry.schema, &columns);
+        if must_compare || !is_certain {
+            entry.schema.copied = None;
+            self.comparisons.cancel(&name);
+        }
+        self.store(&name, entry).await?;
+        let is_identity = |place: &usize| attributes[*place].is_identity;
+        Ok(Some(Followed {
+            oid,
+            is_identified: shape.key_places.iter().all(is_identity),
+            shape,
+        }))
+    }
+}
+
+impl Followed {
+    fn row<'a>(&'a self, cells: &Tuple<'a>) -> Row<'a> {
+        let values = cells.iter().map(|cell| cell.text());
+        self.shape.row(values)
+    }
+}

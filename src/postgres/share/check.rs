@@ -1,0 +1,374 @@
+//! The `share --check` command, which compares the source tables with the ledger.
+//!
+//! It writes nothing to the ledger, and can run beside `share`. It cannot read the stream, so a row
+//! that differs may simply be on its way. It therefore waits until `share` has passed the end of
+//! the scan, and discards the differences in rows that `share` has written in the meantime.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use consortium_application::records::Query;
+use consortium_client::Page;
+use consortium_tables::{Place, Position, Row};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use serde::Serialize;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use tokio_postgres::types::Type;
+
+use super::super::Halt;
+use super::super::compare::State;
+use super::super::connect::{qualified, quoted};
+use super::super::halt::plain;
+use super::comparisons::key_of;
+use super::entry::{Entries, Entry, assign_names};
+use super::outbox::limits;
+use super::rows::{Digest, Shape, digest};
+use super::scan::{Finding, Found, Job, Scanner, Scanners};
+use super::selection::Selection;
+use super::source::Source;
+use super::start::entries;
+use super::table::Table;
+use super::tally::{Tally, Verdict};
+use super::{Choice, Plan};
+
+/// The maximum number of differing rows that are listed for each table. The rest are only counted.
+const NAMED_MAX: usize = 10;
+/// The number of differing rows that are looked up on the ledger at the same time.
+const LOOKUPS_AT_ONCE: usize = 16;
+/// The interval for checking whether `share` has caught up, and how long it may make no progress.
+const AGAIN: Duration = Duration::from_millis(100);
+const STALLED_AFTER: Duration = Duration::from_secs(60);
+/// The key of the advisory lock that a check holds, given the slot's name.
+const LOCK: &str = "hashtextextended('consortium check ' || $1, 0)";
+
+/// Reported instead of a row's key if a difference concerns the whole table.
+const WHOLE_TABLE: &str = "(whole table)";
+const NOT_ON_LEDGER: &str = "not on the ledger";
+const NOT_IN_SOURCE: &str = "not in the source";
+
+/// The result of checking one table.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Checked {
+    /// The name of the table, as MEMBER.TABLE.
+    pub table: String,
+    /// The number of rows that were read from the source.
+    pub rows: u64,
+    /// The number of rows that differ.
+    pub differences_count: u64,
+    /// The first differing keys, each with the way in which its row differs.
+    pub differences: BTreeMap<String, &'static str>,
+}
+
+/// The rows of one table that differed when they were read.
+#[derive(Default)]
+struct Suspects {
+    by_key: Vec<(String, &'static str)>,
+    /// For a table without a key: the `ctid` of each source row that the ledger lacked.
+    unlisted: HashMap<Digest, Vec<String>>,
+}
+
+struct Checker<'a> {
+    plan: &'a Plan<'a>,
+    source: &'a Source,
+    scanners: Arc<Scanners>,
+    findings: mpsc::Receiver<Finding>,
+    scanned_rows: u64,
+}
+
+/// Returns whether a check is running in this database. `share` then writes its position promptly.
+pub(super) async fn is_running(source: &Source) -> Result<bool, Halt> {
+    let ask = format!("SELECT NOT pg_try_advisory_xact_lock({LOCK})");
+    let named = [(&source.slot as _, Type::TEXT)];
+    Ok(source.client.query_typed_one(&ask, &named).await?.get(0))
+}
+
+/// Compares the chosen tables with the ledger. If `plan` chooses none, compares those that the
+/// ledger lists as shared.
+pub async fn check(plan: &Plan<'_>) -> Result<Vec<Checked>, Halt> {
+    let source = Source::of(plan).await?;
+    let entries = entries(plan, &source, 0).await?;
+    let selection = Selection::read(&source, &choose(&plan.choice, &entries)).await?;
+    let names = assign_names(&selection.tables, &entries);
+    let scanners = Scanners::new(Source::of(plan).await?, &plan.ledger, &plan.owner);
+    let (scanners, findings) = scanners.await?;
+    let mut checker = Checker {
+        plan,
+        source: &source,
+        scanners,
+        findings,
+        scanned_rows: 0,
+    };
+    let rows = selection
+        .tables
+        .iter()
+        .map(|it| it.definition.estimated_rows);
+    plan.report.begin("check", rows.sum());
+    let mut all = Vec::new();
+    let named = |name: &str| Checked {
+        table: format!("{}.{name}", plan.owner),
+        ..Checked::default()
+    };
+    for (name, table) in names.iter().zip(&selection.tables) {
+        let mut checked = named(name);
+        match entries.get(name).filter(|entry| entry.is_live()) {
+            _ if table.flaw.is_some() => checked.add(WHOLE_TABLE, "cannot be shared"),
+            None => checked.add(WHOLE_TABLE, NOT_ON_LEDGER),
+            Some(entry) if !is_defined_like(entry, table) => {
+                checked.add(WHOLE_TABLE, "its columns or its key differ");
+            }
+            Some(entry) => {
+                let shape = Shape::new(name, &entry.schema, &table.columns);
+                checker.compare(table, shape.into(), &mut checked).await?;
+            }
+        }
+        all.push(checked);
+    }
+    for (name, entry) in &entries {
+        if entry.is_live() && !names.contains(name) {
+            let mut checked = named(name);
+            checked.add(WHOLE_TABLE, "not among the selected tables of the source");
+            all.push(checked);
+        }
+    }
+    plan.report.end();
+    Ok(all)
+}
+
+fn choose(choice: &Choice, entries: &Entries) -> Choice {
+    let is_empty = matches!(choice, Choice::Own { tables, schemas, has_all_tables: false }
+        if tables.is_empty() && schemas.is_empty());
+    if !is_empty {
+        return choice.clone();
+    }
+    let live = || entries.iter().filter(|(_, entry)| entry.is_live());
+    let name = |(name, Entry { origin, .. }): (&String, &Entry)| {
+        if origin.name.is_empty() {
+            quoted(name)
+        } else {
+            qualified(&origin.schema, &origin.name)
+        }
+    };
+    let own = || Choice::Own {
+        tables: live().map(name).collect(),
+        schemas: Vec::new(),
+        has_all_tables: false,
+    };
+    let publication = live().find_map(|(_, entry)| entry.origin.publication.clone());
+    publication.map_or_else(own, Choice::Publication)
+}
+
+fn is_defined_like(entry: &Entry, table: &Table) -> bool {
+    let shared = entry.schema.columns.iter().map(|it| (&it.name, &it.kind));
+    let key = entry.schema.key_places().into_iter();
+    let key = key.map(|place| table.columns[place].number);
+    shared.eq(table.columns.iter().map(|it| (&it.name, &it.kind)))
+        && key.eq(table.key_numbers().iter().copied())
+}
+
+impl Checker<'_> {
+    async fn compare(
+        &mut self,
+        table: &Table,
+        shape: Arc<Shape>,
+        checked: &mut Checked,
+    ) -> Result<(), Halt> {
+        let (before, position) = self.position().await?;
+        let scanner = Arc::new(Scanner {
+            id: 0,
+            common: self.scanners.clone(),
+            table: table.clone(),
+            shape: shape.clone(),
+            is_slow: false,
+        });
+        let mut jobs = JoinSet::new();
+        jobs.spawn(scanner.clone().run(Job::Check(before.height.0)));
+        // Rows of a table without a key are numbered, so those from this number on are new.
+        let is_new = |key: &str| key.parse().is_ok_and(|it: u64| it >= position.totals.rows);
+        let mut tally = Tally::new(0);
+        let mut suspects = Suspects::default();
+        let end = loop {
+            let finding = self.findings.recv().await;
+            let finding = finding.expect("the scanners must outlive the check");
+            match finding.found {
+                Found::Listed(rows) => {
+                    for (key, digest) in rows {
+                        if !shape.is_keyless() {
+                            tally.listed(key, digest);
+                        } else if !is_new(&key) {
+                            tally.listed_without_key(key, digest);
+                        }
+                    }
+                }
+                Found::Rows(rows) => {
+                    for scanned in &rows {
+                        let mut row = shape.row(scanned.values());
+                        limits(self.plan).fit(&mut row);
+                        suspects.judge(&mut tally, &shape, &row, scanned.ctid())?;
+                    }
+                    checked.rows += rows.len() as u64;
+                    self.scanned_rows += rows.len() as u64;
+                    self.plan.report.advance(self.scanned_rows);
+                }
+                Found::End | Found::Turn => break finding.watermark,
+                Found::Waiting(what) => {
+                    let note = format!("the check of {} is waiting for {what}", shape.name);
+                    self.plan.report.note(&plain(&note));
+                }
+                Found::Outdated => {
+                    let what = format!("{} was altered during the check", shape.name);
+                    return Err(Halt::passing(plain(&what)));
+                }
+                Found::Failed(halt) => return Err(halt),
+            }
+        };
+        let leftovers = tally.leftovers().into_iter();
+        suspects
+            .by_key
+            .extend(leftovers.map(|key| (key, NOT_IN_SOURCE)));
+        if suspects.by_key.is_empty() && suspects.unlisted.is_empty() {
+            return Ok(());
+        }
+        let height = self.wait_for_share(end).await?;
+        if height > before.height.0 {
+            self.discard_written(&mut suspects, &shape, &before, height)
+                .await?;
+            self.discard_inserted(&mut suspects, &shape, height, is_new)
+                .await?;
+        }
+        for (key, how) in &suspects.by_key {
+            checked.add(key, how);
+        }
+        for ctid in suspects.unlisted.values().flatten() {
+            checked.add(&format!("ctid {ctid}"), NOT_ON_LEDGER);
+        }
+        Ok(())
+    }
+
+    /// Returns the current state of the ledger, and the member's position in it.
+    async fn position(&self) -> Result<(Page, Position), Halt> {
+        let query = Query::Get(Place::Position.key(&self.plan.owner).into(), None);
+        let page = self.plan.ledger.page(&query, State::Since(0)).await?;
+        let entry = page.answer.entries.first();
+        let json = entry.and_then(|entry| entry.version.as_ref()?.value.as_ref());
+        let position = json.and_then(|json| serde_json::from_slice(json).ok());
+        Ok((page, position.unwrap_or_default()))
+    }
+
+    /// Waits until the ledger has every transaction below `lsn`, unless `share` is not running.
+    /// Returns the height of the ledger.
+    async fn wait_for_share(&self, lsn: u64) -> Result<u64, Halt> {
+        let named = [(&self.source.slot as _, Type::TEXT)];
+        let ask = format!(
+            "SELECT pg_try_advisory_lock_shared({LOCK}), \
+             NOT pg_try_advisory_xact_lock_shared(hashtextextended('consortium share ' || $1, 0))"
+        );
+        let mut progress = (0, Instant::now());
+        loop {
+            let is_sharing: bool = self
+                .source
+                .client
+                .query_typed_one(&ask, &named)
+                .await?
+                .get(1);
+            let (page, position) = self.position().await?;
+            if !is_sharing {
+                let note = "share is not running, so recent changes count as differences";
+                self.plan.report.note(note);
+            }
+            if !is_sharing || position.lsn >= lsn {
+                return Ok(page.height.0);
+            }
+            let (step, since) = progress;
+            if position.step != step {
+                progress = (position.step, Instant::now());
+            } else if since.elapsed() > STALLED_AFTER {
+                return Err(Halt::passing("share is running, but is not catching up"));
+            }
+            sleep(AGAIN).await;
+        }
+    }
+
+    /// Discards the suspects whose key was written after the state `before`.
+    async fn discard_written(
+        &self,
+        suspects: &mut Suspects,
+        shape: &Shape,
+        before: &Page,
+        height: u64,
+    ) -> Result<(), Halt> {
+        let look_up = async |suspect: (String, &'static str)| {
+            let key = Place::Row(&shape.name, &suspect.0).key(&self.plan.owner);
+            let query = Query::Get(key.into(), None);
+            let mut page = self.plan.ledger.page(&query, State::Since(height)).await?;
+            let version = page.answer.entries.pop().and_then(|entry| entry.version);
+            // The versions that a successor ledger inherited can have any height.
+            let is_written = version
+                .is_some_and(|it| it.height > before.height.0 && it.time_us >= before.time_us);
+            Ok::<_, Halt>((!is_written).then_some(suspect))
+        };
+        let lookups = stream::iter(std::mem::take(&mut suspects.by_key)).map(look_up);
+        let remaining: Vec<_> = lookups.buffered(LOOKUPS_AT_ONCE).try_collect().await?;
+        suspects.by_key = remaining.into_iter().flatten().collect();
+        Ok(())
+    }
+
+    /// Discards the rows of a table without a key that have reached the ledger during the check.
+    async fn discard_inserted(
+        &self,
+        suspects: &mut Suspects,
+        shape: &Shape,
+        height: u64,
+        is_new: impl Fn(&str) -> bool,
+    ) -> Result<(), Halt> {
+        if suspects.unlisted.is_empty() {
+            return Ok(());
+        }
+        let Plan { ledger, owner, .. } = self.plan;
+        let mut listing = ledger.list(Place::Row(&shape.name, "").key(owner), State::Since(height));
+        while let Some((key, stored)) = listing.next().await? {
+            if is_new(&key)
+                && let Some(row) = Row::read(&shape.schema, &ledger.whole(owner, stored).await?)
+            {
+                suspects.unlisted.get_mut(&digest(&row)).and_then(Vec::pop);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Suspects {
+    fn judge(
+        &mut self,
+        tally: &mut Tally,
+        shape: &Shape,
+        row: &Row<'_>,
+        ctid: &str,
+    ) -> Result<(), Halt> {
+        let digest = digest(row);
+        if shape.is_keyless() {
+            if tally.scanned_without_key(digest, 0) == Verdict::Missing {
+                self.unlisted.entry(digest).or_default().push(ctid.into());
+            }
+            return Ok(());
+        }
+        let key = key_of(shape, row)?;
+        match tally.scanned(&key, digest) {
+            Verdict::Correct => {}
+            Verdict::Missing => self.by_key.push((key, NOT_ON_LEDGER)),
+            Verdict::Changed | Verdict::Incomplete(_) => self.by_key.push((key, "changed")),
+        }
+        Ok(())
+    }
+}
+
+impl Checked {
+    fn add(&mut self, key: &str, how: &'static str) {
+        self.differences_count += 1;
+        if self.differences.len() < NAMED_MAX {
+            self.differences.insert(key.into(), how);
+        }
+    }
+}

@@ -1,0 +1,371 @@
+//! Relates a table on the ledger to its source table, and follows the source's schema changes.
+//!
+//! A column is identified by its number in the source, so a rename keeps its field. Some operations
+//! change rows without sending them through the replication stream. Each table therefore has
+//! *marks*, which are fingerprints of the catalog entries that such operations touch. All this is
+//! stored in the schema on the ledger, so it is always consistent with the shared rows.
+//!
+//! Invariants:
+//! - `schema.copied` is `None` whenever the rows on the ledger may differ from the source.
+//! - A field is never given to a second column.
+
+use std::collections::BTreeMap;
+
+use consortium_tables::{Column, NAME_BYTES_MAX, Schema, is_table_name, keeps_text};
+use serde::{Deserialize, Serialize};
+
+use super::catalog::{Definition, TypeDefinition};
+use super::table::{SourceColumn, Table};
+
+/// The number of fields of dropped columns that are remembered. Beyond that, every new field gets a
+/// serial number.
+const RETIRED_MAX: usize = 128;
+
+/// The member's tables on the ledger, by name.
+pub(super) type Entries = BTreeMap<String, Entry>;
+
+/// A table on the ledger.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Entry {
+    /// The schema, without its origin.
+    pub(super) schema: Schema,
+    pub(super) origin: Origin,
+}
+
+/// What we remember about the source table.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Origin {
+    /// The identity of the source database.
+    pub(super) source: String,
+    /// The table's OID, or 0 if the entry is not bound to a table of this database.
+    pub(super) oid: u32,
+    pub(super) schema: String,
+    pub(super) name: String,
+    /// See [`Table::selector`].
+    pub(super) selector: Option<String>,
+    /// The operator's publication through which the table is shared.
+    pub(super) publication: Option<String>,
+    /// The number of each of the schema's columns.
+    pub(super) numbers: Vec<i16>,
+    /// A column with a higher number was added after the schema was written.
+    last_number: i16,
+    /// The fields of dropped columns.
+    retired: Vec<String>,
+    /// Whether the next comparison must write even the rows that are equal. After two changes of
+    /// type, a copy's converted value can be wrong although the text on the ledger is right again.
+    pub(super) is_rewrite_due: bool,
+    /// `None` until the columns have been matched by number rather than by name.
+    marks: Option<Marks>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Marks {
+    /// Changes with the publication, the key, the partitions and their files.
+    stream: String,
+    /// If these two change together, `ALTER TABLE` has rewritten the rows. The first alone changes
+    /// with `VACUUM FULL`, and the second alone with statements such as `SET DEFAULT`.
+    file: u32,
+    columns: String,
+    /// The number of updated and deleted rows, if the stream does not carry them.
+    unsent_rows: i64,
+    /// For each column of a user-defined type, the number of enum labels and a fingerprint.
+    types: BTreeMap<i16, (usize, String)>,
+}
+
+/// Which columns of a table a Relation message describes.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Alignment {
+    Certain(Vec<i16>),
+    /// The columns were matched by name, and the table must be compared afterwards.
+    Likely(Vec<i16>),
+    Unknown,
+}
+
+impl Entry {
+    pub(super) fn new(mut schema: Schema, source: &str) -> Self {
+        let origin = schema.origin.take().map(serde_json::from_value);
+        let mut origin: Origin = origin.and_then(Result::ok).unwrap_or_default();
+        if origin.source != source || origin.numbers.len() != schema.columns.len() {
+            origin.oid = 0;
+        }
+        Self { schema, origin }
+    }
+
+    /// Returns the schema as it is stored on the ledger.
+    pub(super) fn stored(&self) -> Schema {
+        let mut schema = self.schema.clone();
+        schema.origin = serde_json::to_value(&self.origin).ok();
+        schema
+    }
+
+    pub(super) fn is_live(&self) -> bool {
+        self.schema.ended.is_none()
+    }
+
+    /// Makes `table` the source of this entry. If that is another table than before, the columns
+    /// are matched by name.
+    pub(super) fn bind(&mut self, table: &Table, source: &str) {
+        let (origin, definition) = (&mut self.origin, &table.definition);
+        origin.schema.clone_from(&definition.schema);
+        origin.name.clone_from(&definition.name);
+        origin.selector.clone_from(&table.selector);
+        if origin.oid == definition.oid {
+            return;
+        }
+        let number = |column: &Column| {
+            let same = table.columns.iter().find(|it| it.name == column.name);
+            same.map_or(0, |it| it.number)
+        };
+        origin.numbers = self.schema.columns.iter().map(number).collect();
+        origin.source = source.into();
+        origin.oid = definition.oid;
+        origin.last_number = definition.last_number;
+        origin.marks = None;
+        self.schema.copied = None;
+    }
+
+    pub(super) fn key_numbers(&self) -> Vec<i16> {
+        let places = self.schema.key_places().into_iter();
+        places.map(|place| self.origin.numbers[place]).collect()
+    }
+
+    /// Returns whether the keys of the shared rows remain valid if the table gets these columns.
+    pub(super) fn keeps_keys(&self, columns: &[SourceColumn]) -> bool {
+        self.schema.key_places().into_iter().all(|place| {
+            let number = self.origin.numbers[place];
+            let new = columns.iter().find(|it| it.number == number);
+            new.is_some_and(|new| keeps_text(&self.schema.columns[place].kind, &new.kind))
+        })
+    }
+
+    /// Gives the table these columns and this key. `serial` is a number that the member has not
+    /// used before. Returns whether the rows must be compared because of the change.
+    pub(super) fn alter(&mut self, columns: &[SourceColumn], key: &[i16], serial: u64) -> bool {
+        let (old, origin) = (&self.schema, &mut self.origin);
+        let mut new = Schema::new(Vec::new(), Vec::new());
+        let mut must_compare = false;
+        for source in columns {
+            let place = origin.numbers.iter().position(|it| *it == source.number);
+            let field = if let Some(before) = place.map(|place| &old.columns[place]) {
+                let field = old.field(before).to_owned();
+                let was_converting = old.converting.contains(&field);
+                origin.is_rewrite_due |= was_converting && before.kind != source.kind;
+                let is_converted = !keeps_text(&before.kind, &source.kind);
+                must_compare |= is_converted || was_converting && before.kind != source.kind;
+                if (is_converted || was_converting) && !key.contains(&source.number) {
+                    new.converting.insert(field.clone());
+                }
+                field
+            } else {
+                must_compare |= source.is_filled || source.number <= origin.last_number;
+                let is_taken = origin.retired.len() >= RETIRED_MAX
+                    || origin.retired.contains(&source.name)
+                    || old.columns.iter().any(|it| old.field(it) == source.name);
+                if is_taken {
+                    format!("{}#{serial}", source.name)
+                } else {
+                    source.name.clone()
+                }
+            };
+            if field != source.name {
+                new.fields.insert(source.name.clone(), field);
+            }
+            new.columns.push(Column {
+                name: source.name.clone(),
+                kind: source.kind.clone(),
+            });
+        }
+        let numbers: Vec<i16> = columns.iter().map(|it| it.number).collect();
+        let dropped = old.columns.iter().zip(&origin.numbers);
+        let dropped = dropped.filter(|(_, number)| !numbers.contains(number));
+        let dropped = dropped.map(|(column, _)| old.field(column).to_owned());
+        origin.retired.extend(dropped);
+        origin.retired.truncate(RETIRED_MAX);
+        origin.last_number = numbers.iter().copied().fold(origin.last_number, i16::max);
+        origin.numbers = numbers;
+        let name = |number: &i16| columns.iter().find(|it| it.number == *number);
+        new.key = key
+            .iter()
+            .filter_map(name)
+            .map(|it| it.name.clone())
+            .collect();
+        new.copied = old.copied.clone().filter(|_| !must_compare);
+        self.schema = new;
+        must_compare
+    }
+
+    /// Records the marks of `table`, and returns whether they show that values may have changed
+    /// without appearing in the stream.
+    ///
+    /// `was_watched` is false if the previous marks may be old. A new enum label could then have
+    /// been used and renamed in the meantime.
+    pub(super) fn mark(&mut self, table: &Table, was_watched: bool) -> bool {
+        let definition = &table.definition;
+        let partitions = definition.parts[1..].iter();
+        let partitions: Vec<_> = partitions
+            .map(|it| (it.oid, it.file, &it.attached))
+            .collect();
+        let scales: Option<usize> = table.columns.iter().find_map(|it| it.money_scale);
+        let key = table.key.as_ref().map(|key| key.oid);
+        let versions: Vec<_> = definition.columns.iter().map(|it| &it.version).collect();
+        let user_defined = table.columns.iter();
+        let user_defined = user_defined.filter(|it| !it.source_type.structure.is_empty());
+        let mut new = Marks {
+            stream: fingerprint(&(&table.membership, key, partitions, scales)),
+            file: definition.root().file,
+            columns: fingerprint(&versions),
+            unsent_rows: 0,
+            types: user_defined
+                .map(|it| (it.number, type_mark(&it.source_type, usize::MAX)))
+                .collect(),
+        };
+        self.origin.last_number = definition.last_number;
+        let Some(old) = self.origin.marks.take() else {
+            self.origin.marks = Some(new);
+            return true;
+        };
+        let is_type_altered = |column: &SourceColumn| {
+            let before = old.types.get(&column.number);
+            before.is_some_and(|before| *before != type_mark(&column.source_type, before.0))
+        };
+        let is_changed = old.stream != new.stream
+            || old.file != new.file && old.columns != new.columns
+            || table.columns.iter().any(is_type_altered)
+            || !was_watched
+                && new
+                    .types
+                    .iter()
+                    .any(|(at, it)| old.types.get(at) != Some(it));
+        new.unsent_rows = old.unsent_rows;
+        self.origin.marks = Some(new);
+        is_changed
+    }
+
+    /// Records how many rows have been updated or deleted outside the stream, and returns whether
+    /// that number has changed.
+    pub(super) fn mark_unsent_rows(&mut self, table: &Table) -> bool {
+        let marks = self
+            .origin
+            .marks
+            .as_mut()
+            .filter(|_| !table.streams_updates);
+        let count = table.definition.modified_rows;
+        marks.is_some_and(|marks| std::mem::replace(&mut marks.unsent_rows, count) != count)
+    }
+
+    /// Records that all rows have been compared.
+    pub(super) fn finish_comparison(&mut self) {
+        self.schema.copied = Some(fingerprint(&self.origin.marks));
+        self.schema.converting.clear();
+        self.origin.is_rewrite_due = false;
+    }
+
+    /// Finds the numbers of the columns `names`, which a Relation message lists.
+    ///
+    /// The message has no numbers, and describes the table at some moment between this entry and
+    /// `now`, whose shared columns are `published`. Columns keep their order and new ones come
+    /// last, so their count usually settles the question.
+    pub(super) fn align(&self, names: &[&str], now: &Definition, published: &[i16]) -> Alignment {
+        let known = &self.origin.numbers;
+        let is_dropped = |number: &i16| now.columns.iter().all(|it| it.number != *number);
+        let added = self.origin.last_number + 1..=now.last_number;
+        let added = added.filter(|number| published.contains(number) || is_dropped(number));
+        let candidates: Vec<i16> = known.iter().copied().chain(added).collect();
+        let mut is_ambiguous = self.origin.marks.is_none()
+            || published.iter().any(|number| !candidates.contains(number));
+        let mut matches = Vec::new();
+        for count in known.len()..=candidates.len() {
+            // At this moment `count` columns had been added, and some of them may have been
+            // dropped.
+            let added = &candidates[..count];
+            let mut surviving = added.to_vec();
+            surviving.retain(|number| published.contains(number));
+            if names.len() == surviving.len() {
+                matches.push(surviving);
+            } else if names.len() == count {
+                matches.push(added.to_vec());
+            } else {
+                is_ambiguous |= (surviving.len()..count).contains(&names.len());
+            }
+        }
+        matches.dedup();
+        let current = now
+            .columns
+            .iter()
+            .filter(|it| published.contains(&it.number));
+        if let ([numbers], false) = (&matches[..], is_ambiguous) {
+            Alignment::Certain(numbers.clone())
+        } else if self.schema.columns.iter().map(|it| &it.name).eq(names) && !known.contains(&0) {
+            Alignment::Likely(known.clone())
+        } else if current.map(|it| &it.name).eq(names) {
+            Alignment::Likely(published.to_vec())
+        } else {
+            Alignment::Unknown
+        }
+    }
+}
+
+/// Returns the number of enum labels, up to `labels_max`, and a fingerprint of the type with those
+/// labels. Leaving out newer labels lets us ignore `ALTER TYPE … ADD VALUE`.
+fn type_mark(kind: &TypeDefinition, labels_max: usize) -> (usize, String) {
+    let labels = &kind.labels[..labels_max.min(kind.labels.len())];
+    let text = [&kind.structure[..], labels].concat().join("\0");
+    (labels.len(), short_hash(&text))
+}
+
+fn fingerprint(value: &impl Serialize) -> String {
+    short_hash(&serde_json::to_string(value).expect("marks must serialise to JSON"))
+}
+
+pub(super) fn short_hash(text: &str) -> String {
+    blake3::hash(text.as_bytes()).to_hex()[..16].into()
+}
+
+/// Returns the ledger's name for each of `tables`.
+///
+/// A table keeps the name under which it has been shared. A new table gets its own name, or
+/// `SCHEMA.NAME` if that would be ambiguous.
+pub(super) fn assign_names(tables: &[Table], entries: &Entries) -> Vec<String> {
+    let is_at = |origin: &Origin, table: &Definition| {
+        origin.schema == table.schema && origin.name == table.name
+    };
+    let mut names: Vec<String> = Vec::new();
+    for Table { definition, .. } in tables {
+        let namesakes = || {
+            let others = tables.iter().map(|it| &it.definition);
+            others.filter(|it| it.name == definition.name && it.oid != definition.oid)
+        };
+        let may_be_bare = definition.schema == "public" || namesakes().next().is_none();
+        let is_inherited = |name: &str, origin: &Origin| {
+            // Earlier releases recorded no origin, and always used the table's own name.
+            let is_old = origin.name.is_empty() && name == definition.name && may_be_bare;
+            let has_moved = origin.oid == definition.oid && origin.name == definition.name;
+            is_old || has_moved && !namesakes().any(|other| is_at(origin, other))
+        };
+        let known = entries.iter().find(|(_, it)| is_at(&it.origin, definition));
+        let known = known.or_else(|| {
+            entries
+                .iter()
+                .find(|(name, it)| is_inherited(name, &it.origin))
+        });
+        let qualified = format!("{}.{}", definition.schema, definition.name);
+        let hash = short_hash(&format!("{}\0{}", definition.schema, definition.name));
+        let mut shortened = definition
+            .name
+            .replace(|it: char| it == '/' || it.is_control(), "_");
+        shortened.truncate(shortened.floor_char_boundary(NAME_BYTES_MAX - hash.len() - 1));
+        let is_free = |name: &String| {
+            is_table_name(name) && !entries.contains_key(name) && !names.contains(name)
+        };
+        let bare = may_be_bare.then(|| definition.name.clone());
+        let fresh = bare.into_iter().chain([qualified]).find(is_free);
+        let name = known.map(|(name, _)| name.clone()).or(fresh);
+        names.push(name.unwrap_or_else(|| format!("{shortened}~{hash}")));
+    }
+    names
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,317 @@
+//! Finds the tables that the operator has chosen, and maintains the publications of `share`.
+//!
+//! `share` has two publications, which list their tables one by one. The main one publishes all
+//! changes. The other publishes only insertions and truncations, for the tables whose updates
+//! PostgreSQL would reject if they were published (see `table`). A publication that the operator
+//! manages is only read.
+//!
+//! Invariant: a statement that changes a publication names one table, and gives up at once if that
+//! table is locked. It can therefore not be part of a deadlock.
+
+use std::collections::BTreeMap;
+
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
+
+use super::super::Halt;
+use super::Choice;
+use super::catalog::Definition;
+use super::source::{COMPARE_AGAIN, Source};
+use super::table::{Flaw, MONEY_SCALE, SourceColumn, Table, published};
+
+/// The chosen tables at one moment.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Selection {
+    pub(super) tables: Vec<Table>,
+    /// The entries of `--tables` that match no table.
+    pub(super) missing: Vec<String>,
+    /// The entries of `--schema` that match no schema.
+    pub(super) missing_schemas: Vec<String>,
+    /// The number of decimal places that `money` has in this database.
+    pub(super) money_scale: usize,
+    /// The publication whose changes are streamed, and our publication for insertions.
+    main: Option<Publication>,
+    inserts: Option<Publication>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Publication {
+    /// The transaction that last altered the publication's options.
+    version: String,
+    /// Whether it publishes every kind of change, and no generated columns.
+    is_complete: bool,
+    has_all_tables: bool,
+    /// Whether the changes of partitions appear as changes of the partitioned table.
+    is_via_root: bool,
+    /// The names of its schemas, by the OID of their entry.
+    schemas: BTreeMap<u32, String>,
+    /// Its entries, by the OID of their table.
+    entries: BTreeMap<u32, Entry>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Entry {
+    /// A table gets a new entry when it is added again, or when its filter or columns change.
+    oid: u32,
+    target: String,
+    has_filter: bool,
+    columns: Option<Vec<i16>>,
+}
+
+impl Selection {
+    pub(super) async fn read(source: &Source, choice: &Choice) -> Result<Self, Halt> {
+        let mut selection = Self {
+            main: Publication::read(source, source.publication_of(choice)).await?,
+            ..Self::default()
+        };
+        let (names, mut schemas, mut has_all, mut is_via_root) = match choice {
+            Choice::Own {
+                tables,
+                schemas,
+                has_all_tables,
+            } => (&tables[..], schemas.clone(), *has_all_tables, true),
+            Choice::Publication(_) => (&[][..], Vec::new(), false, true),
+        };
+        let named = selection.resolve(source, names, &schemas).await?;
+        let mut oids: Vec<u32> = named.iter().flatten().copied().collect();
+        if let Choice::Publication(name) = choice {
+            let main = selection.main.as_ref().filter(|it| it.is_complete);
+            let main = main.ok_or_else(|| unusable(name))?;
+            oids.extend(main.entries.keys());
+            schemas.extend(main.schemas.values().cloned());
+            (has_all, is_via_root) = (main.has_all_tables, main.is_via_root);
+        } else {
+            selection.inserts = Publication::read(source, &source.inserts_publication()).await?;
+        }
+        let parameters = [
+            (&oids as _, Type::OID_ARRAY),
+            (&schemas as _, Type::TEXT_ARRAY),
+            (&has_all as _, Type::BOOL),
+            (&is_via_root as _, Type::BOOL),
+        ];
+        let (client, catalog) = (&source.client, &source.catalog);
+        let select = include_str!("selection.sql");
+        let rows = client.query_typed(select, &parameters).await?;
+        let oids: Vec<u32> = rows.iter().map(|row| row.get(0)).collect();
+        let definitions = catalog.definitions(client, &oids).await?;
+        let kinds = definitions.iter().flat_map(|it| &it.columns);
+        let types = catalog.types(client, kinds.map(|it| it.kind).collect());
+        let types = types.await?;
+        for definition in definitions {
+            let columns = published(&definition, selection.column_list(definition.oid));
+            let columns = columns.map(|it| SourceColumn::new(it, &types, selection.money_scale));
+            let columns = columns.collect();
+            let mut table = Table::new(definition, columns, source.version);
+            selection.complete(&mut table, choice);
+            selection.tables.push(table);
+        }
+        for (name, oid) in names.iter().zip(named) {
+            let mut tables = selection.tables.iter_mut();
+            match tables.find(|table| Some(table.definition.oid) == oid) {
+                Some(table) => table.selector = Some(name.clone()),
+                None => selection.missing.push(name.clone()),
+            }
+        }
+        Ok(selection)
+    }
+
+    /// Resolves table names to OIDs, and reads whatever else depends on the role's own settings.
+    async fn resolve(
+        &mut self,
+        source: &Source,
+        names: &[String],
+        schemas: &[String],
+    ) -> Result<Vec<Option<u32>>, Halt> {
+        let begin = "BEGIN; SET LOCAL search_path TO DEFAULT; SET LOCAL lc_monetary TO DEFAULT";
+        let ask = "SELECT pg_catalog.scale(0::pg_catalog.money::pg_catalog.numeric), \
+            ARRAY(SELECT pg_catalog.to_regclass(name)::pg_catalog.oid \
+                FROM pg_catalog.unnest($1) WITH ORDINALITY u(name, place) ORDER BY place), \
+            ARRAY(SELECT pg_catalog.unnest($2) \
+                EXCEPT SELECT nspname::pg_catalog.text FROM pg_catalog.pg_namespace ORDER BY 1)";
+        let parameters = [
+            (&names as _, Type::TEXT_ARRAY),
+            (&schemas as _, Type::TEXT_ARRAY),
+        ];
+        source.client.batch_execute(begin).await?;
+        let row = source.client.query_typed_one(ask, &parameters).await;
+        source.client.batch_execute("COMMIT").await?;
+        let row = row?;
+        self.money_scale = row.get::<_, i32>(0).try_into().unwrap_or(MONEY_SCALE);
+        self.missing_schemas = row.get(2);
+        Ok(row.get(1))
+    }
+
+    /// Adds to `table` what depends on the publication.
+    fn complete(&self, table: &mut Table, choice: &Choice) {
+        let definition = &table.definition;
+        if let (Choice::Publication(_), Some(main)) = (choice, &self.main) {
+            table.membership = Some(main.membership(definition));
+            let entry = main.entries.get(&definition.oid);
+            // PostgreSQL ignores the row filter of a table whose whole schema is published.
+            let applies = !main.schemas.values().any(|it| *it == definition.schema);
+            table.filter = entry.filter(|it| it.has_filter && applies).map(|it| it.oid);
+        } else if let Some(own) = self.publication_for(table)
+            && let Some(entry) = own.entries.get(&definition.oid)
+        {
+            table.membership = Some(format!("{} {}", own.version, entry.oid));
+        } else if !definition.is_owned {
+            table.flaw.get_or_insert(Flaw {
+                what: "the role of share does not own it, and so cannot publish it".into(),
+                next: "make the role a member of the table's owner, or use --publication".into(),
+            });
+        }
+        if self.money_scale != MONEY_SCALE && table.columns.iter().any(|it| it.kind == "money[]") {
+            table.flaw.get_or_insert(Flaw {
+                what: "it has an array of money in a currency without two decimal places".into(),
+                next: "use --publication with a column list that omits that column".into(),
+            });
+        }
+    }
+
+    /// Returns the one of our publications that should contain `table`.
+    fn publication_for(&self, table: &Table) -> Option<&Publication> {
+        if table.streams_updates {
+            self.main.as_ref()
+        } else {
+            self.inserts.as_ref()
+        }
+    }
+
+    /// Returns the publication's column list for the table `oid`.
+    pub(super) fn column_list(&self, oid: u32) -> Option<&[i16]> {
+        self.main.as_ref()?.entries.get(&oid)?.columns.as_deref()
+    }
+
+    /// Removes from our publications the tables that do not belong there. Unless `is_started` is
+    /// set, it removes only those whose updates PostgreSQL would reject, and adds none. Returns
+    /// whether anything changed.
+    pub(super) async fn publish(&self, source: &Source, is_started: bool) -> Result<bool, Halt> {
+        let mut statements = Vec::new();
+        for (name, publication, streams_updates) in [
+            (source.slot.clone(), &self.main, true),
+            (source.inserts_publication(), &self.inserts, false),
+        ] {
+            let Some(Publication {
+                entries,
+                is_complete,
+                ..
+            }) = publication
+            else {
+                if is_started {
+                    let what = format!("the publication {name} was dropped");
+                    return Err(Halt::stop(what, COMPARE_AGAIN));
+                }
+                continue;
+            };
+            if streams_updates && !is_complete {
+                let all = "publish = 'insert, update, delete, truncate'";
+                statements.push(format!("ALTER PUBLICATION {name} SET ({all})"));
+            }
+            let belongs = |it: &Table| it.flaw.is_none() && it.streams_updates == streams_updates;
+            for (oid, Entry { target, .. }) in entries {
+                let table = self.tables.iter().find(|it| it.definition.oid == *oid);
+                let is_harmed = streams_updates && table.is_some_and(|it| !it.streams_updates);
+                if is_harmed || is_started && !table.is_some_and(belongs) {
+                    statements.push(format!("ALTER PUBLICATION {name} DROP TABLE ONLY {target}"));
+                }
+            }
+            for table in self.tables.iter().filter(|it| is_started && belongs(it)) {
+                if !entries.contains_key(&table.definition.oid) {
+                    let target = table.target();
+                    statements.push(format!("ALTER PUBLICATION {name} ADD TABLE ONLY {target}"));
+                }
+            }
+        }
+        let mut is_changed = false;
+        for statement in statements {
+            match source.client.batch_execute(&statement).await {
+                Ok(()) => is_changed = true,
+                // The table is locked, or has changed since we read its definition. The next poll
+                // tries again, and until then the table is reported as not published.
+                Err(error) if error.code().is_some_and(is_about_the_table) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(is_changed)
+    }
+}
+
+fn is_about_the_table(code: &SqlState) -> bool {
+    ["55P03", "42", "3F", "22023"]
+        .iter()
+        .any(|start| code.code().starts_with(start))
+}
+
+fn unusable(publication: &str) -> Halt {
+    Halt::stop(
+        format!(
+            "the publication {publication:?} does not exist, omits some kinds of change, or \
+             publishes generated columns"
+        ),
+        "create one with CREATE PUBLICATION name FOR TABLE …, or use --tables instead",
+    )
+}
+
+impl Publication {
+    async fn read(source: &Source, name: &str) -> Result<Option<Self>, Halt> {
+        let ask = "SELECT oid, xmin::text, puballtables, pubviaroot, \
+                pubinsert AND pubupdate AND pubdelete AND pubtruncate \
+                    AND coalesce(to_jsonb(p) ->> 'pubgencols', 'n') = 'n' \
+            FROM pg_publication p WHERE pubname = $1";
+        let client = &source.client;
+        let Some(row) = client.query_typed_opt(ask, &[(&name, Type::TEXT)]).await? else {
+            return Ok(None);
+        };
+        let oid: u32 = row.get(0);
+        let mut publication = Self {
+            version: row.get(1),
+            has_all_tables: row.get(2),
+            is_via_root: row.get(3),
+            is_complete: row.get(4),
+            schemas: BTreeMap::new(),
+            entries: BTreeMap::new(),
+        };
+        // PostgreSQL 15 introduced row filters, column lists and the publication of schemas.
+        let mut details = "false, NULL::int2[]";
+        if source.version >= 15 {
+            details = "prqual IS NOT NULL, prattrs::int2[]";
+            let ask = "SELECT e.oid, nspname::text FROM pg_publication_namespace e \
+                JOIN pg_namespace n ON n.oid = pnnspid WHERE pnpubid = $1";
+            for row in client.query_typed(ask, &[(&oid, Type::OID)]).await? {
+                publication.schemas.insert(row.get(0), row.get(1));
+            }
+        }
+        let ask = format!(
+            "SELECT prrelid, e.oid, format('%I.%I', nspname, relname), {details} \
+             FROM pg_publication_rel e JOIN pg_class c ON c.oid = prrelid \
+             JOIN pg_namespace n ON n.oid = relnamespace WHERE prpubid = $1"
+        );
+        for row in client.query_typed(&ask, &[(&oid, Type::OID)]).await? {
+            let entry = Entry {
+                oid: row.get(1),
+                target: row.get(2),
+                has_filter: row.get(3),
+                columns: row.get(4),
+            };
+            publication.entries.insert(row.get(0), entry);
+        }
+        Ok(Some(publication))
+    }
+
+    /// Returns a text that changes if the table leaves this publication, even if it returns.
+    fn membership(&self, table: &Definition) -> String {
+        let entries = table.ancestors.iter().filter_map(|it| self.entries.get(it));
+        let entries: Vec<u32> = entries.map(|entry| entry.oid).collect();
+        let mut text = format!("{} {entries:?}", self.version);
+        if !self.entries.contains_key(&table.oid) {
+            // Such a table also leaves when it moves elsewhere, or when it is set to UNLOGGED,
+            // which replaces its file.
+            let is_partition = table.ancestors.len() > 1;
+            let schemas = self.schemas.iter();
+            let schemas = schemas.filter(|(_, name)| is_partition || **name == table.schema);
+            let schemas: Vec<_> = schemas.map(|(oid, _)| oid).collect();
+            text += &format!("{schemas:?} {} {}", table.placement, table.root().file);
+        }
+        text
+    }
+}

@@ -1,0 +1,228 @@
+//! Decides how a table is shared: its columns and their types, its key, and whether the replication
+//! stream can carry its updates.
+//!
+//! PostgreSQL rejects updates and deletions on a table that publishes them without a suitable
+//! replica identity. Such a table publishes only its insertions, and its other changes are found by
+//! comparing it with the ledger. Sharing a table therefore needs no change to it.
+//!
+//! Invariant: no statement that we recommend to the operator changes or removes data.
+
+use consortium_tables::is_portable;
+
+use super::super::connect::quoted;
+use super::catalog::{Attribute, Definition, Index, Part, TypeDefinition, Types};
+
+/// The number of decimal places that `money` has in our sessions, which use the locale `C`.
+pub(super) const MONEY_SCALE: usize = 2;
+
+/// A selected table in the source database.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Table {
+    pub(super) definition: Definition,
+    /// The shared columns, in the order of their numbers.
+    pub(super) columns: Vec<SourceColumn>,
+    /// The index that identifies rows, if there is one.
+    pub(super) key: Option<Index>,
+    /// Whether the stream can identify the row of every update and deletion.
+    pub(super) streams_updates: bool,
+    /// The OID of the publication's entry for the table, if that entry has a row filter.
+    pub(super) filter: Option<u32>,
+    /// Changes whenever the stream may have left out the table's changes for a while. It is `None`
+    /// if the table is not published yet.
+    pub(super) membership: Option<String>,
+    /// The entry of `--tables` that selected the table.
+    pub(super) selector: Option<String>,
+    /// Why the table cannot be shared.
+    pub(super) flaw: Option<Flaw>,
+}
+
+/// A shared column.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct SourceColumn {
+    pub(super) number: i16,
+    pub(super) name: String,
+    /// The type on the ledger.
+    pub(super) kind: String,
+    /// The number of decimal places, if this is a `money` column that is shared as `numeric`.
+    pub(super) money_scale: Option<usize>,
+    /// See [`Attribute::is_filled`].
+    pub(super) is_filled: bool,
+    pub(super) source_type: TypeDefinition,
+}
+
+/// A reason why a table cannot be shared.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Flaw {
+    pub(super) what: String,
+    pub(super) next: String,
+}
+
+impl SourceColumn {
+    /// `money_scale` is the number of decimal places that `money` has in the source database.
+    pub(super) fn new(attribute: &Attribute, types: &Types, money_scale: usize) -> Self {
+        let source_type = types.get(&attribute.kind).cloned().unwrap_or_default();
+        // `money` is stored as a count of the smallest unit, so 1234 yen would read as $12.34.
+        let is_rescaled = source_type.name == "money" && money_scale != MONEY_SCALE;
+        let kind = match &source_type.name[..] {
+            _ if is_rescaled => "numeric",
+            "oid" => "bigint",
+            "oid[]" => "bigint[]",
+            name if is_portable(name) => name,
+            // Other members may lack the type, for example if it is an enum.
+            _ => "text",
+        };
+        Self {
+            number: attribute.number,
+            name: attribute.name.clone(),
+            kind: kind.into(),
+            money_scale: is_rescaled.then_some(money_scale),
+            is_filled: attribute.is_filled,
+            source_type,
+        }
+    }
+}
+
+/// Returns the columns that the stream carries. `listed` is the publication's column list.
+pub(super) fn published<'a>(
+    definition: &'a Definition,
+    listed: Option<&'a [i16]>,
+) -> impl Iterator<Item = &'a Attribute> {
+    let is_listed = move |it: &Attribute| listed.is_none_or(|list| list.contains(&it.number));
+    (definition.columns.iter()).filter(move |it| !it.is_generated && is_listed(it))
+}
+
+impl Table {
+    /// `version` is the server's major version.
+    pub(super) fn new(definition: Definition, columns: Vec<SourceColumn>, version: i32) -> Self {
+        let is_usable = |number: &i16| {
+            let mut all = definition.columns.iter();
+            columns.iter().any(|it| it.number == *number)
+                && all.any(|it| it.number == *number && it.is_not_null)
+        };
+        let mut indexes = definition.indexes.iter();
+        let key = indexes.find(|it| it.columns.iter().all(is_usable)).cloned();
+        let mut table = Self {
+            definition,
+            columns,
+            key,
+            ..Self::default()
+        };
+        table.streams_updates = table.key.as_ref().is_some_and(|key| key.is_immediate)
+            && table.without_identity(version).next().is_none();
+        table.flaw = table.find_flaw();
+        if table.streams_updates {
+            // The count is not needed, and would make every poll differ from the previous one.
+            table.definition.modified_rows = 0;
+        }
+        table
+    }
+
+    /// Returns the quoted, schema-qualified name.
+    pub(super) fn target(&self) -> &str {
+        &self.definition.root().name
+    }
+
+    pub(super) fn key_numbers(&self) -> &[i16] {
+        self.key.as_ref().map_or(&[], |key| &key.columns)
+    }
+
+    /// Returns whether all columns are published, which makes `REPLICA IDENTITY FULL` safe to use.
+    pub(super) fn is_whole(&self) -> bool {
+        self.columns.len() == self.definition.columns.len()
+    }
+
+    /// Returns the table and the partitions whose replica identity lacks a key column, or has a
+    /// column that is not published.
+    fn without_identity(&self, version: i32) -> impl Iterator<Item = &Part> {
+        let is_published = |name: &String| self.columns.iter().any(|it| it.name == *name);
+        let is_identified = move |part: &Part| {
+            if part.is_identity_full {
+                // Since PostgreSQL 18, a generated column counts as unpublished.
+                return self.is_whole() || version < 18;
+            }
+            let is_key = |it: &&SourceColumn| self.key_numbers().contains(&it.number);
+            let mut key = self.columns.iter().filter(is_key);
+            key.all(|it| part.identity.contains(&it.name)) && part.identity.iter().all(is_published)
+        };
+        let matters = |part: &&Part| part.has_rows || part.oid == self.definition.oid;
+        let parts = self.definition.parts.iter().filter(matters);
+        parts.filter(move |part| !is_identified(part))
+    }
+
+    fn find_flaw(&self) -> Option<Flaw> {
+        let parts = || self.definition.parts.iter();
+        let (what, next) = if let Some(Part { name, .. }) = parts().find(|it| it.is_foreign) {
+            (
+                format!("its partition {name} is a foreign table"),
+                "share its other partitions as separate tables".into(),
+            )
+        } else if let Some(Part { name, .. }) = parts().find(|it| !it.is_logged) {
+            (
+                format!("changes to {name} are not written to the WAL"),
+                format!("to share it, run:\n    ALTER TABLE {name} SET LOGGED;"),
+            )
+        } else if !self.definition.root().is_readable {
+            (
+                "the role of share cannot read all of its rows".into(),
+                "grant the role USAGE on the schema and SELECT on the table, and BYPASSRLS if the \
+                 table uses row security"
+                    .into(),
+            )
+        } else if self.columns.is_empty() {
+            (
+                "it has no column that can be shared".into(),
+                "add a column that is not generated".into(),
+            )
+        } else {
+            return None;
+        };
+        Some(Flaw { what, next })
+    }
+
+    /// Returns what the operator should know about the way in which the table is shared.
+    pub(super) fn advice(&self, version: i32) -> Vec<String> {
+        let target = self.target();
+        let mut advice = Vec::new();
+        for column in &self.columns {
+            if column.source_type.name == "oid" {
+                advice.push(format!(
+                    "column {} of {target} has type oid. Its numbers are shared, but not the large \
+                     objects that they may refer to",
+                    quoted(&column.name)
+                ));
+            }
+        }
+        if self.streams_updates {
+            return advice;
+        }
+        let (why, remedy) = match &self.key {
+            None => ("it has no key", "add a primary key".into()),
+            Some(key) if !key.is_immediate => (
+                "its key is deferrable",
+                "add a unique index on NOT NULL columns".into(),
+            ),
+            Some(key) => {
+                let statement = |part: &Part| {
+                    let identity = if key.is_primary {
+                        "DEFAULT".into()
+                    } else if part.oid == self.definition.oid {
+                        format!("USING INDEX {}", quoted(&key.name))
+                    } else {
+                        "FULL".into()
+                    };
+                    format!(" ALTER TABLE {} REPLICA IDENTITY {identity};", part.name)
+                };
+                let statements: String = self.without_identity(version).map(statement).collect();
+                (
+                    "its replica identity is not its key",
+                    format!("run:{statements}"),
+                )
+            }
+        };
+        advice.push(format!(
+            "only insertions into {target} are streamed, because {why}. Updates and deletions \
+             arrive later, by comparing the whole table. If they are frequent, {remedy}"
+        ));
+        advice
+    }
+}

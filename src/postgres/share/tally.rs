@@ -1,0 +1,264 @@
+//! Finds the differences between a table and its rows on the ledger while both keep changing.
+//!
+//! A comparison has three inputs: a listing of the ledger, the chunks of a scan of the table, and
+//! the changes that the stream delivers from the start of the comparison. The caller passes in the
+//! whole listing before the first chunk, and each chunk only after the stream has delivered every
+//! transaction that the chunk reflects. A row that the stream has written is already correct, and
+//! the chunk, which may be older, is ignored for that row. Every other row has not changed since
+//! the start, so any chunk has its current value. This is the watermark method of "DBLog: A
+//! Watermark Based Change-Data-Capture Framework" (Andreakis and Papapanagiotou, 2020).
+//!
+//! The tally holds the key and a digest of each row, which is less than every member holds for it.
+
+use std::collections::{HashMap, HashSet};
+
+use super::rows::Digest;
+
+/// What to do with a scanned row.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Correct,
+    Missing,
+    Changed,
+    /// The row on the ledger is correct except for the values at these places.
+    Incomplete(Vec<usize>),
+}
+
+#[derive(Debug)]
+enum State {
+    /// The ledger has this digest, or a value that must be replaced, and no chunk has had the row.
+    Listed(Option<Digest>),
+    Correct,
+    /// The stream has written the row, but omitted its long values at the places `holes`.
+    Incomplete {
+        holes: Vec<usize>,
+        /// The first pass whose chunks are certain to have this row under this key.
+        readable_from: u32,
+        /// The last pass during which the stream wrote the row.
+        written_in: u32,
+    },
+}
+
+/// The rows of a table without a key that the stream has inserted and no chunk has had yet.
+#[derive(Default)]
+struct Inserted {
+    /// The rows of transactions that were running when the comparison started.
+    early: usize,
+    late: usize,
+}
+
+/// The state of one comparison.
+#[derive(Default)]
+pub(super) struct Tally {
+    /// The number of scans of the table that have finished.
+    pass: u32,
+    rows: HashMap<String, State>,
+    /// For a table without a key: the listed rows that no chunk has had, by digest.
+    unmatched: HashMap<Option<Digest>, Vec<String>>,
+    inserted: HashMap<Digest, Inserted>,
+    inserted_keys: HashSet<String>,
+    /// The first transaction ID that had not been assigned when the comparison started.
+    first_xid: u32,
+}
+
+impl Tally {
+    pub(super) fn new(first_xid: u32) -> Self {
+        Self {
+            first_xid,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn listed(&mut self, key: String, digest: Option<Digest>) {
+        self.rows.entry(key).or_insert(State::Listed(digest));
+    }
+
+    /// Records that the stream has written or deleted the whole row `key`.
+    pub(super) fn streamed(&mut self, key: &str) {
+        self.rows.insert(key.into(), State::Correct);
+    }
+
+    /// Records that the stream has written the row `key`, and that its values at `holes` were taken
+    /// from the ledger's row `old_key`, if there was one.
+    pub(super) fn streamed_in_part(&mut self, old_key: Option<&str>, key: &str, holes: &[usize]) {
+        let mut holes = holes.to_vec();
+        let mut readable_from = 0;
+        match old_key.and_then(|old_key| self.rows.get(old_key)) {
+            Some(State::Correct) => holes.clear(),
+            Some(State::Incomplete {
+                holes: before,
+                readable_from: from,
+                ..
+            }) => {
+                holes.retain(|place| before.contains(place));
+                readable_from = *from;
+            }
+            Some(State::Listed(_)) | None => {}
+        }
+        if old_key != Some(key) {
+            readable_from = self.pass + 1;
+        }
+        let state = if holes.is_empty() {
+            State::Correct
+        } else {
+            State::Incomplete {
+                holes,
+                readable_from,
+                written_in: self.pass,
+            }
+        };
+        self.rows.insert(key.into(), state);
+    }
+
+    /// Judges a row of a chunk. The caller must make the ledger's row correct.
+    pub(super) fn scanned(&mut self, key: &str, digest: Digest) -> Verdict {
+        let Some(state) = self.rows.get_mut(key) else {
+            self.streamed(key);
+            return Verdict::Missing;
+        };
+        let verdict = match state {
+            State::Incomplete { readable_from, .. } if *readable_from > self.pass => {
+                return Verdict::Correct;
+            }
+            State::Incomplete { holes, .. } => Verdict::Incomplete(std::mem::take(holes)),
+            State::Listed(listed) if *listed != Some(digest) => Verdict::Changed,
+            State::Listed(_) | State::Correct => Verdict::Correct,
+        };
+        *state = State::Correct;
+        verdict
+    }
+
+    /// Ends a scan, and returns whether another one is needed.
+    ///
+    /// An update can move a row from a page that the scan has not reached to one that it has
+    /// passed. That matters if the stream omitted some of the row's values, or if the stream does
+    /// not carry updates. In the second case, a row counts as deleted only after two scans.
+    pub(super) fn end_pass(&mut self, streams_updates: bool) -> bool {
+        let pass = self.pass;
+        self.pass += 1;
+        self.rows.values().any(|state| match state {
+            State::Incomplete { written_in, .. } => *written_in == pass,
+            State::Listed(_) => !streams_updates && pass == 0,
+            State::Correct => false,
+        })
+    }
+
+    /// Returns the keys of the ledger's rows that no chunk has had.
+    pub(super) fn leftovers(&mut self) -> Vec<String> {
+        let mut keys: Vec<String> = self.unmatched.drain().flat_map(|(_, keys)| keys).collect();
+        for (key, state) in &mut self.rows {
+            if !matches!(state, State::Correct) {
+                *state = State::Listed(None);
+                keys.push(key.clone());
+            }
+        }
+        keys.sort_unstable();
+        keys
+    }
+
+    /// Returns whether the stream has written `key` since it was found to be a leftover.
+    pub(super) fn is_streamed(&self, key: &str) -> bool {
+        !matches!(self.rows.get(key), Some(State::Listed(_)) | None)
+    }
+
+    pub(super) fn listed_without_key(&mut self, key: String, digest: Option<Digest>) {
+        if !self.inserted_keys.contains(&key) {
+            self.unmatched.entry(digest).or_default().push(key);
+        }
+    }
+
+    /// Records that the transaction `xid` has inserted a row into a table without a key.
+    pub(super) fn streamed_without_key(&mut self, key: String, digest: Digest, xid: u32) {
+        let is_late = self.is_late(xid);
+        let inserted = self.inserted.entry(digest).or_default();
+        if is_late {
+            inserted.late += 1;
+        } else {
+            inserted.early += 1;
+        }
+        self.inserted_keys.insert(key);
+    }
+
+    /// Judges a row of a table without a key, which the transaction `xmin` wrote.
+    ///
+    /// Equal rows can only be counted. A row that was inserted during the comparison may or may not
+    /// be scanned, so it must not be mistaken for an equal older row that the ledger lacks.
+    pub(super) fn scanned_without_key(&mut self, digest: Digest, xmin: u32) -> Verdict {
+        let is_late = self.is_late(xmin);
+        let mut none = Inserted::default();
+        let inserted = self.inserted.get_mut(&digest).unwrap_or(&mut none);
+        let take = |count: &mut usize| count.checked_sub(1).map(|rest| *count = rest).is_some();
+        // A subtransaction of an early transaction can have a late ID.
+        let is_found = is_late && (take(&mut inserted.late) || take(&mut inserted.early))
+            || self
+                .unmatched
+                .get_mut(&Some(digest))
+                .and_then(Vec::pop)
+                .is_some()
+            || take(&mut inserted.early);
+        if is_found {
+            Verdict::Correct
+        } else {
+            Verdict::Missing
+        }
+    }
+
+    fn is_late(&self, xid: u32) -> bool {
+        xid.wrapping_sub(self.first_xid).cast_signed() >= 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OLD: Digest = [1; 16];
+    const NEW: Digest = [2; 16];
+
+    #[test]
+    fn a_row_that_the_stream_wrote_is_neither_overwritten_nor_deleted() {
+        let mut tally = Tally::new(0);
+        tally.streamed("streamed");
+        for key in ["streamed", "equal", "changed", "gone", "returns"] {
+            tally.listed(key.into(), Some(OLD));
+        }
+        assert_eq!(tally.scanned("streamed", NEW), Verdict::Correct);
+        assert_eq!(tally.scanned("equal", OLD), Verdict::Correct);
+        assert_eq!(tally.scanned("changed", NEW), Verdict::Changed);
+        assert_eq!(tally.scanned("new", NEW), Verdict::Missing);
+        assert!(!tally.end_pass(true));
+        assert_eq!(tally.leftovers(), ["gone", "returns"]);
+        tally.streamed("returns");
+        assert!(tally.is_streamed("returns") && !tally.is_streamed("gone"));
+    }
+
+    #[test]
+    fn only_the_values_that_every_update_omitted_are_taken_from_a_chunk() {
+        let mut tally = Tally::new(0);
+        tally.streamed_in_part(Some("a"), "a", &[1, 2]);
+        tally.streamed_in_part(Some("a"), "a", &[2, 3]);
+        assert_eq!(tally.scanned("a", OLD), Verdict::Incomplete(vec![2]));
+        tally.streamed_in_part(Some("b"), "moved", &[1]);
+        assert_eq!(tally.scanned("moved", OLD), Verdict::Correct);
+        assert!(tally.end_pass(true));
+        assert_eq!(tally.scanned("moved", OLD), Verdict::Incomplete(vec![1]));
+        assert!(!tally.end_pass(true));
+        assert!(tally.leftovers().is_empty());
+    }
+
+    #[test]
+    fn equal_rows_without_a_key_are_counted_across_the_wraparound_of_transaction_ids() {
+        let mut tally = Tally::new(u32::MAX);
+        tally.streamed_without_key("7".into(), OLD, 4);
+        tally.streamed_without_key("8".into(), OLD, 5);
+        for (key, digest) in [("1", OLD), ("2", NEW), ("7", OLD)] {
+            tally.listed_without_key(key.into(), Some(digest));
+        }
+        let verdicts = [4, u32::MAX - 9, u32::MAX - 8].map(|it| tally.scanned_without_key(OLD, it));
+        assert_eq!(
+            verdicts,
+            [Verdict::Correct, Verdict::Correct, Verdict::Missing]
+        );
+        assert_eq!(tally.leftovers(), ["2"]);
+    }
+}

@@ -1,0 +1,139 @@
+//! `share` and the owner's other sessions do not wait for each other.
+
+use super::postgres::run;
+use super::source::Session;
+use super::{assert_says, rig};
+
+/// Whether `share` holds or awaits a lock on a user's table, or has an open snapshot.
+const IS_IN_THE_WAY: &str = "EXISTS (SELECT FROM pg_stat_activity a
+    WHERE application_name = 'consortium' AND (state = 'idle in transaction'
+        OR EXISTS (SELECT FROM pg_locks l WHERE l.pid = a.pid AND relation >= 16384)))";
+
+#[test]
+fn locks_and_open_transactions_delay_only_the_comparison_of_their_own_table() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alter(
+        "CREATE TABLE locked (id int PRIMARY KEY) PARTITION BY LIST (id);
+        CREATE TABLE part PARTITION OF locked DEFAULT; INSERT INTO locked VALUES (1);
+        CREATE TABLE free (id int PRIMARY KEY); INSERT INTO free VALUES (1);
+        CREATE SCHEMA later; CREATE TABLE later.written (id int PRIMARY KEY)",
+    );
+    rig.share(&["--schema", "public"]);
+    rig.hear("share", "alice shares");
+    rig.kill("share");
+    let _elsewhere = Session::open(&rig, "postgres", "BEGIN; CREATE TABLE batch ()");
+    // The stream will omit this row, because its table is not published yet.
+    let mut writer = Session::open(&rig, "alice", "BEGIN; INSERT INTO later.written VALUES (1)");
+    rig.alter("ALTER TABLE locked ADD a int DEFAULT 1; ALTER TABLE free ADD a int DEFAULT 1");
+    let mut migration = Session::open(&rig, "alice", "BEGIN; ALTER TABLE locked ADD b int");
+    rig.share(&["--schema", "public,later"]);
+    rig.shares("free");
+    rig.status_says("the comparison of written is waiting for the open transaction");
+    rig.alter("INSERT INTO free VALUES (2)");
+    rig.shares("free");
+    migration.run("COMMIT");
+    writer.run("COMMIT");
+    rig.shares("locked");
+    rig.shares_as("written", "TABLE later.written");
+
+    // A comparison yields to a migration that is still waiting for its lock.
+    rig.kill("share");
+    rig.alter("ALTER TABLE free ADD b int DEFAULT 2");
+    let mut reader = Session::open(&rig, "alice", "BEGIN; TABLE free");
+    migration.send("ALTER TABLE free ADD c int");
+    rig.holds("EXISTS (SELECT FROM pg_locks WHERE NOT granted)");
+    rig.share(&["--schema", "public,later"]);
+    rig.status_says("the comparison of free is waiting for a lock");
+    rig.holds(&format!("NOT {IS_IN_THE_WAY}"));
+    reader.run("COMMIT");
+    migration.run("");
+    rig.shares("free");
+}
+
+#[test]
+fn an_absent_ledger_delays_no_migration_no_update_and_no_shutdown() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alter("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (0)");
+    rig.share(&["--tables", "t"]);
+    rig.hear("share", "alice shares");
+    let absent = ["carol", "dave"].map(|member| (member, rig.kill(member)));
+    // More transactions than `share` keeps in flight, so that it stops reading the stream.
+    let insert = |id| format!("INSERT INTO t VALUES ({id});");
+    rig.alter(&(1..600).map(insert).collect::<String>());
+    rig.alter("ALTER TABLE t ADD a int DEFAULT 1; ALTER TABLE t DROP CONSTRAINT t_pkey");
+    rig.until("an update of a table that lost its key", |rig| {
+        let update = "UPDATE t SET a = 2 WHERE id = 0";
+        rig.alice.try_sql("alice", update).is_ok()
+    });
+    rig.alter("ALTER TABLE t ADD PRIMARY KEY (id)");
+    rig.holds(&format!("NOT {IS_IN_THE_WAY}"));
+    rig.alice.stop("INT");
+    rig.alice.start();
+    for (member, words) in absent {
+        rig.start(member, &Vec::from_iter(words.iter().map(String::as_str)));
+    }
+    rig.shares("t");
+}
+
+#[test]
+fn share_is_no_synchronous_standby_and_a_failed_first_run_leaves_nothing() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alter("CREATE TABLE t (id text PRIMARY KEY); INSERT INTO t VALUES (repeat('x', 2000))");
+    rig.share(&["--tables", "t"]);
+    assert_says(&rig.stopped("share"), "has a key longer than");
+    let made = "SELECT (SELECT count(*) FROM pg_publication), count(*) FROM pg_replication_slots";
+    assert_eq!(rig.alter(made), "0|0");
+    rig.alter("UPDATE t SET id = 'short'");
+    rig.share(&["--tables", "t"]);
+    rig.shares("t");
+
+    rig.alter("ALTER SYSTEM SET synchronous_standby_names = '*'; SELECT pg_reload_conf()");
+    rig.hear("share", "does not act as a synchronous standby");
+    let before = rig.alter("SELECT pg_current_wal_lsn()");
+    let mut writer = Session::open(&rig, "alice", "");
+    writer.send("INSERT INTO t VALUES ('unreplicated')");
+    let waits = "EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')";
+    rig.holds(waits);
+    rig.until("the row", |rig| {
+        run(&mut rig.command(&["row", "alice.t", "unreplicated", "--dir", "bob"])).is_ok()
+    });
+    // The slot still advances, and that does not release the commit.
+    rig.restart("share");
+    rig.holds(&format!(
+        "(SELECT confirmed_flush_lsn > '{before}' FROM pg_replication_slots)"
+    ));
+    assert_eq!(rig.alter(&format!("SELECT {waits}")), "t");
+}
+
+#[test]
+fn tables_are_copied_and_checked_while_their_rows_keep_changing() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alter(
+        "CREATE TABLE other (id int PRIMARY KEY); CREATE SCHEMA busy;
+        CREATE TABLE busy.doc (id int PRIMARY KEY, n int, body text);
+        ALTER TABLE busy.doc ALTER body SET STORAGE EXTERNAL;
+        INSERT INTO busy.doc SELECT id, 0, repeat(id || ' ', 1 + (id <= 20)::int * 1500)
+            FROM generate_series(1, 600) id;
+        CREATE TABLE busy.log AS SELECT 'equal' AS line FROM generate_series(1, 300)",
+    );
+    rig.share(&["--tables", "other"]);
+    rig.hear("share", "alice shares");
+    let mut load = Session::open(&rig, "alice", "SET application_name = load");
+    load.send(
+        "DO $$ BEGIN FOR i IN 1..1000000 LOOP
+            EXIT WHEN EXISTS (SELECT FROM other);
+            UPDATE busy.doc SET n = n + 1, id = CASE WHEN i % 7 = 0 THEN -id ELSE id END
+                WHERE abs(id) IN (1 + i % 20, 21 + i % 580);
+            INSERT INTO busy.log VALUES ('equal'); COMMIT; PERFORM pg_sleep(0.1);
+        END LOOP; END $$",
+    );
+    rig.share(&["--tables", "other", "--schema", "busy"]);
+    rig.hear("share", "alice shares: doc, log, other");
+    let (checked, code) = rig.check_source();
+    assert_eq!(code, Some(0), "{checked}");
+    rig.alter("INSERT INTO other VALUES (1)");
+    load.run("");
+    rig.shares_as("doc", "TABLE busy.doc");
+    rig.shares_as("log", "TABLE busy.log");
+    assert!(!rig.said("share").contains("repaired"));
+}
