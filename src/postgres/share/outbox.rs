@@ -38,6 +38,10 @@ const UNDER_WAY_BYTES_MAX: usize = 256 << 10;
 const POSITIONS_BYTES: usize = 1024;
 /// The encoding overhead of one change, in addition to its key and value.
 const CHANGE_BYTES: usize = 9;
+/// Rows of at least this size may have values that the stream omits from later updates. The recent
+/// ones are cached up to a total size, because reading a row from the ledger stalls the stream.
+const CACHED_ROW_BYTES_MIN: usize = 1024;
+const CACHE_BYTES_MAX: usize = 32 << 20;
 
 /// The changes that have been read from the database but are not durable on the ledger yet.
 #[derive(Clone, Copy, Debug, Default)]
@@ -68,6 +72,9 @@ pub(super) struct Outbox<'a> {
     /// because the pieces of a row must be deleted with it, and reading every row before it is
     /// replaced would be too slow.
     large_rows: BTreeMap<String, LargeRow>,
+    /// Recently written rows by table and key, and the bytes added since the cache was last empty.
+    cache: BTreeMap<String, Bytes>,
+    cache_bytes: usize,
     /// The encoded replication position that the last ledger operation wrote.
     written: Option<Bytes>,
     /// Whether the last ledger operation ended in the middle of a source transaction or table copy.
@@ -114,6 +121,8 @@ impl<'a> Outbox<'a> {
             position,
             committed: backlog.get().since.unwrap_or_else(SystemTime::now),
             large_rows: BTreeMap::new(),
+            cache: BTreeMap::new(),
+            cache_bytes: 0,
             written,
             is_open: false,
             draft: BTreeMap::new(),
@@ -152,6 +161,9 @@ impl<'a> Outbox<'a> {
 
     /// Returns the latest value of a row, from the unsent changes or else from the ledger.
     pub(super) async fn row(&mut self, table: &str, key: &str) -> Result<Option<Bytes>, Halt> {
+        if let Some(cached) = self.cache.get(&format!("{table}/{key}")) {
+            return Ok(Some(cached.clone()));
+        }
         let Plan { ledger, owner, .. } = self.plan;
         let key = Place::Row(table, key).key(owner);
         match self.draft.get(&key) {
@@ -253,8 +265,10 @@ impl<'a> Outbox<'a> {
     ) -> Result<(), Halt> {
         let owner = &self.plan.owner;
         let exists = json.is_some();
-        let mut changes = vec![(Place::Row(table, key).key(owner), json.map(Bytes::from))];
+        let json = json.map(Bytes::from);
         let row = format!("{table}/{key}");
+        self.update_cache(&row, json.as_ref());
+        let mut changes = vec![(Place::Row(table, key).key(owner), json)];
         let old = self.large_rows.remove(&row);
         if old.is_some() || head.is_some() {
             let json = head.as_ref().map(|head| head.to_json().into());
@@ -276,6 +290,18 @@ impl<'a> Outbox<'a> {
         totals.bytes += key.len() as u64;
         totals.held = (totals.held + u64::from(exists)).saturating_sub(existed.into());
         Ok(())
+    }
+
+    fn update_cache(&mut self, row: &str, json: Option<&Bytes>) {
+        self.cache.remove(row);
+        if let Some(json) = json.filter(|json| json.len() >= CACHED_ROW_BYTES_MIN) {
+            if self.cache_bytes > CACHE_BYTES_MAX {
+                self.cache.clear();
+                self.cache_bytes = 0;
+            }
+            self.cache_bytes += row.len() + json.len();
+            self.cache.insert(row.into(), json.clone());
+        }
     }
 
     fn index_key(&self, row: &str) -> String {

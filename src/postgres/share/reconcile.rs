@@ -6,8 +6,10 @@
 
 use std::collections::BTreeSet;
 use std::mem;
+use std::time::Duration;
 
 use consortium_tables::{REASON_BYTES_MAX, Schema, TABLES_EVER_MAX, TABLES_MAX};
+use tokio::time::Instant;
 
 use super::super::halt::plain;
 use super::super::{Halt, Sharing};
@@ -16,6 +18,9 @@ use super::comparisons::Purpose;
 use super::entry::{Entry, assign_names};
 use super::follow::Follower;
 use super::table::Table;
+
+/// The shortest interval between comparisons for updates that the stream does not carry.
+const UPDATES_EVERY: Duration = Duration::from_secs(5);
 
 /// What the last poll found.
 #[derive(Default)]
@@ -30,6 +35,8 @@ pub(super) struct Overview {
     problems: Vec<String>,
     /// The list of shared tables that was last reported.
     announced: Option<String>,
+    /// When a comparison for [`Purpose::Updates`] was last started.
+    updates_compared_at: Option<Instant>,
 }
 
 impl Overview {
@@ -79,7 +86,11 @@ impl Follower<'_> {
         problems.extend(missing.map(|name| format!("{name} is not shared: it does not exist")));
         self.overview.problems = problems;
         self.overview.is_known = true;
-        if let Some(name) = self.next_background_table(due.is_empty()) {
+        let is_due = |wanted| due.iter().any(|(.., purpose)| *purpose == wanted);
+        if is_due(Purpose::Updates) {
+            self.overview.updates_compared_at = Some(Instant::now());
+        }
+        if let Some(name) = self.next_background_table(!is_due(Purpose::Required)) {
             let found = tables().find(|(other, _)| **other == name);
             due.extend(found.map(|(name, table)| (name, table, Purpose::Background)));
         }
@@ -177,7 +188,9 @@ impl Follower<'_> {
         // A running comparison is not restarted for further updates, or it might never finish.
         let mut purpose = Purpose::Required;
         let is_current = entry.schema.copied.is_some();
-        let may_start = !is_current || !self.outbox.position.copying;
+        let last = self.overview.updates_compared_at;
+        let has_rested = last.is_none_or(|it| it.elapsed() > UPDATES_EVERY);
+        let may_start = !is_current || has_rested && !self.outbox.position.copying;
         if may_start && !self.comparisons.is_required(name) && entry.mark_unsent_rows(table) {
             entry.schema.copied = None;
             if is_current {
