@@ -112,7 +112,7 @@ fn tables_are_copied_and_checked_while_their_rows_keep_changing() {
         "CREATE TABLE other (id int PRIMARY KEY); CREATE SCHEMA busy;
         CREATE TABLE busy.doc (id int PRIMARY KEY, n int, body text);
         ALTER TABLE busy.doc ALTER body SET STORAGE EXTERNAL;
-        INSERT INTO busy.doc SELECT id, 0, repeat(id || ' ', 1 + (id <= 5)::int * 1500)
+        INSERT INTO busy.doc SELECT id, 0, repeat(id || '-', 1 + (id <= 5)::int * 1500)
             FROM generate_series(1, 600) id;
         CREATE TABLE busy.log AS SELECT 'equal' AS line FROM generate_series(1, 300)",
     );
@@ -124,7 +124,7 @@ fn tables_are_copied_and_checked_while_their_rows_keep_changing() {
             EXIT WHEN EXISTS (SELECT FROM other);
             UPDATE busy.doc SET n = n + 1, id = CASE WHEN i % 7 = 0 THEN -id ELSE id END
                 WHERE abs(id) IN (1 + i % 5, 21 + i % 580);
-            INSERT INTO busy.log VALUES ('equal'); COMMIT; PERFORM pg_sleep(0.1);
+            INSERT INTO busy.log VALUES ('equal'); COMMIT; PERFORM pg_sleep(0.2);
         END LOOP; END $$",
     );
     rig.share(&["--tables", "other", "--schema", "busy"]);

@@ -11,7 +11,7 @@ const CREATE: &str = "CREATE TABLE @ (id int PRIMARY KEY, a int, b varchar(9));
     INSERT INTO @ VALUES (1, 10, 'one'), (2, 20, '2');";
 
 /// Migrations of a table `@`, each with whether it may start a comparison.
-const MIGRATIONS: [(&str, bool); 21] = [
+const MIGRATIONS: [(&str, bool); 23] = [
     ("ALTER TABLE @ ADD c date", false),
     (
         "ALTER TABLE @ RENAME a TO c; ALTER TABLE @ RENAME id TO key",
@@ -73,6 +73,13 @@ const MIGRATIONS: [(&str, bool); 21] = [
     ),
     (
         "BEGIN; DROP TABLE @; CREATE TABLE @ (b text, id int PRIMARY KEY); COMMIT",
+        true,
+    ),
+    ("REINDEX TABLE CONCURRENTLY @", false),
+    (
+        "BEGIN; ALTER TABLE @ DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (id, a);
+         INSERT INTO @ VALUES (1, 11); DELETE FROM @ WHERE a = 11;
+         ALTER TABLE @ DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (id); COMMIT",
         true,
     ),
     ("TRUNCATE @; INSERT INTO @ VALUES (3)", false),

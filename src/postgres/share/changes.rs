@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::super::Halt;
 use super::super::pgoutput::{self, Cell, Change, Tuple};
-use super::catalog::{Attribute, TypeId};
+use super::catalog::{Attribute, Part, TypeId};
 use super::entry::Alignment;
 use super::follow::Follower;
 use super::outbox::limits;
@@ -145,11 +145,9 @@ impl Follower<'_> {
                 tally.streamed_without_key(key.clone(), digest(&row), xid);
             }
             Some(tally) if is_repaired && !holes.is_empty() => {
-                tally.streamed_in_part(
-                    old_key.filter(|it| is_complete || *it == key),
-                    &key,
-                    &holes,
-                );
+                let old_key = old_key.filter(|it| is_complete || *it == key);
+                let lsn = self.outbox.position.unfinished.map_or(0, |it| it.lsn);
+                tally.streamed_in_part(old_key, &key, &holes, lsn);
             }
             Some(tally) => tally.streamed(&key),
             None => {}
@@ -296,7 +294,11 @@ impl Follower<'_> {
             self.comparisons.cancel(&name);
         }
         let shape = Shape::new(&name, &entry.schema, &columns);
-        if must_compare || !is_certain {
+        // If the key had more columns for a while, two rows may have had the same key on the
+        // ledger.
+        let identity = attributes.iter().filter(|it| it.is_identity).count();
+        let is_narrower = |now: &Part| !now.is_identity_full && now.identity.len() < identity;
+        if must_compare || !is_certain || now.parts.first().is_some_and(is_narrower) {
             entry.schema.copied = None;
             self.comparisons.cancel(&name);
         }

@@ -202,7 +202,7 @@ impl Checker<'_> {
                         }
                     }
                 }
-                Found::Rows(rows) => {
+                Found::Rows { rows, .. } => {
                     for scanned in &rows {
                         let mut row = shape.row(scanned.values());
                         limits(self.plan).fit(&mut row);
@@ -355,7 +355,7 @@ impl Suspects {
             return Ok(());
         }
         let key = key_of(shape, row)?;
-        match tally.scanned(&key, digest) {
+        match tally.scanned(&key, digest, u64::MAX) {
             Verdict::Correct => {}
             Verdict::Missing => self.by_key.push((key, NOT_ON_LEDGER)),
             Verdict::Changed | Verdict::Incomplete(_) => self.by_key.push((key, "changed")),

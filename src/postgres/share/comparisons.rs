@@ -254,7 +254,7 @@ impl Follower<'_> {
                     }
                 }
             }
-            Found::Rows(rows) => self.repair(&mut comparison, &rows).await?,
+            Found::Rows { rows, read_at } => self.repair(&mut comparison, &rows, read_at).await?,
             Found::End => {
                 let is_scanned = comparison.purpose != Purpose::Clear;
                 if is_scanned && comparison.tally.end_pass(scanner.table.streams_updates) {
@@ -292,6 +292,7 @@ impl Follower<'_> {
         &mut self,
         comparison: &mut Comparison,
         rows: &[ScannedRow],
+        read_at: u64,
     ) -> Result<(), Halt> {
         let shape = comparison.scanner.shape.clone();
         let (name, limits) = (&shape.name, limits(self.plan));
@@ -305,7 +306,7 @@ impl Follower<'_> {
                 (self.outbox.serial_key(), verdict)
             } else {
                 let key = key_of(&shape, &row)?;
-                let verdict = comparison.tally.scanned(&key, digest(&row));
+                let verdict = comparison.tally.scanned(&key, digest(&row), read_at);
                 (key, verdict)
             };
             let existed = verdict != Verdict::Missing;

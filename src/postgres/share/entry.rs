@@ -208,7 +208,10 @@ impl Entry {
             .map(|it| (it.oid, it.file, &it.attached))
             .collect();
         let scales: Option<usize> = table.columns.iter().find_map(|it| it.money_scale);
+        // While a table has no key, it can get duplicates. Removing them needs a replica identity,
+        // so the stream shows that the key was different, unless the identity is the whole row.
         let key = table.key.as_ref().map(|key| key.oid);
+        let key = key.filter(|_| definition.root().is_identity_full);
         let versions: Vec<_> = definition.columns.iter().map(|it| &it.version).collect();
         let user_defined = table.columns.iter();
         let user_defined = user_defined.filter(|it| !it.source_type.structure.is_empty());

@@ -214,10 +214,15 @@ impl<'a> Outbox<'a> {
         let most = room(self.plan).saturating_sub(key_bytes + CHANGE_BYTES);
         let most = most.min(VALUE_BYTES_MAX);
         let text_bytes: usize = row.values.iter().flatten().map(|text| text.len()).sum();
-        let json = (text_bytes <= most).then(|| row.to_json());
+        let json = (text_bytes <= most).then(|| Bytes::from(row.to_json()));
         if let Some(json) = json.filter(|json| json.len() <= most) {
             self.position.totals.bytes += json.len() as u64;
-            return self.set_row(table, key, Some(json), None, existed).await;
+            self.set_row(table, key, Some(json.clone()), None, existed)
+                .await?;
+            if json.len() >= CACHED_ROW_BYTES_MIN || !row.left_out.is_empty() {
+                self.add_to_cache(format!("{table}/{key}"), json);
+            }
+            return Ok(());
         }
         let limits = limits(self.plan);
         let id = self.position.totals.rows;
@@ -237,7 +242,7 @@ impl<'a> Outbox<'a> {
             let key = Piece::key(&self.plan.owner, id, index);
             self.set(key, Some(piece)).await?;
         }
-        let json = Some(head.to_json());
+        let json = Some(head.to_json().into());
         self.set_row(table, key, json, Some(head), existed).await?;
         self.position.totals.bytes += bytes as u64;
         self.position.copying = was_copying;
@@ -259,15 +264,14 @@ impl<'a> Outbox<'a> {
         &mut self,
         table: &str,
         key: &str,
-        json: Option<Vec<u8>>,
+        json: Option<Bytes>,
         head: Option<LargeRow>,
         existed: bool,
     ) -> Result<(), Halt> {
         let owner = &self.plan.owner;
         let exists = json.is_some();
-        let json = json.map(Bytes::from);
         let row = format!("{table}/{key}");
-        self.update_cache(&row, json.as_ref());
+        self.cache.remove(&row);
         let mut changes = vec![(Place::Row(table, key).key(owner), json)];
         let old = self.large_rows.remove(&row);
         if old.is_some() || head.is_some() {
@@ -292,16 +296,13 @@ impl<'a> Outbox<'a> {
         Ok(())
     }
 
-    fn update_cache(&mut self, row: &str, json: Option<&Bytes>) {
-        self.cache.remove(row);
-        if let Some(json) = json.filter(|json| json.len() >= CACHED_ROW_BYTES_MIN) {
-            if self.cache_bytes > CACHE_BYTES_MAX {
-                self.cache.clear();
-                self.cache_bytes = 0;
-            }
-            self.cache_bytes += row.len() + json.len();
-            self.cache.insert(row.into(), json.clone());
+    fn add_to_cache(&mut self, row: String, json: Bytes) {
+        if self.cache_bytes > CACHE_BYTES_MAX {
+            self.cache.clear();
+            self.cache_bytes = 0;
         }
+        self.cache_bytes += row.len() + json.len();
+        self.cache.insert(row, json);
     }
 
     fn index_key(&self, row: &str) -> String {

@@ -17,7 +17,7 @@ use consortium_tables::{Place, Row};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, sleep};
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::Type;
+use tokio_postgres::types::{PgLsn, Type};
 use tokio_postgres::{SimpleQueryMessage, SimpleQueryRow};
 
 use super::super::Halt;
@@ -78,7 +78,11 @@ pub(super) struct Finding {
 pub(super) enum Found {
     /// Keys on the ledger, each with its row's digest unless the row is invalid.
     Listed(Vec<(String, Option<Digest>)>),
-    Rows(Vec<ScannedRow>),
+    /// A chunk, which was read after the WAL position `read_at`.
+    Rows {
+        rows: Vec<ScannedRow>,
+        read_at: u64,
+    },
     End,
     Turn,
     /// The comparison is waiting for this.
@@ -323,13 +327,16 @@ impl Scanner {
             let worked = start.elapsed();
             self.check_definition().await?;
             let mut rows = rows.into_iter();
-            let pages = rows.next().and_then(|row| row.get(0)?.parse::<u64>().ok());
-            let pages = pages.ok_or(Interrupted::Outdated)?;
+            let header = |row: SimpleQueryRow| {
+                let pages = row.get(0)?.parse::<u64>().ok()?;
+                Some((pages, row.get(1)?.parse::<PgLsn>().ok()?.into()))
+            };
+            let (pages, read_at) = rows.next().and_then(header).ok_or(Interrupted::Outdated)?;
             let rows: Vec<ScannedRow> = rows.map(ScannedRow).collect();
             cursor.advance(&rows, worked);
             if !rows.is_empty() {
                 let watermark = self.common.source.watermark().await?;
-                self.report(watermark, Found::Rows(rows)).await;
+                self.report(watermark, Found::Rows { rows, read_at }).await;
             }
             if cursor.page >= pages {
                 return Ok(());
@@ -338,8 +345,8 @@ impl Scanner {
         }
     }
 
-    /// Returns the statements that select the number of pages, and then the rows after `cursor`.
-    /// The number is null if the name now refers to another table.
+    /// Returns the statements that select the number of pages and the end of the WAL, and then the
+    /// rows after `cursor`. The number is null if the name now refers to another table.
     fn chunk(&self, part: &Part, filter: &str, cursor: &Cursor) -> String {
         // A role can have the right to read a partitioned table without that for its partitions.
         let root = self.table.definition.root();
@@ -369,7 +376,8 @@ impl Scanner {
             "SET LOCAL statement_timeout = {}; \
              LOCK TABLE {only} {name} IN ACCESS SHARE MODE NOWAIT; \
              SELECT CASE {literal}::regclass::oid WHEN {}::oid \
-                 THEN pg_relation_size({oid}::oid) / current_setting('block_size')::int END; \
+                 THEN pg_relation_size({oid}::oid) / current_setting('block_size')::int END, \
+                 pg_current_wal_insert_lsn(); \
              SELECT ctid, xmin, {columns} FROM {only} {name} \
              WHERE tableoid = {oid}::oid AND ctid > '({page},{item})' AND {range} AND ({filter}) \
              ORDER BY 1 LIMIT {}",

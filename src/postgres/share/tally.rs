@@ -32,8 +32,9 @@ enum State {
     /// The stream has written the row, but omitted its long values at the places `holes`.
     Incomplete {
         holes: Vec<usize>,
-        /// The first pass whose chunks are certain to have this row under this key.
-        readable_from: u32,
+        /// The WAL position at which the row got this key. A chunk that was read earlier can have
+        /// another row under it.
+        moved_at: u64,
         /// The last pass during which the stream wrote the row.
         written_in: u32,
     },
@@ -79,45 +80,52 @@ impl Tally {
     }
 
     /// Records that the stream has written the row `key`, and that its values at `holes` were taken
-    /// from the ledger's row `old_key`, if there was one.
-    pub(super) fn streamed_in_part(&mut self, old_key: Option<&str>, key: &str, holes: &[usize]) {
+    /// from the ledger's row `old_key`, if there was one. `lsn` is the position of the commit.
+    pub(super) fn streamed_in_part(
+        &mut self,
+        old_key: Option<&str>,
+        key: &str,
+        holes: &[usize],
+        lsn: u64,
+    ) {
         let mut holes = holes.to_vec();
-        let mut readable_from = 0;
+        let mut moved_at = 0;
         match old_key.and_then(|old_key| self.rows.get(old_key)) {
             Some(State::Correct) => holes.clear(),
             Some(State::Incomplete {
                 holes: before,
-                readable_from: from,
+                moved_at: from,
                 ..
             }) => {
                 holes.retain(|place| before.contains(place));
-                readable_from = *from;
+                moved_at = *from;
             }
             Some(State::Listed(_)) | None => {}
         }
         if old_key != Some(key) {
-            readable_from = self.pass + 1;
+            moved_at = lsn;
         }
         let state = if holes.is_empty() {
             State::Correct
         } else {
             State::Incomplete {
                 holes,
-                readable_from,
+                moved_at,
                 written_in: self.pass,
             }
         };
         self.rows.insert(key.into(), state);
     }
 
-    /// Judges a row of a chunk. The caller must make the ledger's row correct.
-    pub(super) fn scanned(&mut self, key: &str, digest: Digest) -> Verdict {
+    /// Judges a row of a chunk that was read after the WAL position `read_at`. The caller must make
+    /// the ledger's row correct.
+    pub(super) fn scanned(&mut self, key: &str, digest: Digest, read_at: u64) -> Verdict {
         let Some(state) = self.rows.get_mut(key) else {
             self.streamed(key);
             return Verdict::Missing;
         };
         let verdict = match state {
-            State::Incomplete { readable_from, .. } if *readable_from > self.pass => {
+            State::Incomplete { moved_at, .. } if *moved_at >= read_at => {
                 return Verdict::Correct;
             }
             State::Incomplete { holes, .. } => Verdict::Incomplete(std::mem::take(holes)),
@@ -222,10 +230,10 @@ mod tests {
         for key in ["streamed", "equal", "changed", "gone", "returns"] {
             tally.listed(key.into(), Some(OLD));
         }
-        assert_eq!(tally.scanned("streamed", NEW), Verdict::Correct);
-        assert_eq!(tally.scanned("equal", OLD), Verdict::Correct);
-        assert_eq!(tally.scanned("changed", NEW), Verdict::Changed);
-        assert_eq!(tally.scanned("new", NEW), Verdict::Missing);
+        assert_eq!(tally.scanned("streamed", NEW, 5), Verdict::Correct);
+        assert_eq!(tally.scanned("equal", OLD, 5), Verdict::Correct);
+        assert_eq!(tally.scanned("changed", NEW, 5), Verdict::Changed);
+        assert_eq!(tally.scanned("new", NEW, 5), Verdict::Missing);
         assert!(!tally.end_pass(true));
         assert_eq!(tally.leftovers(), ["gone", "returns"]);
         tally.streamed("returns");
@@ -235,13 +243,13 @@ mod tests {
     #[test]
     fn only_the_values_that_every_update_omitted_are_taken_from_a_chunk() {
         let mut tally = Tally::new(0);
-        tally.streamed_in_part(Some("a"), "a", &[1, 2]);
-        tally.streamed_in_part(Some("a"), "a", &[2, 3]);
-        assert_eq!(tally.scanned("a", OLD), Verdict::Incomplete(vec![2]));
-        tally.streamed_in_part(Some("b"), "moved", &[1]);
-        assert_eq!(tally.scanned("moved", OLD), Verdict::Correct);
+        tally.streamed_in_part(Some("a"), "a", &[1, 2], 7);
+        tally.streamed_in_part(Some("a"), "a", &[2, 3], 7);
+        assert_eq!(tally.scanned("a", OLD, 5), Verdict::Incomplete(vec![2]));
+        tally.streamed_in_part(Some("b"), "moved", &[1], 7);
+        assert_eq!(tally.scanned("moved", OLD, 5), Verdict::Correct);
         assert!(tally.end_pass(true));
-        assert_eq!(tally.scanned("moved", OLD), Verdict::Incomplete(vec![1]));
+        assert_eq!(tally.scanned("moved", OLD, 8), Verdict::Incomplete(vec![1]));
         assert!(!tally.end_pass(true));
         assert!(tally.leftovers().is_empty());
     }
