@@ -27,7 +27,7 @@ mod tests;
 
 pub use self::cloud_events::row_events;
 pub use self::large::{LargeRow, PIECES_MAX, Piece, ROW_BYTES_MAX};
-pub use self::part::{Change, Part, PartError, Stamp};
+pub use self::part::{Change, Flaw, Part, PartError, Stamp};
 pub use self::place::{
     NAME_BYTES_MAX, Place, is_table_name, join_key, owner_of, space_of, split_key,
 };

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use consortium_api::DetailedEvent;
 use consortium_application::Application;
 use consortium_application::records::{Effect, Entry, Operation, Records};
@@ -32,6 +33,30 @@ pub struct Part {
     /// The pieces of large rows. The rows themselves are among the changes of this part, or of a
     /// later part of the same transaction.
     pub pieces: Vec<Piece>,
+    /// The invalid values, which only the `…_with_flaws` functions accept.
+    #[doc(hidden)]
+    pub flaws: Vec<Flaw>,
+}
+
+/// An invalid value. If it is a row, the part also has a change whose row is the empty string, so
+/// that a later change of that row can replace it.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Flaw {
+    /// The key, and what is wrong with its value.
+    pub error: PartError,
+    /// The value, which is `None` if the key was deleted and empty if it is no longer retained.
+    pub value: Option<Bytes>,
+}
+
+/// The new version of one key.
+struct Written<'a> {
+    owner: &'a str,
+    place: Place<'a>,
+    value: Option<Bytes>,
+    existed: bool,
+    version: u64,
+    stamp: Option<Stamp>,
 }
 
 /// An insertion, update or deletion of one row.
@@ -101,11 +126,24 @@ impl Part {
         event: &DetailedEvent,
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<BTreeMap<String, Self>, PartError> {
+        let parts = Self::of_event_with_flaws(event, is_wanted);
+        match parts.values().find_map(|part| part.flaws.first()) {
+            Some(flaw) => Err(flaw.error.clone()),
+            None => Ok(parts),
+        }
+    }
+
+    /// Like [`Part::of_event`], but lists invalid values in `flaws` instead of failing.
+    #[doc(hidden)]
+    pub fn of_event_with_flaws(
+        event: &DetailedEvent,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> BTreeMap<String, Self> {
         let (event, mut parts) = (&event.event, BTreeMap::<String, Self>::new());
         let bytes = Records::new().operation_from_json(&event.operation);
         let operation = bytes.map(|bytes| Operation::from_bytes(&bytes));
         let (0, Ok(Ok(Operation::Transact(transaction)))) = (event.result.code, operation) else {
-            return Ok(parts);
+            return parts;
         };
         let mut effects = event.result.value.split(' ').map(str::parse);
         for (key, value) in &transaction.changes {
@@ -120,17 +158,27 @@ impl Part {
             let Some((owner, place)) = Place::of(key).filter(|(owner, _)| is_wanted(owner)) else {
                 continue;
             };
-            let wrong = |why: String| PartError::new(owner, place, why);
-            let (existed, version) = match effect.map_err(|why| wrong(why.into()))? {
-                Effect::Created(version) => (false, version),
-                Effect::Updated(version) | Effect::Deleted(version) => (true, version),
-                Effect::Nothing => continue,
+            let (existed, version) = match effect {
+                Ok(Effect::Created(version)) => (false, version),
+                Ok(Effect::Updated(version) | Effect::Deleted(version)) => (true, version),
+                Ok(Effect::Nothing) => continue,
+                Err(_) => (true, 0),
+            };
+            let written = Written {
+                owner,
+                place,
+                value: value.clone(),
+                existed,
+                version,
+                stamp: None,
             };
             let part = parts.entry(owner.into()).or_default();
-            let added = part.add(place, value.as_deref(), existed, version, None);
-            added.map_err(wrong)?;
+            let effect = effect.map_err(String::from);
+            if let Err(why) = effect.and_then(|_| part.add(&written)) {
+                part.add_flaw(&written, why);
+            }
         }
-        Ok(parts)
+        parts
     }
 
     /// Adds an entry from a listing of the state, treating a row as newly inserted.
@@ -139,35 +187,50 @@ impl Part {
     ///
     /// Fails if the entry is invalid or its version is no longer retained.
     pub fn add_entry(&mut self, entry: &Entry) -> Result<(), PartError> {
+        let (changes, flaws) = (self.changes.len(), self.flaws.len());
+        self.add_entry_with_flaws(entry);
+        let Some(flaw) = self.flaws.drain(flaws..).next() else {
+            return Ok(());
+        };
+        self.changes.truncate(changes);
+        Err(flaw.error)
+    }
+
+    /// Like [`Part::add_entry`], but lists an invalid value in `flaws` instead of failing.
+    #[doc(hidden)]
+    pub fn add_entry_with_flaws(&mut self, entry: &Entry) {
         let Some((owner, place)) = Place::of(&entry.key) else {
             let value = entry.version.as_ref().and_then(|it| it.value.as_ref());
             self.pieces
                 .extend(Piece::of(&entry.key, value).map(|(_, piece)| piece));
-            return Ok(());
+            return;
         };
-        let wrong = |why: String| PartError::new(owner, place, why);
-        let version = entry.version.as_ref();
-        let version = version
-            .ok_or_else(|| wrong("that version is no longer retained by the ledger".into()))?;
-        let stamp = Stamp {
+        let mut written = Written {
+            owner,
+            place,
+            value: Some(Bytes::new()),
+            existed: false,
+            version: 0,
+            stamp: None,
+        };
+        let Some(version) = &entry.version else {
+            let why = "that version is no longer retained by the ledger";
+            return self.add_flaw(&written, why.into());
+        };
+        written.value.clone_from(&version.value);
+        written.version = version.number;
+        written.stamp = Some(Stamp {
             height: version.height,
             time_us: version.time_us,
             signer: (version.signer.clone()).unwrap_or_else(|| version.client.to_string()),
-        };
-        let value = version.value.as_deref();
-        self.add(place, value, false, version.number, Some(stamp))
-            .map_err(wrong)
+        });
+        if let Err(why) = self.add(&written) {
+            self.add_flaw(&written, why);
+        }
     }
 
-    fn add(
-        &mut self,
-        place: Place<'_>,
-        value: Option<&[u8]>,
-        existed: bool,
-        version: u64,
-        stamp: Option<Stamp>,
-    ) -> Result<(), String> {
-        match (place, value) {
+    fn add(&mut self, written: &Written<'_>) -> Result<(), String> {
+        match (written.place, written.value.as_deref()) {
             (Place::Schema(table) | Place::Row(table, _), _) if !is_table_name(table) => {
                 return Err("the table name is invalid".into());
             }
@@ -181,17 +244,36 @@ impl Part {
             }
             (Place::Row(table, key), json) => {
                 let row = json.map(str::from_utf8).transpose();
-                self.changes.push(Change {
-                    table: table.into(),
-                    key: key.into(),
-                    row: row.map_err(|error| error.to_string())?.map(str::to_owned),
-                    existed,
-                    version,
-                    stamp,
-                });
+                let row = row.map_err(|error| error.to_string())?;
+                self.changes.push(written.change(table, key, row));
             }
         }
         Ok(())
+    }
+
+    fn add_flaw(&mut self, written: &Written<'_>, why: String) {
+        if let Place::Row(table, key) = written.place
+            && is_table_name(table)
+        {
+            self.changes.push(written.change(table, key, Some("")));
+        }
+        self.flaws.push(Flaw {
+            error: PartError::new(written.owner, written.place, why),
+            value: written.value.clone(),
+        });
+    }
+}
+
+impl Written<'_> {
+    fn change(&self, table: &str, key: &str, row: Option<&str>) -> Change {
+        Change {
+            table: table.into(),
+            key: key.into(),
+            row: row.map(str::to_owned),
+            existed: self.existed,
+            version: self.version,
+            stamp: self.stamp.clone(),
+        }
     }
 }
 
