@@ -1,22 +1,15 @@
-//! Compares a database table with its certified rows on the ledger.
-//!
-//! This is a merge join. Both sides are read incrementally in the byte order of their keys, so
-//! memory use does not depend on the size of the table. `share::copy` uses it to share the
-//! differences, and `apply::check` to report them.
+//! Reads verified keys and listings from a chosen state of the ledger, so that they can be compared
+//! with a database.
 
 use std::collections::VecDeque;
-use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
 use consortium_application::records::{LIMIT_MAX, Moment, Query, Range};
 use consortium_client::{Members, Page, Rules};
-use consortium_tables::{LargeRow, Row, Schema};
-use futures_util::TryStreamExt;
+use consortium_tables::LargeRow;
 use tokio::time::{Instant, sleep};
-use tokio_postgres::{Client, SimpleQueryMessage};
 
-use super::connect::quoted;
 use super::halt::Halt;
 
 /// The interval at which a query is retried, for up to `CERTIFIED_WITHIN`. Retrying helps because a
@@ -51,9 +44,6 @@ pub(super) struct Listing {
     /// The fetched keys, without the prefix, and their values.
     entries: VecDeque<(String, Bytes)>,
 }
-
-/// A key, its row in the database, and its value on the ledger.
-pub(super) type Pair<'a> = (&'a str, Option<Row<'a>>, Option<Bytes>);
 
 impl State {
     fn moment(self) -> Option<Moment> {
@@ -132,57 +122,4 @@ impl Listing {
     pub(super) async fn next(&mut self) -> Result<Option<(String, Bytes)>, Halt> {
         self.next_if(|_| true).await
     }
-}
-
-/// Calls `each` for every key that is in the database table or in `held`, which lists the ledger's
-/// rows. `from` is a table name with an optional `WHERE` clause.
-pub(super) async fn compare(
-    (client, from, schema): (&Client, &str, &Schema),
-    mut held: Listing,
-    mut each: impl AsyncFnMut(Pair<'_>) -> Result<(), Halt>,
-) -> Result<(), Halt> {
-    let (places, mut last) = (schema.key_places(), None);
-    let mut rows = pin!(client.simple_query_raw(&select(from, schema)).await?);
-    while let Some(message) = rows.try_next().await? {
-        let SimpleQueryMessage::Row(values) = message else {
-            continue;
-        };
-        let row = Row::new(schema, (0..values.len()).map(|place| values.get(place)));
-        let key = row.key(&places).filter(|key| Some(key) > last.as_ref());
-        let key = key.ok_or_else(|| {
-            let next = "give the table a primary key whose values are also distinct as text";
-            Halt::stop(
-                format!("{from} has a row with a null key, or two rows with the same key"),
-                next,
-            )
-        })?;
-        while let Some((other, value)) = held.next_if(|other| other < &key[..]).await? {
-            each((&other, None, Some(value))).await?;
-        }
-        let same = held.next_if(|other| other == key).await?;
-        each((&key, Some(row), same.map(|(_, value)| value))).await?;
-        last = Some(key);
-    }
-    while let Some((other, value)) = held.next().await? {
-        each((&other, None, Some(value))).await?;
-    }
-    Ok(())
-}
-
-/// Returns a query for the rows in the order of their ledger keys.
-fn select(from: &str, schema: &Schema) -> String {
-    let columns: Vec<String> = schema.columns.iter().map(|it| quoted(&it.name)).collect();
-    let (columns, key) = (columns.join(", "), key_text(schema));
-    format!("SELECT {columns} FROM {from} ORDER BY convert_to({key}, 'UTF8')")
-}
-
-/// Returns an SQL expression for a row's ledger key. It uses `format` because that produces the
-/// same text that a client receives, which a cast to `text` does not always do.
-pub(super) fn key_text(schema: &Schema) -> String {
-    let text = |name: &String| {
-        let name = quoted(name);
-        format!("replace(replace(format('%s', {name}) COLLATE \"C\", '%', '%25'), '/', '%2F')")
-    };
-    let key: Vec<String> = schema.key.iter().map(text).collect();
-    key.join(" || '/' || ")
 }

@@ -2,6 +2,7 @@
 //!
 //! `cli` implements it with progress bars, metrics and the file that `status` reads.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 /// The interval at which the lag is measured and table definitions are checked for changes.
@@ -29,6 +30,17 @@ pub struct Sharing {
     pub repaired_rows: u64,
 }
 
+/// The state of the copies that `apply` maintains.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Applying {
+    /// The members whose changes cannot be applied, each with the reason and the remedy.
+    pub paused: BTreeMap<String, String>,
+    /// The number of copies that may be out of date until their owner has finished a comparison.
+    pub comparing_tables: u64,
+    /// The number of copies whose table is no longer shared.
+    pub ended_tables: u64,
+}
+
 /// Receives the status of a running `share` or `apply`.
 pub trait Report {
     /// Reports something that the operator should know.
@@ -45,6 +57,8 @@ pub trait Report {
     fn lag(&self, lag: Lag);
     /// Reports the state of the tables that `share` follows.
     fn sharing(&self, sharing: Sharing);
+    /// Reports the state of the copies that `apply` maintains.
+    fn applying(&self, applying: Applying);
 }
 
 /// Returns the seconds since `time`, or 0 if it is in the future.

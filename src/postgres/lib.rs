@@ -22,4 +22,4 @@ pub mod share;
 pub use self::compare::Ledger;
 pub use self::connect::Address;
 pub use self::halt::Halt;
-pub use self::lag::{Lag, Report, Sharing};
+pub use self::lag::{Applying, Lag, Report, Sharing};

@@ -1,56 +1,10 @@
-//! What becomes of the copies: altered tables, divergence, history, coming late, bad neighbours.
+//! How `apply` protects, checks and reloads its copies, records history, and is upgraded.
 
+use consortium::tables::{LargeRow, Row, Schema};
 use serde_json::json;
 
-use super::{assert_says, rig, statements};
-
-#[test]
-fn columns_are_added_and_any_other_alteration_waits_for_its_statement() {
-    let Some(mut rig) = rig(&[]) else { return };
-    rig.alice.sql(
-        "alice",
-        "CREATE TABLE t (id int PRIMARY KEY, a int, b text);
-        INSERT INTO t VALUES (1, 10, 'one'), (2, 20, 'two')",
-    );
-    rig.share(&["--tables", "t"]);
-    rig.apply(&[]);
-    rig.equal("t");
-    for change in [
-        "BEGIN; INSERT INTO t VALUES (3); ALTER TABLE t ADD c date;
-            INSERT INTO t VALUES (4, 40, 'four', '2026-12-25'); COMMIT",
-        // Of these two the stream says nothing.
-        "ALTER TABLE t ADD d text NOT NULL DEFAULT 'filled'",
-        "ALTER TABLE t ALTER a TYPE int USING a + 1",
-    ] {
-        rig.alice.sql("alice", change);
-        rig.equal("t");
-    }
-    for (change, more) in [
-        (
-            "UPDATE t SET b = 'before'; ALTER TABLE t DROP b; INSERT INTO t VALUES (5)",
-            None,
-        ),
-        (
-            "ALTER TABLE t ALTER a TYPE numeric(6,2); UPDATE t SET a = 0.5 WHERE id = 1",
-            None,
-        ),
-        ("ALTER TABLE t RENAME c TO day", None),
-        (
-            "ALTER TABLE t DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (d, id)",
-            Some("--again"),
-        ),
-    ] {
-        rig.alice.sql("alice", change);
-        let said = rig.stopped("apply");
-        rig.bob.sql("bob", &statements(&said));
-        rig.apply(more.as_slice());
-        // A column that comes anew stands last in the copy.
-        let all = "SELECT jsonb_agg(t ORDER BY id) FROM";
-        let want = rig.alice.sql("alice", &format!("{all} t"));
-        rig.arrives(&format!("({all} alice.t t)::text = '{want}'"));
-    }
-    assert_eq!(rig.check().1, Some(0));
-}
+use super::destination::{put, schema};
+use super::{assert_says, rig};
 
 #[test]
 fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again() {
@@ -90,10 +44,7 @@ fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again(
         "alice",
         "UPDATE t SET a = 'second' WHERE id IN (16, 17, 18)",
     );
-    assert_says(
-        &rig.stopped("apply"),
-        "alice.t has diverged: it lacks the row 17",
-    );
+    rig.pauses("alice", "the copy has diverged: it lacks the row 17");
     assert_eq!(
         rig.bob.sql("bob", "SELECT a FROM alice.t WHERE id = 16"),
         "first"
@@ -105,7 +56,10 @@ fn a_copy_is_read_only_and_one_that_was_changed_is_found_named_and_filled_again(
         &format!("{past_the_guard} INSERT INTO alice.t VALUES (3000)"),
     );
     rig.alice.sql("alice", "INSERT INTO t VALUES (3000)");
-    assert_says(&rig.stopped("apply"), "Key (id)=(3000) already exists");
+    rig.pauses("alice", "Key (id)=(3000) already exists");
+    // A copy that is dropped is loaded again, without a restart.
+    rig.local("DROP TABLE alice.t");
+    rig.equal("t");
 }
 
 #[test]
@@ -235,83 +189,6 @@ fn two_share_both_ways_and_nothing_comes_back_nor_what_is_not_published() {
 }
 
 #[test]
-fn what_a_member_makes_up_changes_nothing_and_the_others_go_on_without_it() {
-    let Some(mut rig) = rig(&[]) else { return };
-    rig.alice.sql(
-        "alice",
-        "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)",
-    );
-    rig.bob
-        .sql("bob", "CREATE SCHEMA dave; CREATE TABLE dave.t (id int)");
-    rig.share(&["--tables", "t"]);
-    rig.apply(&[]);
-    rig.equal("t");
-    let writes = |rig: &super::Rig, who: &str, key: &str, value: serde_json::Value| {
-        let put = json!({"put": {"key": format!("_tables/{key}"), "value": value.to_string()}});
-        let all = json!({"transact": {"do": [put]}}).to_string();
-        let told = rig
-            .command(&["submit", "--dir", who, "--as", who, &all])
-            .output();
-        told.expect("it runs").status.success()
-    };
-    assert!(!writes(
-        &rig,
-        "carol",
-        "alice/table/t/2",
-        json!({"id": "2"})
-    ));
-    let schema = |kind| json!({"columns": [{"name": "id", "type": kind}], "key": ["id"]});
-    for who in ["carol", "dave"] {
-        rig.done(&[
-            "space",
-            "create",
-            &format!("_tables/{who}/"),
-            "--writers",
-            who,
-            "--dir",
-            who,
-        ]);
-    }
-    assert!(writes(
-        &rig,
-        "carol",
-        "carol/schema/t",
-        schema("integer); DROP TABLE dave.t; --")
-    ));
-    assert_says(&rig.stopped("apply"), "add --except carol");
-    assert!(writes(&rig, "dave", "dave/schema/t", schema("integer")));
-    rig.apply(&["--except", "carol"]);
-    assert_says(&rig.stopped("apply"), "add --except dave");
-    rig.apply(&["--except", "carol,dave"]);
-    rig.alice.sql("alice", "INSERT INTO t VALUES (3)");
-    rig.equal("t");
-    assert_eq!(
-        rig.bob
-            .sql("bob", "INSERT INTO dave.t VALUES (1) RETURNING id"),
-        "1"
-    );
-
-    // The owner's own key can put a wrong value, and a copy does not take it.
-    assert!(writes(&rig, "alice", "alice/table/t/4", json!({"id": "3"})));
-    assert_says(&rig.stopped("apply"), "as the row 4 of t is invalid");
-    let rows = [
-        "tail",
-        "--from",
-        "0",
-        "--format",
-        "cloudevents",
-        "--rows",
-        "--dir",
-        "bob",
-    ];
-    assert_eq!(
-        rig.done(&rows).lines().count(),
-        3,
-        "carol's schema ends no feed"
-    );
-}
-
-#[test]
 fn who_was_away_while_its_events_were_pruned_is_filled_from_the_state() {
     let Some(mut rig) = rig(&["--checkpoint-blocks", "8"]) else {
         return;
@@ -357,7 +234,7 @@ fn copies_that_the_ledger_does_not_have_are_found_and_dropped() {
             EXECUTE FUNCTION consortium.refuse();
         CREATE TRIGGER consortium_copy BEFORE INSERT ON carol.t
             EXECUTE FUNCTION consortium.refuse();
-        INSERT INTO consortium.sources SELECT 'carol', state FROM consortium.sources",
+        INSERT INTO consortium.sources SELECT 'carol', state, 'carol' FROM consortium.sources",
     );
     let (checked, code) = rig.check();
     let tables = checked.as_array().expect("a list").iter();
@@ -409,4 +286,69 @@ fn an_older_state_replaces_the_copies_only_on_request_and_if_it_is_current() {
     rig.apply(&["--again"]);
     rig.hear("apply", refusal);
     assert_eq!(rig.bob.sql("bob", is_ahead), "t");
+}
+
+#[test]
+fn a_database_that_is_not_utf8_is_refused() {
+    let Some(mut rig) = rig(&[]) else { return };
+    for encoding in ["SQL_ASCII", "LATIN1"] {
+        let create = format!("CREATE DATABASE bob ENCODING '{encoding}' TEMPLATE template0");
+        rig.bob.sql("postgres", "DROP DATABASE bob WITH (FORCE)");
+        rig.bob.sql("postgres", &create);
+        rig.apply(&[]);
+        assert_says(&rig.stopped("apply"), &format!("the encoding {encoding}"));
+    }
+}
+
+#[test]
+fn the_state_of_the_first_release_continues_in_the_middle_of_a_large_row() {
+    let Some(mut rig) = rig(&[]) else { return };
+    let old = schema(&[("id", "integer"), ("a", "text")]);
+    rig.create_space("carol");
+    rig.writes(
+        "carol",
+        &[put("schema/t", &old), put("table/t/1", json!({"id": "1"}))],
+    );
+    rig.apply(&["--history"]);
+    rig.copy_is("carol.t", "(1,)");
+    let read = Schema::read(old.to_string().as_bytes()).expect("a valid schema");
+    let row = Row::new(&read, [Some("2"), Some("long")]);
+    let (head, pieces) = LargeRow::split(&row, 7, 1000).expect("a small row");
+    let position = |copying: bool| {
+        let totals = json!({"rows": 0, "bytes": 0, "held": 0});
+        json!({"source": "s", "run": 1, "step": 1, "lsn": 1, "copying": copying, "totals": totals})
+    };
+    let piece = str::from_utf8(&pieces[0]).expect("this row is ASCII");
+    rig.writes(
+        "carol",
+        &[put("piece/7/0", piece), put("position", position(true))],
+    );
+    rig.arrives("EXISTS (SELECT FROM consortium.pieces)");
+    rig.kill("apply");
+
+    // This is what the first release stores after the same events. It ignores the piece.
+    let state = json!({
+        "position": position(false), "height": 1, "schemas": {"t": old},
+        "waiting": {"parts": 0, "rows": 0, "schemas": {}, "is_fill": false},
+    });
+    rig.local(&format!(
+        "DROP TABLE consortium.copies, consortium.backlog, consortium.pieces,
+            consortium.dropped_values CASCADE;
+        DROP FUNCTION consortium.reject, consortium.is_valid;
+        ALTER TABLE consortium.sources DROP schema_name, DROP height, DROP paused;
+        UPDATE consortium.sources SET state = '{state}';
+        CREATE ROLE reader; GRANT USAGE ON SCHEMA consortium, carol TO reader;
+        GRANT SELECT ON ALL TABLES IN SCHEMA consortium TO reader"
+    ));
+    let head = String::from_utf8(head.to_json()).expect("JSON");
+    rig.writes(
+        "carol",
+        &[put("table/t/2", head), put("position", position(false))],
+    );
+    rig.apply(&["--history"]);
+    rig.copy_is("carol.t", "(1,)(2,long)");
+    let as_of = "SET ROLE reader; SELECT max(a) FROM consortium.as_of(null::carol.t, now())";
+    assert_eq!(rig.local(as_of), "long");
+    assert_eq!(rig.local("SELECT count(*) FROM consortium.gaps"), "0");
+    assert_eq!(rig.check().1, Some(0));
 }

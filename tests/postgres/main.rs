@@ -14,6 +14,9 @@ use tables::Rig;
 mod applying;
 mod coexisting;
 mod connecting;
+mod destination;
+mod following;
+mod isolating;
 mod migrating;
 #[expect(dead_code, reason = "campaigns use the rest")]
 #[path = "../support/postgres.rs"]

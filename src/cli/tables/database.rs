@@ -92,12 +92,28 @@ pub(crate) struct ApplyArgs {
     /// Skip the tables of these members, in addition to those of the member in --dir.
     #[arg(long, value_name = "MEMBERS", value_delimiter = ',')]
     except: Vec<String>,
+    /// Keep a member's tables in the schema NAME, instead of a schema with the member's name.
+    #[arg(long, value_name = "MEMBER=NAME", value_delimiter = ',', value_parser = schema_choice)]
+    schema: Vec<(String, String)>,
+    /// Discard the values of dropped columns, and drop the copies of tables that are no longer
+    /// shared. By default, both are kept.
+    #[arg(long)]
+    drop_removed: bool,
     /// First reload all copies from the certified state.
     #[arg(long)]
     again: bool,
     /// Compare the copies with the certified state and exit, with code 4 if they differ.
     #[arg(long, conflicts_with = "again")]
     check: bool,
+}
+
+fn schema_choice(text: &str) -> Result<(String, String), &'static str> {
+    match text.rsplit_once('=') {
+        Some((member, name)) if !member.is_empty() && !name.is_empty() => {
+            Ok((member.into(), name.into()))
+        }
+        Some(_) | None => Err("expected MEMBER=NAME, for example alice=from_alice"),
+    }
 }
 
 /// Runs `act` on a single-threaded runtime. The work is sequential, so more threads would only add
@@ -215,6 +231,8 @@ pub(super) async fn apply(common: &Common, args: &ApplyArgs) -> Result<ExitCode,
         address,
         ledger,
         excepted: args.except.iter().cloned().chain(own).collect(),
+        schemas: args.schema.iter().cloned().collect(),
+        drops_removed: args.drop_removed,
         has_history: args.history,
         is_again: Cell::new(args.again),
         report: &report,
@@ -305,13 +323,14 @@ async fn owner(targets: &Targets, key: PublicKey, own: Option<String>) -> Result
 
 fn print(common: &Common, checked: &[Checked]) -> Result<ExitCode, Failure> {
     Output::new(common).document(&checked, |checked| {
-        let heads = ["table", "height", "behind", "rows", "differences"];
+        let heads = ["table", "height", "behind", "rows", "differences", "state"];
         let cells = |it: &Checked| {
             let numbers = [it.height, it.behind, it.rows, it.differences_count];
             let name = it.table.escape_debug().to_string();
             [name]
                 .into_iter()
                 .chain(numbers.map(|it| it.to_string()))
+                .chain([<&str>::from(it.state).into()])
                 .collect()
         };
         let mut text = table(&heads, &checked.iter().map(cells).collect::<Vec<_>>());
@@ -325,14 +344,19 @@ fn print(common: &Common, checked: &[Checked]) -> Result<ExitCode, Failure> {
         }
         text
     })?;
-    if checked.iter().all(|it| it.differences_count == 0) {
-        Ok(ExitCode::SUCCESS)
-    } else {
-        Err(Failure::violation(
+    if checked.iter().any(|it| it.differences_count > 0) {
+        return Err(Failure::violation(
             "the tables in this database differ from the ledger's certified state",
             "find out what changed them, then reload them by repeating this command with --again \
              instead of --check",
-        ))
+        ));
+    }
+    match checked.iter().find_map(|it| it.paused.as_ref()) {
+        Some(why) => Err(Failure::refused(
+            format!("some copies are out of date, because their tables are paused: {why}"),
+            "they resume by themselves once the cause is removed, while apply is running",
+        )),
+        None => Ok(ExitCode::SUCCESS),
     }
 }
 

@@ -25,9 +25,12 @@ use super::super::args::Common;
 use super::super::failure::Failure;
 use super::super::output::{Meter, say};
 use super::standing::{FOLDER, Standing};
-use crate::postgres::{Lag, Report, Sharing};
+use crate::postgres::{Applying, Lag, Report, Sharing};
 
 const WRITE_EVERY: Duration = Duration::from_secs(1);
+/// The number of notes that are remembered in order not to repeat them. Other members can cause any
+/// number of different notes.
+const NOTES_MAX: usize = 4096;
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Receives the reports of one `share` or `apply` process, and prints each note only once.
@@ -116,7 +119,11 @@ impl<'a> Reporter<'a> {
 
 impl Report for Reporter<'_> {
     fn note(&self, text: &str) {
-        if self.said.borrow_mut().insert(text.into()) {
+        let mut said = self.said.borrow_mut();
+        if said.len() >= NOTES_MAX {
+            said.clear();
+        }
+        if said.insert(text.into()) {
             say(format!("note: {text}"));
         }
     }
@@ -162,6 +169,22 @@ impl Report for Reporter<'_> {
             it.repaired_rows = sharing.repaired_rows;
         });
     }
+
+    fn applying(&self, applying: Applying) {
+        self.standing.send_modify(|it| {
+            for (owner, why) in &applying.paused {
+                if it.paused.remove(owner).as_ref() != Some(why) {
+                    say(format!("the tables of {owner} are paused: {why}"));
+                }
+            }
+            for owner in it.paused.keys() {
+                say(format!("the tables of {owner} have resumed"));
+            }
+            it.paused = applying.paused;
+            it.comparing_tables = applying.comparing_tables;
+            it.ended_tables = applying.ended_tables;
+        });
+    }
 }
 
 fn metrics(standing: &Standing) -> String {
@@ -195,10 +218,40 @@ fn metrics(standing: &Standing) -> String {
     }
     if standing.verb == "share" {
         register_share_metrics(&mut registry, standing);
+    } else {
+        register_apply_metrics(&mut registry, standing);
     }
     let mut text = String::new();
     encode(&mut text, &registry).expect("encoding the metrics as text should not fail");
     text
+}
+
+fn register_gauge(registry: &mut Registry, name: &str, help: &str, value: u64) {
+    let gauge = Gauge::<u64, AtomicU64>::default();
+    gauge.set(value);
+    registry.register(name, help, gauge);
+}
+
+fn register_apply_metrics(registry: &mut Registry, standing: &Standing) {
+    for (name, help, value) in [
+        (
+            "paused_members",
+            "Members whose changes cannot be applied",
+            standing.paused.len() as u64,
+        ),
+        (
+            "comparing_tables",
+            "Copies that may be out of date until their owner has finished a comparison",
+            standing.comparing_tables,
+        ),
+        (
+            "ended_tables",
+            "Copies whose table is no longer shared",
+            standing.ended_tables,
+        ),
+    ] {
+        register_gauge(registry, name, help, value);
+    }
 }
 
 fn register_share_metrics(registry: &mut Registry, standing: &Standing) {
@@ -214,9 +267,7 @@ fn register_share_metrics(registry: &mut Registry, standing: &Standing) {
             standing.comparing_tables,
         ),
     ] {
-        let gauge = Gauge::<u64, AtomicU64>::default();
-        gauge.set(value);
-        registry.register(name, help, gauge);
+        register_gauge(registry, name, help, value);
     }
     let repaired = Counter::<u64>::default();
     repaired.inc_by(standing.repaired_rows);

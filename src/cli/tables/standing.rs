@@ -3,6 +3,7 @@
 //! Only `status` reads them. A file that has not been updated recently means that its process has
 //! died.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 use std::time::SystemTime;
@@ -33,6 +34,11 @@ pub(crate) struct Standing {
     pub(super) comparing_tables: u64,
     #[serde(default)]
     pub(super) repaired_rows: u64,
+    /// The members whose changes `apply` cannot apply, each with the reason.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) paused: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(super) ended_tables: u64,
 }
 
 /// Reads all status files of the member in `dir`.
@@ -67,6 +73,13 @@ impl fmt::Display for Standing {
         }
         if self.running && self.comparing_tables > 0 {
             write!(f, "; comparing {} tables", self.comparing_tables)?;
+        }
+        if self.running && self.ended_tables > 0 {
+            let count = self.ended_tables;
+            write!(f, "; no longer shared: {count} (see consortium.tables)")?;
+        }
+        for (owner, why) in self.paused.iter().filter(|_| self.running) {
+            write!(f, "; the tables of {owner} are paused: {why}")?;
         }
         for problem in self.problems.iter().filter(|_| self.running) {
             write!(f, "; {problem}")?;

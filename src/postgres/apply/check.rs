@@ -4,21 +4,25 @@
 //! tables, their columns and their rows all come from verified proofs.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::time::Duration;
 
 use consortium_application::records::{Query, Range, TABLES};
-use consortium_tables::{Place, Position, Row, Schema};
+use consortium_tables::{Place, Position, Row, Schema, is_table_name};
+use futures_util::TryStreamExt;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
-use tokio_postgres::Client;
+use tokio_postgres::{Client, SimpleQueryMessage};
 
 use super::super::Halt;
-use super::super::compare::{Pair, State, compare};
-use super::super::connect::{qualified, session};
-use super::state::{self, Kept, Source};
-use super::strays::{self, Tables};
+use super::super::compare::State;
+use super::super::connect::{quoted, session};
+use super::copy::TableCopy;
+use super::fault::FILL_AGAIN;
+use super::state::{self, Source, Stored};
+use super::table::Condition;
 use super::watch::positions;
-use super::{FILL_AGAIN, Plan, recent, stop_at};
+use super::{Plan, recent, strays};
 
 /// The maximum number of differing rows that are listed for each table. The rest are only counted.
 const NAMED_MAX: usize = 10;
@@ -31,12 +35,19 @@ const ALIGNED_WITHIN: Duration = Duration::from_secs(10);
 /// Reported instead of a row's key if the ledger does not have the table at all.
 const WHOLE_TABLE: &str = "(whole table)";
 const NOT_ON_LEDGER: &str = "not on the ledger";
+const MISSING: &str = "missing";
+const CHANGED: &str = "changed";
 
 /// The result of checking one table.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Checked {
     /// The name of the table.
     pub table: String,
+    /// Whether the copy follows the owner's table. A copy that is `converting` is not compared.
+    pub state: Condition,
+    /// Why the owner's tables are paused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused: Option<String>,
     /// The height of the state with which the table was compared.
     pub height: u64,
     /// The number of row changes that the table's owner shared after `height`. They have not been
@@ -54,61 +65,173 @@ pub struct Checked {
 /// `apply` stored in the database, and ignores those in `plan`.
 pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let client = session(&plan.address).await?;
-    let Aligned { kept, height } = aligned(&plan, &client).await?;
-    plan.excepted = kept.excepted;
-    let shared = positions(&plan, height).await?;
-    let rows = shared.iter().map(|(_, position)| position.totals.held);
+    let Aligned { stored, height } = aligned(&plan, &client).await?;
+    plan.excepted = stored.excepted;
+    let shared = BTreeMap::from_iter(positions(&plan, height).await?);
+    let is_copied = |owner: &String| {
+        let source = stored.sources.get(owner);
+        source.is_some_and(|it| it.height > 0 || it.fault.is_some())
+    };
+    if let Some(owner) = shared.keys().find(|owner| !is_copied(owner)) {
+        return Err(Halt::stop(
+            format!("the tables of {owner} have not been copied to this database yet"),
+            "run consortium apply until it has caught up, then check again",
+        ));
+    }
+    let rows = shared.values().map(|position| position.totals.held);
     plan.report
         .begin("check", rows.fold(0, u64::saturating_add));
-    let (mut all, mut done, mut tables) = (Vec::new(), 0, Tables::new());
-    for (owner, now) in &shared {
-        let Some(source) = kept.sources.get(owner).filter(|it| it.height > 0) else {
-            let what = format!("the tables of {owner} have not been copied to this database yet");
-            return Err(Halt::stop(
-                what,
-                "run consortium apply until it has caught up, then check again",
-            ));
-        };
-        let at = State::At(source.height);
-        let mut schemas = plan.ledger.list(Place::Schema("").key(owner), at);
-        while let Some((table, json)) = schemas.next().await? {
-            let schema = Schema::read(&json).map_err(|why| stop_at(owner, why, FILL_AGAIN))?;
-            let mut checked = Checked {
-                table: format!("{owner}.{table}"),
-                height: source.height,
-                behind: now.totals.rows.saturating_sub(source.position.totals.rows),
-                ..Checked::default()
-            };
-            let held = plan.ledger.list(Place::Row(&table, "").key(owner), at);
-            let ours = (&client, &qualified(owner, &table)[..], &schema);
-            let compared = compare(ours, held, async |pair| {
-                checked.add(&schema, pair);
-                plan.report.advance(done + checked.rows);
-                Ok(())
-            });
-            compared.await?;
-            done += checked.rows;
-            all.push(checked);
-            tables.entry(owner.clone()).or_default().insert(table);
+    let mut checker = Checker {
+        plan: &plan,
+        client: &client,
+        rows_done: 0,
+    };
+    let mut all = Vec::new();
+    for (owner, source) in &stored.sources {
+        if !plan.excepted.contains(owner) {
+            all.extend(checker.member(owner, source, shared.get(owner)).await?);
         }
-    }
-    for (owner, strays) in strays::find(&client, &kept.sources, &plan.excepted, &tables).await? {
-        all.extend(strays.iter().map(|table| Checked {
-            table: format!("{owner}.{table}"),
-            height: kept.sources[&owner].height,
-            differences_count: 1,
-            differences: [(WHOLE_TABLE.into(), NOT_ON_LEDGER)].into(),
-            ..Checked::default()
-        }));
     }
     plan.report.end();
     Ok(all)
 }
 
+/// Compares the copies in one database snapshot with the ledger.
+struct Checker<'a> {
+    plan: &'a Plan<'a>,
+    client: &'a Client,
+    rows_done: u64,
+}
+
+impl Checker<'_> {
+    /// Checks the tables of `owner`, whose position on the ledger is `now`.
+    async fn member(
+        &mut self,
+        owner: &str,
+        source: &Source,
+        now: Option<&Position>,
+    ) -> Result<Vec<Checked>, Halt> {
+        let paused = source.fault.as_ref().map(ToString::to_string);
+        let shared_rows = now.map_or(0, |now| now.totals.rows);
+        let result = |name: &str, condition| Checked {
+            table: format!("{owner}.{name}"),
+            state: paused.as_ref().map_or(condition, |_| Condition::Paused),
+            paused: paused.clone(),
+            height: source.height,
+            behind: shared_rows.saturating_sub(source.position.totals.rows),
+            ..Checked::default()
+        };
+        // A member can be paused in the middle of a block, and no certificate covers that state.
+        if paused.is_some()
+            && (source.height == 0 || !is_at_end_of_block(self.plan, owner, source).await?)
+        {
+            return Ok(vec![result("*", Condition::Paused)]);
+        }
+        let mut copies = strays::copies(self.client, source).await?;
+        let mut all = Vec::new();
+        // Without a position, our height may lie beyond the end of the ledger (see `recent`).
+        let state = match now {
+            Some(_) => State::At(source.height),
+            None => State::Since(0),
+        };
+        let mut schemas = self.plan.ledger.list(Place::Schema("").key(owner), state);
+        while source.height > 0
+            && let Some((name, json)) = schemas.next().await?
+        {
+            if !is_table_name(&name) {
+                continue;
+            }
+            let has_copy = copies.remove(&name);
+            let table = source.tables.get(&name);
+            let mut checked = result(&name, table.map(|it| it.condition()).unwrap_or_default());
+            // A held table has the rows of an earlier block.
+            let is_held = table.is_some_and(|it| it.is_held || it.is_replaced);
+            match (Schema::read(&json), &source.namespace) {
+                _ if is_held => {}
+                (Ok(schema), Some(namespace)) if has_copy => {
+                    let copy = TableCopy {
+                        client: self.client,
+                        owner,
+                        namespace,
+                        table: &name,
+                        schema: &schema,
+                    };
+                    self.compare(copy, state, &mut checked).await?;
+                }
+                (Ok(schema), _) if schema.ended.is_some() => continue,
+                _ if paused.is_some() => {}
+                _ => checked.differs(WHOLE_TABLE, MISSING),
+            }
+            all.push(checked);
+        }
+        for name in copies {
+            let mut checked = result(&name, Condition::Ended);
+            checked.differs(WHOLE_TABLE, NOT_ON_LEDGER);
+            all.push(checked);
+        }
+        if all.is_empty() && paused.is_some() {
+            all.push(result("*", Condition::Paused));
+        }
+        Ok(all)
+    }
+
+    /// Compares the rows with a merge join. Both sides are read incrementally in the byte order of
+    /// their keys, so memory use does not depend on the size of the table.
+    async fn compare(
+        &mut self,
+        copy: TableCopy<'_>,
+        state: State,
+        checked: &mut Checked,
+    ) -> Result<(), Halt> {
+        let (ledger, schema) = (&self.plan.ledger, copy.schema);
+        let mut listing = ledger.list(Place::Row(copy.table, "").key(copy.owner), state);
+        let columns: Vec<String> = schema.columns.iter().map(|it| quoted(&it.name)).collect();
+        let (columns, key, table) = (columns.join(", "), copy.key_text(), copy.storage());
+        let select =
+            format!("SELECT {key}, {columns} FROM {table} ORDER BY convert_to({key}, 'UTF8')");
+        let mut rows = pin!(self.client.simple_query_raw(&select).await?);
+        while let Some(message) = rows.try_next().await? {
+            let SimpleQueryMessage::Row(values) = message else {
+                continue;
+            };
+            let key = values.get(0).unwrap_or_default();
+            while let Some((other, _)) = listing.next_if(|other| other < key).await? {
+                checked.rows += 1;
+                checked.differs(&other, MISSING);
+            }
+            let Some((_, stored)) = listing.next_if(|other| other == key).await? else {
+                checked.differs(key, NOT_ON_LEDGER);
+                continue;
+            };
+            let stored = ledger.whole(copy.owner, stored).await?;
+            let row = Row::new(schema, (1..values.len()).map(|place| values.get(place)));
+            if row.to_json() != stored
+                && Row::read(schema, &stored).is_none_or(|it| it.values != row.values)
+            {
+                checked.differs(key, CHANGED);
+            }
+            checked.rows += 1;
+            self.plan.report.advance(self.rows_done + checked.rows);
+        }
+        while let Some((other, _)) = listing.next().await? {
+            checked.rows += 1;
+            checked.differs(&other, MISSING);
+        }
+        self.rows_done += checked.rows;
+        if copy.is_keyless() {
+            let ask = format!("SELECT EXISTS (SELECT FROM ONLY {})", copy.name());
+            if self.client.query_typed_one(&ask, &[]).await?.get(0) {
+                checked.differs("(rows without a key)", NOT_ON_LEDGER);
+            }
+        }
+        Ok(())
+    }
+}
+
 /// The state of `apply` in one database snapshot, and the ledger's height when that snapshot was
 /// taken.
 struct Aligned {
-    kept: Kept,
+    stored: Stored,
     height: u64,
 }
 
@@ -119,17 +242,20 @@ async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
     while is_set_up && start.elapsed() < ALIGNED_WITHIN {
         let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
         client.batch_execute(begin).await?;
-        if let Some(kept) = state::load(client).await? {
-            if kept.chain != plan.ledger.rules.chain().to_string() {
+        if let Some(stored) = state::load(client).await? {
+            if stored.chain != plan.ledger.rules.chain().to_string() {
                 return Err(Halt::stop(
                     "the copies in this database belong to another ledger",
                     "check that --dir refers to the right ledger",
                 ));
             }
             let spaces = Query::Spaces(Range::of(TABLES));
-            let height = recent::page(plan, &spaces, kept.next, true).await?.height.0;
-            if are_certified(plan, &kept, State::Since(height)).await? {
-                return Ok(Aligned { kept, height });
+            let height = recent::page(plan, &spaces, stored.next, true)
+                .await?
+                .height
+                .0;
+            if are_certified(plan, &stored, State::Since(height)).await? {
+                return Ok(Aligned { stored, height });
             }
         }
         client.batch_execute("ROLLBACK").await?;
@@ -140,49 +266,32 @@ async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
     Err(Halt::stop(what, next))
 }
 
-async fn are_certified(plan: &Plan<'_>, kept: &Kept, current: State) -> Result<bool, Halt> {
-    let sources = kept.sources.iter();
-    let sources = sources.filter(|(owner, it)| it.height > 0 && !kept.excepted.contains(*owner));
-    for (
-        owner,
-        Source {
-            position, height, ..
-        },
-    ) in sources
-    {
+/// Returns whether the tables of every member that is not paused are at the end of a block.
+async fn are_certified(plan: &Plan<'_>, stored: &Stored, current: State) -> Result<bool, Halt> {
+    for (owner, source) in &stored.sources {
+        if source.height == 0 || source.fault.is_some() || stored.excepted.contains(owner) {
+            continue;
+        }
         // If the ledger has no data from this owner, there is no replication position to compare
         // with ours. `--check` later reports each local copy of that owner's tables as "not on the
         // ledger".
-        let now = plan.ledger.get(Place::Position.key(owner), current);
-        if now.await?.is_none() {
-            continue;
-        }
-        let held = plan
-            .ledger
-            .get(Place::Position.key(owner), State::At(*height));
-        let held = held
-            .await?
-            .and_then(|it| serde_json::from_slice::<Position>(&it).ok());
-        if held.as_ref() != Some(position) {
+        let now = plan.ledger.get(Place::Position.key(owner), current).await?;
+        if now.is_some() && !is_at_end_of_block(plan, owner, source).await? {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
+async fn is_at_end_of_block(plan: &Plan<'_>, owner: &str, source: &Source) -> Result<bool, Halt> {
+    let key = Place::Position.key(owner);
+    let json = plan.ledger.get(key, State::At(source.height)).await?;
+    let position = json.and_then(|it| serde_json::from_slice::<Position>(&it).ok());
+    Ok(position.as_ref() == Some(&source.position))
+}
+
 impl Checked {
-    fn add(&mut self, schema: &Schema, (key, row, held): Pair<'_>) {
-        self.rows += u64::from(held.is_some());
-        let is_same = |row: &Row<'_>, held: &[u8]| {
-            row.to_json() == held
-                || Row::read(schema, held).is_some_and(|it| it.values == row.values)
-        };
-        let how = match (row, held) {
-            (Some(row), Some(held)) if is_same(&row, &held) => return,
-            (Some(_), Some(_)) => "changed",
-            (Some(_), None) => NOT_ON_LEDGER,
-            (None, _) => "missing",
-        };
+    fn differs(&mut self, key: &str, how: &'static str) {
         self.differences_count += 1;
         if self.differences.len() < NAMED_MAX {
             self.differences.insert(key.into(), how);

@@ -10,15 +10,13 @@
 use std::mem;
 
 use consortium_application::records::{Entry, LIMIT_MAX, Next, Query, Range, TABLES};
-use consortium_tables::{Part, Place, Position, Stamp, space_of};
-use tokio_postgres::types::Type;
+use consortium_tables::{Part, Place, Position, Stamp, owner_of, space_of};
 
 use super::super::Halt;
-use super::batch::TIME;
 use super::strays::Tables;
 use super::watch::positions;
 use super::writer::Writer;
-use super::{FILL_AGAIN, Plan, recent, stop_at};
+use super::{Plan, history, recent};
 
 /// The member whose entries are currently being read.
 struct Filled {
@@ -51,7 +49,7 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
     let mut shared = Tables::new();
     loop {
         for entry in mem::take(&mut page.answer.entries) {
-            let Some((owner, place)) = Place::of(&entry.key) else {
+            let Some(owner) = owner_of(&entry.key) else {
                 continue;
             };
             if let Some(before) = filled.take_if(|it| it.owner != owner) {
@@ -59,14 +57,15 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
             }
             if !plan.excepted.contains(owner) {
                 if filled.is_none() && plan.has_history {
-                    note_gap(writer, owner, &at).await?;
+                    history::record_gap(writer.begun().await?, owner, &at).await?;
                 }
                 let tables = shared.entry(owner.into()).or_default();
-                if let Place::Schema(table) = place {
-                    tables.insert(table.into());
+                match Place::of(&entry.key) {
+                    Some((_, Place::Schema(table))) => _ = tables.insert(table.into()),
+                    Some((_, Place::Row(..))) => done += 1,
+                    Some((_, Place::Position)) | None => {}
                 }
-                done += u64::from(matches!(place, Place::Row(..)));
-                Filled::add(&mut filled, (owner, &entry), writer).await?;
+                Filled::add(&mut filled, owner, &entry, writer).await?;
             }
         }
         if let Some(Filled { owner, part, .. }) = &mut filled {
@@ -91,7 +90,8 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
 impl Filled {
     async fn add(
         filled: &mut Option<Self>,
-        (owner, entry): (&str, &Entry),
+        owner: &str,
+        entry: &Entry,
         writer: &mut Writer<'_>,
     ) -> Result<(), Halt> {
         if filled.is_none() {
@@ -102,8 +102,7 @@ impl Filled {
             part: Part::default(),
             position: None,
         });
-        let added = filled.part.add_entry(entry);
-        added.map_err(|why| stop_at(owner, why, FILL_AGAIN))?;
+        filled.part.add_entry_with_flaws(entry);
         filled.position = filled.part.position.take().or(filled.position.take());
         Ok(())
     }
@@ -129,23 +128,4 @@ fn skip_excepted(plan: &Plan<'_>, next: &mut Option<Next>) {
         // `0` is the character that follows `/`.
         *key = format!("{}0", space.trim_end_matches('/')).into();
     }
-}
-
-/// Records that row versions are missing from the history of the tables of `owner`. The gap reaches
-/// from the last stored version to the ledger state `at`.
-async fn note_gap(writer: &mut Writer<'_>, owner: &str, at: &Stamp) -> Result<(), Halt> {
-    let note = format!(
-        "INSERT INTO consortium.gaps
-        SELECT $3, int8range(least(coalesce(max(height), 0), $1), $1),
-            tstzrange(least(coalesce(max(time), '-infinity'), {TIME} $2), {TIME} $2)
-        FROM consortium.history WHERE owner = $3 ON CONFLICT DO NOTHING"
-    );
-    let (height, time_us) = (at.height.cast_signed(), at.time_us.cast_signed());
-    let values = [
-        (&height as _, Type::INT8),
-        (&time_us as _, Type::INT8),
-        (&owner as _, Type::TEXT),
-    ];
-    writer.begun().await?.execute_typed(&note, &values).await?;
-    Ok(())
 }

@@ -2,21 +2,32 @@
 //!
 //! All of its state is in that database. At startup and after every transient error, it reads its
 //! position from there and follows the ledger's events. Readers of the copies see only whole
-//! transactions, in ledger order. `writer` applies the events, `fill` reloads the copies from a
-//! certified state, and `check` verifies them.
+//! transactions, in ledger order. `writer` assembles the transactions, and `owner` applies them, or
+//! pauses a member whose changes cannot be applied. `migrate` alters the copies, `fill` reloads
+//! them from a certified state, and `check` verifies them.
 
-mod batch;
+mod backlog;
+mod buffer;
 mod check;
-mod copies;
+mod copy;
+mod fault;
 mod fill;
+mod history;
+mod migrate;
+mod namespace;
+mod owner;
 mod recent;
+mod retry;
+mod rows;
 mod state;
 mod strays;
+mod table;
+mod views;
 mod watch;
 mod writer;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -26,6 +37,7 @@ use futures_util::future::LocalBoxFuture;
 use tokio::time::{Instant, timeout};
 
 pub use self::check::{Checked, check};
+pub use self::table::Condition;
 use self::watch::Applied;
 use self::writer::Writer;
 use super::compare::Ledger;
@@ -47,6 +59,10 @@ pub struct Plan<'a> {
     pub ledger: Ledger,
     /// The members whose tables are excluded (`--except`).
     pub excepted: BTreeSet<String>,
+    /// The database schemas that the operator has chosen, by member (`--schema`).
+    pub schemas: BTreeMap<String, String>,
+    /// Whether to discard the columns and tables that their owners remove (`--drop-removed`).
+    pub drops_removed: bool,
     /// Whether to keep the earlier versions of rows (`--history`).
     pub has_history: bool,
     /// Whether to start by reloading the copies (`--again`).
@@ -98,13 +114,13 @@ async fn follow(
 ) -> Result<Result<Infallible, AskError>, Halt> {
     let mut first = None;
     loop {
-        let patience = match first {
-            Some(_) => PAUSE,
-            None => IDLE_EVERY,
+        let until_save = match first {
+            Some(_) => Some(PAUSE),
+            None => (!writer.is_saved()).then_some(IDLE_EVERY),
         };
-        let step = match (first, writer.is_saved()) {
-            (None, true) => Ok(events.step().await),
-            (Some(_), _) | (None, false) => timeout(patience, events.step()).await,
+        let step = match until_save.into_iter().chain(writer.until_retry()).min() {
+            Some(patience) => timeout(patience, events.step()).await,
+            None => Ok(events.step().await),
         };
         let is_due = match step {
             Ok(Ok(step)) => {
@@ -126,16 +142,3 @@ async fn follow(
         }
     }
 }
-
-/// Returns a fatal error about data that `owner` shared. The error offers the operator two
-/// remedies: the advice in `mend`, or excluding that member's tables.
-fn stop_at(owner: &str, what: impl std::fmt::Display, mend: &str) -> Halt {
-    let owner = plain(owner);
-    let word = shlex::try_quote(&owner).unwrap_or_default();
-    let next =
-        format!("{mend}\n  or add --except {word} to continue without the tables of {owner}");
-    Halt::stop(plain(&what.to_string()), next)
-}
-
-/// The advice for a copy that differs from the ledger.
-const FILL_AGAIN: &str = "add --again to reload the copies from the certified state";

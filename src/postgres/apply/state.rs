@@ -1,19 +1,26 @@
-//! Loads and saves the state of `apply`, which is stored in the schema `consortium` (`setup.sql`).
+//! Loads and saves the state of `apply`, which is stored in the schema `consortium`.
 //!
-//! The state is saved in the same database transaction as the rows, so the two always agree.
+//! The state is saved in the same database transaction as the rows, so the two always agree. Each
+//! table has its own row, so a commit costs no more if a member has many large definitions.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 
-use consortium_tables::{Position, Schema, TABLES_MAX};
+use consortium_tables::{Position, Schema, TABLES_EVER_MAX};
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use tokio_postgres::Client;
 use tokio_postgres::types::Type;
 
 use super::super::Halt;
-use super::{Plan, stop_at};
+use super::super::halt::plain;
+use super::Plan;
+use super::fault::Fault;
+use super::retry::Retry;
+use super::table::{Definition, Table};
 
 /// The stored position and options of `apply`.
-pub(super) struct Kept {
+pub(super) struct Stored {
     pub(super) chain: String,
     /// The sequence number of the first event that has not been applied.
     pub(super) next: u64,
@@ -23,83 +30,237 @@ pub(super) struct Kept {
 }
 
 /// How much of one member's database has been applied.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Source {
     /// The replication position of the last applied transaction. It says how far into the member's
     /// source database we have got.
     pub(super) position: Position,
     /// The height of the ledger block that contains the last applied transaction.
     pub(super) height: u64,
-    /// The schemas of the member's tables that have a copy.
-    pub(super) schemas: BTreeMap<String, Schema>,
+    /// The last complete transaction, if it has not been applied yet.
+    pub(super) received: Option<Received>,
     /// The member's transaction whose last part has not arrived yet.
     pub(super) waiting: Option<Waiting>,
+    /// Whether all of the member's changes go to the backlog until the next attempt to apply it.
+    pub(super) is_deferred: bool,
+    /// Why the last attempt to apply the backlog failed.
+    pub(super) fault: Option<Fault>,
+    /// Why the member's position on the ledger is invalid.
+    pub(super) position_flaw: Option<String>,
+    /// Whether a schema was discarded because the member has too many tables.
+    pub(super) has_too_many_tables: bool,
+    /// Whether the operator has named the member's database schema.
+    pub(super) is_namespace_chosen: bool,
+    /// The database schema that `apply` has created for the member.
+    #[serde(skip)]
+    pub(super) namespace: Option<String>,
+    #[serde(skip)]
+    pub(super) tables: BTreeMap<String, Table>,
+    /// The tables whose state has changed or been removed since the last commit.
+    #[serde(skip)]
+    pub(super) unsaved: BTreeSet<String>,
+    #[serde(skip)]
+    pub(super) retry: Retry,
+    /// Earlier releases stored the applied definitions here. They require this field, so they stop
+    /// when they find the state of this release.
+    #[serde(skip_serializing)]
+    schemas: BTreeMap<String, Schema>,
+}
+
+/// The end of a source transaction.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Received {
+    pub(super) position: Position,
+    pub(super) height: u64,
 }
 
 /// An incomplete transaction, whose parts are buffered in `consortium.parts`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Waiting {
     pub(super) parts: i64,
     pub(super) rows: u64,
-    /// The latest schema that the transaction has set for each table.
-    pub(super) schemas: BTreeMap<String, Schema>,
     /// Whether the buffered parts are a full reload from a certified state, which replaces all
     /// existing rows.
     pub(super) is_fill: bool,
+    /// Whether an earlier release received the first parts. It discarded the pieces of large rows.
+    #[serde(default = "yes")]
+    pub(super) lacks_pieces: bool,
+    /// Earlier releases stored the buffered definitions here.
+    #[serde(default, skip_serializing)]
+    schemas: BTreeMap<String, Schema>,
+}
+
+fn yes() -> bool {
+    true
 }
 
 impl Source {
-    /// Adds `schemas` to the incomplete transaction, starting one if necessary, and returns that
-    /// transaction. Fails if the owner would have too many tables.
-    pub(super) fn wait_with(
-        &mut self,
-        owner: &str,
-        schemas: BTreeMap<String, Schema>,
-    ) -> Result<&mut Waiting, Halt> {
-        let waiting = self.waiting.get_or_insert_default();
-        waiting.schemas.extend(schemas);
-        let new = waiting
-            .schemas
-            .keys()
-            .filter(|it| !self.schemas.contains_key(*it));
-        if self.schemas.len() + new.count() > TABLES_MAX {
-            let what = format!("{owner} shares more than {TABLES_MAX} tables");
-            return Err(stop_at(
-                owner,
-                what,
-                "consortium share never exceeds this limit, so contact that member's operator",
-            ));
-        }
-        Ok(waiting)
+    /// Returns the end of the last complete transaction.
+    pub(super) fn newest(&self) -> Received {
+        self.received.clone().unwrap_or_else(|| Received {
+            position: self.position.clone(),
+            height: self.height,
+        })
     }
+
+    /// Returns the state of a table in order to change it.
+    pub(super) fn table_mut(&mut self, name: &str) -> &mut Table {
+        self.unsaved.insert(name.into());
+        self.tables.entry(name.into()).or_default()
+    }
+
+    pub(super) fn remove_table(&mut self, name: &str) {
+        self.unsaved.insert(name.into());
+        self.tables.remove(name);
+    }
+
+    /// Returns the names of the tables that satisfy `is_wanted`.
+    pub(super) fn names(&self, is_wanted: impl Fn(&Table) -> bool) -> Vec<String> {
+        let wanted = self.tables.iter().filter(|(_, table)| is_wanted(table));
+        wanted.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Adds a definition to the incomplete transaction.
+    pub(super) fn buffer(&mut self, name: &str, definition: Definition) {
+        if self.tables.len() < TABLES_EVER_MAX || self.tables.contains_key(name) {
+            self.table_mut(name).buffered = Some(definition);
+        } else {
+            self.has_too_many_tables = true;
+        }
+    }
+
+    /// Forgets all progress, because the ledger has no data of this member.
+    pub(super) fn reset(&mut self) {
+        *self = Self {
+            namespace: self.namespace.take(),
+            is_namespace_chosen: self.is_namespace_chosen,
+            unsaved: mem::take(&mut self.unsaved),
+            ..Self::default()
+        };
+    }
+
+    /// Moves the definitions that an earlier release has stored to their current place.
+    fn upgrade(&mut self, owner: &str) {
+        for (name, schema) in mem::take(&mut self.schemas) {
+            self.table_mut(&name).applied = Some(schema);
+            self.namespace = Some(owner.into());
+        }
+        let buffered = self.waiting.as_mut().map(|it| mem::take(&mut it.schemas));
+        for (name, schema) in buffered.unwrap_or_default() {
+            self.table_mut(&name).buffered = Some(Definition::valid(schema));
+        }
+    }
+
+    /// Saves everything that has changed.
+    pub(super) async fn save(&mut self, client: &Client, owner: &str) -> Result<(), Halt> {
+        let save = "INSERT INTO consortium.sources VALUES ($1, $2, $3, $4, $5) ON CONFLICT (owner)
+            DO UPDATE SET (state, schema_name, height, paused) = ($2, $3, $4, $5)";
+        let state = serde_json::to_string(self).expect("a source must serialise to JSON");
+        let height = self.height.cast_signed();
+        let paused = self.fault.as_ref().map(Fault::to_string);
+        let values = [
+            (&owner as _, Type::TEXT),
+            (&state as _, Type::TEXT),
+            (&self.namespace as _, Type::TEXT),
+            (&height as _, Type::INT8),
+            (&paused as _, Type::TEXT),
+        ];
+        client.execute_typed(save, &values).await?;
+        for name in mem::take(&mut self.unsaved) {
+            save_table(client, owner, &name, self.tables.get(&name)).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn save_table(
+    client: &Client,
+    owner: &str,
+    name: &str,
+    table: Option<&Table>,
+) -> Result<u64, tokio_postgres::Error> {
+    let Some(table) = table else {
+        let delete = "DELETE FROM consortium.copies WHERE owner = $1 AND name = $2";
+        let names = [(&owner as _, Type::TEXT), (&name as _, Type::TEXT)];
+        return client.execute_typed(delete, &names).await;
+    };
+    let mut fields = Map::new();
+    if let Some(schema) = &table.applied {
+        let columns = schema.columns.iter();
+        fields.extend(columns.map(|it| (it.name.clone(), schema.field(it).into())));
+    }
+    let fields = Value::Object(fields).to_string();
+    let state: &str = table.condition().into();
+    let detail = table.newest().and_then(|it| it.ended.as_deref()).map(plain);
+    let definitions = serde_json::to_string(table).expect("a table must serialise to JSON");
+    let values = [
+        (&owner as _, Type::TEXT),
+        (&name as _, Type::TEXT),
+        (&state as _, Type::TEXT),
+        (&detail as _, Type::TEXT),
+        (&fields as _, Type::TEXT),
+        (&definitions as _, Type::TEXT),
+    ];
+    let save = "INSERT INTO consortium.copies VALUES ($1, $2, $3, $4, $5::jsonb, $6)
+        ON CONFLICT (owner, name)
+        DO UPDATE SET (state, detail, fields, definitions) = ($3, $4, $5::jsonb, $6)";
+    client.execute_typed(save, &values).await
+}
+
+async fn has_table(client: &Client, name: &str) -> Result<bool, Halt> {
+    let ask = "SELECT to_regclass('consortium.' || $1) IS NOT NULL";
+    let found = client.query_typed_one(ask, &[(&name, Type::TEXT)]).await?;
+    Ok(found.get(0))
 }
 
 /// Returns whether `apply` has created its tables in this database.
 pub(super) async fn is_set_up(client: &Client) -> Result<bool, Halt> {
-    let ask = "SELECT to_regclass('consortium.position') IS NOT NULL";
-    Ok(client.query_typed_one(ask, &[]).await?.get(0))
+    has_table(client, "position").await
 }
 
+/// Creates the objects of `apply` that this database does not have yet.
 pub(super) async fn set_up(client: &Client) -> Result<(), Halt> {
-    Ok(client.batch_execute(include_str!("setup.sql")).await?)
+    if !is_set_up(client).await? {
+        client.batch_execute(include_str!("setup-1.sql")).await?;
+    }
+    if !has_table(client, "copies").await? {
+        client.batch_execute(include_str!("setup-2.sql")).await?;
+    }
+    Ok(())
 }
 
 /// Loads the state, or returns `None` if nothing has been committed yet.
-pub(super) async fn load(client: &Client) -> Result<Option<Kept>, Halt> {
+pub(super) async fn load(client: &Client) -> Result<Option<Stored>, Halt> {
     let ask = "SELECT chain, next, has_history, excepted FROM consortium.position";
     let Some(position) = client.query_typed_opt(ask, &[]).await? else {
         return Ok(None);
     };
-    let mut sources = BTreeMap::new();
-    let ask = "SELECT owner, state FROM consortium.sources";
-    for row in client.query_typed(ask, &[]).await? {
-        let read = serde_json::from_str(row.get(1)).map_err(|why| {
-            let next = "drop the schema 'consortium' and the copied tables, then run apply again";
-            Halt::stop(format!("consortium.sources cannot be read: {why}"), next)
-        });
-        sources.insert(row.get(0), read?);
+    let unreadable = |why: serde_json::Error| {
+        let next = "if a newer release has written it, use that release. Otherwise, drop the \
+                    schema 'consortium' and the copied tables, then run apply again";
+        Halt::stop(format!("the state of apply cannot be read: {why}"), next)
+    };
+    // `--check` writes nothing, so it also reads a database that has not been upgraded.
+    let is_upgraded = has_table(client, "copies").await?;
+    let namespace = if is_upgraded { "schema_name" } else { "NULL" };
+    let ask = format!("SELECT owner, state, {namespace}::text FROM consortium.sources");
+    let mut sources = BTreeMap::<String, Source>::new();
+    for row in client.query_typed(&ask, &[]).await? {
+        let mut source: Source = serde_json::from_str(row.get(1)).map_err(unreadable)?;
+        source.namespace = row.get(2);
+        source.upgrade(row.get(0));
+        sources.insert(row.get(0), source);
     }
-    Ok(Some(Kept {
+    if is_upgraded {
+        let ask = "SELECT owner, name, definitions FROM consortium.copies";
+        for row in client.query_typed(ask, &[]).await? {
+            let table = serde_json::from_str(row.get(2)).map_err(unreadable)?;
+            let source = sources.entry(row.get(0)).or_default();
+            source.tables.insert(row.get(1), table);
+        }
+    }
+    Ok(Some(Stored {
         chain: position.get(0),
         next: position.get::<_, i64>(1).cast_unsigned(),
         has_history: position.get(2),
@@ -108,30 +269,18 @@ pub(super) async fn load(client: &Client) -> Result<Option<Kept>, Halt> {
     }))
 }
 
-/// Saves the position in the event stream, and the replication state of the members in `changed`.
-pub(super) async fn save<'a>(
-    client: &Client,
-    (plan, next): (&Plan<'_>, u64),
-    changed: impl Iterator<Item = (&'a String, &'a Source)>,
-) -> Result<(), Halt> {
-    let save = "
-        WITH sources AS (
-            INSERT INTO consortium.sources SELECT * FROM unnest($5, $6)
-            ON CONFLICT (owner) DO UPDATE SET state = excluded.state)
-        INSERT INTO consortium.position VALUES (true, $1, $2, $3, $4)
+/// Saves the options, and `next` as the position in the event stream.
+pub(super) async fn save_position(client: &Client, plan: &Plan<'_>, next: u64) -> Result<(), Halt> {
+    let save = "INSERT INTO consortium.position VALUES (true, $1, $2, $3, $4)
         ON CONFLICT (is_one) DO UPDATE SET (chain, next, has_history, excepted) = ($1, $2, $3, $4)";
-    let json =
-        |source| serde_json::to_string(source).expect("replication state must serialise to JSON");
-    let (owners, states): (Vec<_>, Vec<_>) = changed.map(|(owner, it)| (owner, json(it))).unzip();
-    let (chain, excepted) = (plan.ledger.rules.chain().to_string(), &plan.excepted);
-    let (next, excepted): (_, Vec<&String>) = (next.cast_signed(), excepted.iter().collect());
+    let chain = plan.ledger.rules.chain().to_string();
+    let next = next.cast_signed();
+    let excepted: Vec<&String> = plan.excepted.iter().collect();
     let values = [
         (&chain as _, Type::TEXT),
         (&next as _, Type::INT8),
         (&plan.has_history as _, Type::BOOL),
         (&excepted as _, Type::TEXT_ARRAY),
-        (&owners as _, Type::TEXT_ARRAY),
-        (&states as _, Type::TEXT_ARRAY),
     ];
     client.execute_typed(save, &values).await?;
     Ok(())

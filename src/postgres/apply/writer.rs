@@ -1,38 +1,42 @@
 //! Applies ledger events to the database. Each database commit contains the changes of many events,
 //! together with the new position in the event stream.
 //!
-//! A large source transaction arrives in several parts. The parts are buffered in the database
-//! until the last one arrives, so a member that stops halfway does not block the other members.
-//!
-//! A schema change can make `apply` stop with an error. All earlier events are therefore committed
-//! before a schema change is attempted.
+//! This module assembles each member's source transactions from their parts, and gathers small
+//! transactions so that they are written together. `owner` writes them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
+use std::time::Duration;
 
 use consortium_api::DetailedEvent;
-use consortium_tables::{Change, Part, Stamp};
+use consortium_tables::{Change, Flaw, Part, Place, Stamp, is_table_name};
 use tokio::time::Instant;
 use tokio_postgres::Client;
-use tokio_postgres::types::Type;
 
-use super::super::Halt;
 use super::super::connect::{alone, qualified, session};
 use super::super::halt::plain;
-use super::batch::{self, Batch};
-use super::state::{self, Kept, Source, Waiting};
+use super::super::{Applying, Halt};
+use super::buffer::Buffer;
+use super::fault::{FILL_AGAIN, Trouble};
+use super::owner::{Owner, Transaction};
+use super::rows::BATCH_BYTES_MAX;
+use super::state::{self, Received, Source, Stored, Waiting};
 use super::strays::{self, Tables};
+use super::table::{Condition, Definition, Table};
 use super::watch::Applied;
-use super::{FILL_AGAIN, Plan, copies, stop_at};
+use super::{Plan, backlog, migrate, namespace};
 
 /// Commits can be asynchronous, because the position is saved with the rows. If a crash loses a
 /// commit, its events are simply applied again.
-const SETTINGS: &str = "SET consortium.applies = on; SET synchronous_commit = off";
-/// The number of bytes of rows that are gathered before they are written.
-const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Progress is shown for transactions with at least this many rows.
-const SHOWN_ROWS: u64 = 50_000;
+///
+/// The lock timeout keeps a long query on one copy from stalling all others. It is above the
+/// default `deadlock_timeout`, because autovacuum gives up its lock only after that time.
+const SETTINGS: &str =
+    "SET consortium.applies = on; SET synchronous_commit = off; SET lock_timeout = '1200ms'";
+/// A constraint that the operator has added to a copy must fail in its owner's savepoint, and not
+/// in the commit that all members share.
+const BEGIN: &str = "BEGIN; SET CONSTRAINTS ALL IMMEDIATE";
 
 /// The database session that writes the copies.
 pub(super) struct Writer<'a> {
@@ -46,8 +50,11 @@ pub(super) struct Writer<'a> {
     pub(super) saved_at: Instant,
     is_begun: bool,
     sources: BTreeMap<String, Source>,
+    /// The members whose state has changed since the last commit.
     changed: BTreeSet<String>,
-    batch: Batch,
+    /// The small transactions that have not been written yet, by owner.
+    gathered: BTreeMap<String, Transaction>,
+    gathered_bytes: usize,
 }
 
 impl<'a> Writer<'a> {
@@ -58,21 +65,19 @@ impl<'a> Writer<'a> {
         applied: &'a RefCell<Applied>,
     ) -> Result<(Self, bool), Halt> {
         let client = session(&plan.address).await?;
+        require_utf8(&client).await?;
         alone(&client, "apply").await?;
         client.batch_execute(SETTINGS).await?;
-        if !state::is_set_up(&client).await? {
-            state::set_up(&client).await?;
-        }
-        let kept = state::load(&client).await?;
-        let is_fill_due = plan.is_again.get() || is_fill_due(plan, kept.as_ref())?;
+        client.batch_execute(BEGIN).await?;
+        state::set_up(&client).await?;
+        let stored = state::load(&client).await?;
+        let is_fill_due = plan.is_again.get() || is_fill_due(plan, stored.as_ref())?;
         // If the stored position belongs to another ledger, ignore it and start at event 0.
         let chain = plan.ledger.rules.chain().to_string();
-        let here = kept.as_ref().filter(|kept| kept.chain == chain);
-        let next = here.map_or(0, |kept| kept.next);
-        let (saved, sources) = kept.map(|kept| (kept.next, kept.sources)).unzip();
-        let sources = sources.unwrap_or_default();
-        applied.borrow_mut().note(&sources);
-        let writer = Self {
+        let here = stored.as_ref().filter(|stored| stored.chain == chain);
+        let next = here.map_or(0, |stored| stored.next);
+        let (saved, sources) = stored.map(|it| (it.next, it.sources)).unzip();
+        let mut writer = Self {
             plan,
             applied,
             client,
@@ -80,11 +85,37 @@ impl<'a> Writer<'a> {
             saved,
             saved_at: Instant::now(),
             is_begun: false,
-            sources,
+            sources: sources.unwrap_or_default(),
             changed: BTreeSet::new(),
-            batch: Batch::new(plan.has_history),
+            gathered: BTreeMap::new(),
+            gathered_bytes: 0,
         };
+        writer.review().await?;
+        writer.client.batch_execute("COMMIT").await?;
+        writer.report();
         Ok((writer, is_fill_due))
+    }
+
+    /// Takes account of new options, and of copies that were dropped while `apply` was not running.
+    async fn review(&mut self) -> Result<(), Halt> {
+        let (plan, client) = (self.plan, &self.client);
+        for (owner, source) in &mut self.sources {
+            let reviewed = namespace::review(client, plan, owner, source).await;
+            reviewed.map_err(Trouble::into_stop)?;
+            let copies = strays::copies(client, source).await?;
+            for (name, table) in &mut source.tables {
+                let is_unwanted = plan.drops_removed && table.condition() == Condition::Ended;
+                let has_copy = table.applied.is_some() && !table.is_absent;
+                if has_copy && (is_unwanted || !copies.contains(name)) {
+                    table.is_held = true;
+                    source.is_deferred = true;
+                    source.unsaved.insert(name.clone());
+                }
+            }
+            note_ended(plan, owner, source, source.tables.keys());
+            source.save(client, owner).await?;
+        }
+        Ok(())
     }
 
     /// Returns whether the current position has been committed.
@@ -92,197 +123,268 @@ impl<'a> Writer<'a> {
         self.saved == Some(self.next)
     }
 
+    /// Returns the time until a commit should try to apply a member's backlog.
+    pub(super) fn until_retry(&self) -> Option<Duration> {
+        let waits = self.deferred().map(|(_, it)| it.retry.wait(Instant::now()));
+        waits.min()
+    }
+
+    fn deferred(&self) -> impl Iterator<Item = (&String, &Source)> {
+        self.followed().filter(|(_, source)| source.is_deferred)
+    }
+
+    fn followed(&self) -> impl Iterator<Item = (&String, &Source)> {
+        let sources = self.sources.iter();
+        sources.filter(|(owner, _)| !self.plan.excepted.contains(*owner))
+    }
+
     /// Applies `event`, and returns whether it changed a shared table. The caller advances `next`.
     pub(super) async fn take(&mut self, event: &DetailedEvent) -> Result<bool, Halt> {
-        let parts = Part::of_event(event, |owner| !self.plan.excepted.contains(owner));
-        let parts = parts.map_err(|why| stop_at(&why.owner, &why, FILL_AGAIN))?;
+        let parts = Part::of_event_with_flaws(event, |owner| !self.plan.excepted.contains(owner));
         if parts.is_empty() {
             return Ok(false);
-        }
-        let may_stop = |(owner, part): (&String, &Part)| {
-            let waiting = self.sources.get(owner).and_then(|it| it.waiting.as_ref());
-            let has_schemas = waiting.is_some_and(|waiting| !waiting.schemas.is_empty());
-            !self.stays_open(owner, part) && (has_schemas || !part.schemas.is_empty())
-        };
-        if parts.iter().any(may_stop) {
-            self.commit().await?;
         }
         let stamp = Stamp::of(event);
         self.applied.borrow_mut().works_on(stamp.time_us);
         for (owner, part) in parts {
-            if self.stays_open(&owner, &part) {
-                self.put_aside(&owner, part).await?
+            let was_open = self.source(&owner).waiting.is_some();
+            if part.position.as_ref().map_or(was_open, |it| it.is_open()) {
+                self.put_aside(&owner, part).await?;
             } else {
-                self.finish(&owner, part, &stamp).await?
+                self.finish(&owner, part, &stamp).await?;
             }
         }
         Ok(true)
     }
 
-    fn stays_open(&self, owner: &str, part: &Part) -> bool {
-        let waits = || {
-            self.sources
-                .get(owner)
-                .is_some_and(|it| it.waiting.is_some())
-        };
-        part.position.as_ref().map_or_else(waits, |it| it.is_open())
-    }
-
     /// Starts reloading the tables of `owner`, and discards any buffered parts of its unfinished
     /// transaction. The parts that follow contain all of its rows.
     pub(super) async fn begin_fill(&mut self, owner: &str) -> Result<(), Halt> {
-        self.forget_parts(owner).await?;
-        self.source(owner).waiting = Some(Waiting {
-            is_fill: true,
-            ..Waiting::default()
-        });
+        let client = self.begun().await?;
+        Buffer { client, owner }.clear().await?;
+        let source = self.source(owner);
+        for name in source.names(|table| table.buffered.is_some()) {
+            source.table_mut(&name).buffered = None;
+        }
+        // Tables that never had a copy must not count towards the limit.
+        for name in source.names(|table| table.applied.is_none()) {
+            source.remove_table(&name);
+        }
+        source.position_flaw = None;
+        source.has_too_many_tables = false;
+        source.waiting.insert(Waiting::default()).is_fill = true;
         Ok(())
     }
 
     /// Drops the local copies of tables that the newly loaded ledger state does not contain, and
     /// deletes their metadata. `shared` lists the tables in that state.
     pub(super) async fn drop_strays(&mut self, shared: &Tables) -> Result<(), Halt> {
-        self.flush().await?;
-        let plan = self.plan;
-        let strays = strays::find(&self.client, &self.sources, &plan.excepted, shared).await?;
-        for (owner, tables) in &strays {
-            for table in tables {
+        self.begun().await?;
+        let (plan, client) = (self.plan, &self.client);
+        for (owner, source) in &mut self.sources {
+            if plan.excepted.contains(owner) {
+                continue;
+            }
+            let is_shared = |name: &String| shared.get(owner).is_some_and(|it| it.contains(name));
+            let namespace = source.namespace.clone().unwrap_or_default();
+            for table in strays::copies(client, source).await? {
                 // If our metadata does not list this table's name, drop the table only with
                 // `--again`. An operator may have renamed it in order to keep it.
-                if plan.is_again.get() || self.sources[owner].schemas.contains_key(table) {
-                    let name = qualified(owner, table);
-                    let statement = format!("DROP TABLE {name}");
-                    let dropped = self.client.batch_execute(&statement).await;
-                    dropped.map_err(|error| batch::at_fault(owner, table, error))?;
-                    let note = format!("drops {name}, because the ledger has no such table");
-                    plan.report.note(&plain(&note));
+                if is_shared(&table) || !plan.is_again.get() && !source.tables.contains_key(&table)
+                {
+                    continue;
+                }
+                let name = qualified(&namespace, &table);
+                let note = if migrate::drop_copy(client, &namespace, &table).await? {
+                    format!("drops {name}, because the ledger has no such table")
+                } else {
+                    format!("{name} is not on the ledger, but stays because another object uses it")
+                };
+                plan.report.note(&plain(&note));
+            }
+            for name in source.names(|_| true) {
+                if !is_shared(&name) {
+                    source.remove_table(&name);
                 }
             }
-        }
-        let mut owners: Vec<String> = self.sources.keys().cloned().collect();
-        owners.retain(|owner| !plan.excepted.contains(owner));
-        for owner in &owners {
-            if let Some(tables) = shared.get(owner) {
-                let known = &mut self.source(owner).schemas;
-                known.retain(|table, _| tables.contains(table));
-            } else {
-                self.forget_parts(owner).await?;
-                *self.source(owner) = Source::default();
+            if !shared.contains_key(owner) {
+                Buffer { client, owner }.clear().await?;
+                backlog::clear_all(client, owner).await?;
+                source.reset();
             }
+            self.changed.insert(owner.clone());
         }
         Ok(())
     }
 
     /// Buffers one part of a source transaction that was split over several ledger operations,
     /// until the last part arrives.
-    pub(super) async fn put_aside(&mut self, owner: &str, part: Part) -> Result<(), Halt> {
-        let waiting = self.source(owner).wait_with(owner, part.schemas)?;
+    pub(super) async fn put_aside(&mut self, owner: &str, mut part: Part) -> Result<(), Halt> {
+        self.buffer_all_but_rows(owner, &mut part).await?;
+        let waiting = self.source(owner).waiting.get_or_insert_default();
         if part.changes.is_empty() {
             return Ok(());
         }
         waiting.rows += part.changes.len() as u64;
         waiting.parts += 1;
         let number = waiting.parts;
-        let changes =
-            serde_json::to_vec(&part.changes).expect("row changes must serialise to JSON");
-        let values = [
-            (&owner as _, Type::TEXT),
-            (&number as _, Type::INT8),
-            (&changes as _, Type::BYTEA),
-        ];
-        let keep = "INSERT INTO consortium.parts VALUES ($1, $2, $3)";
-        self.begun().await?.execute_typed(keep, &values).await?;
+        let client = self.begun().await?;
+        let buffer = Buffer { client, owner };
+        buffer.add_part(number, &part.changes).await?;
+        Ok(())
+    }
+
+    async fn buffer_all_but_rows(&mut self, owner: &str, part: &mut Part) -> Result<(), Halt> {
+        let report = self.plan.report;
+        let source = self.source(owner);
+        if part.position.is_some() {
+            source.position_flaw = None;
+        }
+        for (name, schema) in mem::take(&mut part.schemas) {
+            source.buffer(&name, Definition::valid(schema));
+        }
+        for Flaw { error, value } in mem::take(&mut part.flaws) {
+            match Place::of(error.key.as_bytes()).map(|(_, place)| place) {
+                Some(Place::Schema(name) | Place::Row(name, _)) if !is_table_name(name) => {
+                    let note = format!("ignores a table of {owner}, because its name is invalid");
+                    report.note(&plain(&note));
+                }
+                Some(Place::Schema(name)) => {
+                    let text = value.map(|it| String::from_utf8(it.into()).unwrap_or_default());
+                    source.buffer(
+                        name,
+                        text.map_or(Definition::Deleted, Definition::Unreadable),
+                    );
+                }
+                Some(Place::Position) => source.position_flaw = Some(plain(&error.why)),
+                // An invalid row is also among the part's changes.
+                Some(Place::Row(..)) | None => {}
+            }
+        }
+        for piece in &part.pieces {
+            let client = self.begun().await?;
+            Buffer { client, owner }.add_piece(piece).await?;
+        }
         Ok(())
     }
 
     /// Applies the transaction of `owner` that consists of the buffered parts and `last`.
-    pub(super) async fn finish(&mut self, owner: &str, last: Part, at: &Stamp) -> Result<(), Halt> {
+    pub(super) async fn finish(
+        &mut self,
+        owner: &str,
+        mut last: Part,
+        at: &Stamp,
+    ) -> Result<(), Halt> {
         let source = self.source(owner);
-        source.wait_with(owner, last.schemas)?;
-        let mut waiting = source.waiting.take().unwrap_or_default();
-        if let Some(position) = last.position {
-            (source.position, source.height) = (position, at.height);
-        }
-
-        for (table, schema) in mem::take(&mut waiting.schemas) {
+        let has_only_rows = source.waiting.is_none()
+            && source.position_flaw.is_none()
+            && last.schemas.is_empty()
+            && last.pieces.is_empty()
+            && last.flaws.is_empty();
+        if !has_only_rows {
             self.flush().await?;
-            let known = &mut self.sources.entry(owner.into()).or_default().schemas;
-            let copy = (owner, &table[..]);
-            copies::adopt(&self.client, copy, (known, &schema), waiting.is_fill).await?;
-            known.insert(table, schema);
+            self.buffer_all_but_rows(owner, &mut last).await?;
         }
-        if waiting.parts > 0 {
-            self.replay(owner, &waiting, at).await?;
+        let source = self.source(owner);
+        source.received = Some(Received {
+            position: last.position.unwrap_or_else(|| source.newest().position),
+            height: at.height,
+        });
+        if has_only_rows {
+            return self.gather(owner, last.changes, at).await;
         }
-        self.add(owner, last.changes, at).await?;
-        if waiting.is_fill && self.plan.has_history {
-            self.flush().await?;
-            batch::bury(&self.client, (owner, &self.sources[owner]), at).await?;
+        let transaction = Transaction {
+            buffered: source.waiting.take().unwrap_or_default(),
+            changes: last.changes,
+            at: at.clone(),
+        };
+        let is_fill = transaction.buffered.is_fill;
+        complete_definitions(source, is_fill);
+        if is_fill {
+            source.is_deferred = false;
+            source.fault = None;
+            source.retry = Default::default();
+            backlog::clear_all(&self.client, owner).await?;
         }
+        self.owner(owner).settle(&transaction).await?;
+        let client = &self.client;
+        Buffer { client, owner }.clear().await?;
         Ok(())
     }
 
-    async fn replay(&mut self, owner: &str, waiting: &Waiting, at: &Stamp) -> Result<(), Halt> {
-        let (report, mut done) = (self.plan.report, 0);
-        if waiting.rows >= SHOWN_ROWS {
-            report.begin("write", waiting.rows);
+    async fn gather(&mut self, owner: &str, rows: Vec<Change>, at: &Stamp) -> Result<(), Halt> {
+        let gathered = self.gathered.entry(owner.into());
+        let gathered = gathered.or_insert_with(|| Transaction {
+            buffered: Waiting::default(),
+            changes: Vec::new(),
+            at: at.clone(),
+        });
+        for mut change in rows {
+            if self.plan.has_history {
+                change.stamp = Some(at.clone());
+            }
+            self.gathered_bytes += change.bytes();
+            gathered.changes.push(change);
         }
-        for number in 1..=waiting.parts {
-            let take = "DELETE FROM consortium.parts WHERE owner = $1 AND number = $2 \
-                        RETURNING changes";
-            let values = [(&owner as _, Type::TEXT), (&number as _, Type::INT8)];
-            let part = self.begun().await?.query_typed_opt(take, &values).await?;
-            let changes = part.and_then(|part| serde_json::from_slice(part.get(0)).ok());
-            let lost = || Halt::stop("a part is missing from consortium.parts", FILL_AGAIN);
-            let changes: Vec<Change> = changes.ok_or_else(lost)?;
-            done += changes.len() as u64;
-            self.add(owner, changes, at).await?;
-            report.advance(done);
+        if self.gathered_bytes > BATCH_BYTES_MAX {
+            self.flush().await?;
         }
-        report.end();
-        Ok(())
-    }
-
-    async fn add(&mut self, owner: &str, changes: Vec<Change>, at: &Stamp) -> Result<(), Halt> {
-        self.batch.add(owner, changes, at);
-        if self.batch.bytes() > BATCH_BYTES_MAX {
-            self.flush().await
-        } else {
-            Ok(())
-        }
-    }
-
-    /// Commits all applied events together with the position.
-    pub(super) async fn commit(&mut self) -> Result<(), Halt> {
-        self.flush().await?;
-        let changed = mem::take(&mut self.changed);
-        let changed = self.sources.iter().filter(|(it, _)| changed.contains(*it));
-        state::save(&self.client, (self.plan, self.next), changed).await?;
-        self.client.batch_execute("COMMIT").await?;
-        (self.is_begun, self.saved, self.saved_at) = (false, Some(self.next), Instant::now());
-        self.applied.borrow_mut().note(&self.sources);
         Ok(())
     }
 
     async fn flush(&mut self) -> Result<(), Halt> {
         self.begun().await?;
-        let batch = mem::replace(&mut self.batch, Batch::new(self.plan.has_history));
-        batch.write(&self.client, &self.sources).await
+        self.gathered_bytes = 0;
+        for (owner, transaction) in mem::take(&mut self.gathered) {
+            self.owner(&owner).settle(&transaction).await?;
+        }
+        Ok(())
     }
 
-    async fn forget_parts(&mut self, owner: &str) -> Result<(), Halt> {
-        let forget = "DELETE FROM consortium.parts WHERE owner = $1";
-        let client = self.begun().await?;
-        client
-            .execute_typed(forget, &[(&owner, Type::TEXT)])
-            .await?;
+    /// Tries the backlogs that are due, and commits all applied events together with the position.
+    pub(super) async fn commit(&mut self) -> Result<(), Halt> {
+        self.flush().await?;
+        let now = Instant::now();
+        let due = self.deferred().filter(|it| it.1.retry.wait(now).is_zero());
+        for owner in Vec::from_iter(due.map(|(owner, _)| owner.clone())) {
+            self.owner(&owner).retry().await?;
+        }
+        for owner in mem::take(&mut self.changed) {
+            let source = self.sources.entry(owner.clone()).or_default();
+            note_ended(self.plan, &owner, source, source.unsaved.iter());
+            source.save(&self.client, &owner).await?;
+        }
+        state::save_position(&self.client, self.plan, self.next).await?;
+        self.client.batch_execute("COMMIT").await?;
+        self.is_begun = false;
+        self.saved = Some(self.next);
+        self.saved_at = Instant::now();
+        self.report();
         Ok(())
+    }
+
+    fn report(&self) {
+        self.applied.borrow_mut().note(&self.sources);
+        let mut applying = Applying::default();
+        for (owner, source) in self.followed() {
+            if let Some(fault) = &source.fault {
+                applying.paused.insert(plain(owner), fault.to_string());
+            }
+            for table in source.tables.values().filter(|table| !table.is_absent) {
+                match table.condition() {
+                    Condition::Ended => applying.ended_tables += 1,
+                    Condition::Comparing | Condition::Converting => applying.comparing_tables += 1,
+                    Condition::Current | Condition::Paused => {}
+                }
+            }
+        }
+        self.plan.report.applying(applying);
     }
 
     /// Returns the client, after starting a database transaction if none is open.
     pub(super) async fn begun(&mut self) -> Result<&Client, Halt> {
         if !mem::replace(&mut self.is_begun, true) {
-            self.client.batch_execute("BEGIN").await?;
+            self.client.batch_execute(BEGIN).await?;
         }
         Ok(&self.client)
     }
@@ -291,21 +393,79 @@ impl<'a> Writer<'a> {
         self.changed.insert(owner.into());
         self.sources.entry(owner.into()).or_default()
     }
+
+    fn owner<'b>(&'b mut self, name: &'b str) -> Owner<'b> {
+        self.changed.insert(name.into());
+        let source = self.sources.entry(name.into()).or_default();
+        Owner::new(self.plan, &self.client, name, source)
+    }
+}
+
+/// Makes the buffered definitions pending, because their transaction is complete. A fill contains
+/// all tables and all their rows, so it replaces everything that was pending.
+fn complete_definitions(source: &mut Source, is_fill: bool) {
+    for name in source.names(|table| is_fill || table.buffered.is_some()) {
+        let table = source.table_mut(&name);
+        let is_stray = table.buffered.is_none();
+        if is_fill {
+            table.pending = None;
+            table.is_held = false;
+            table.is_replaced = true;
+        }
+        table.complete();
+        // `drop_strays` removes a table that the fill does not contain. Until then, it is ignored.
+        if is_stray {
+            *table = Table::default();
+        } else if table.pending.is_none() {
+            source.remove_table(&name);
+        }
+    }
+}
+
+/// Tells the operator which of the tables `names` are no longer shared but still have a copy.
+fn note_ended<'a>(
+    plan: &Plan<'_>,
+    owner: &str,
+    source: &Source,
+    names: impl Iterator<Item = &'a String>,
+) {
+    for name in names {
+        let table = source.tables.get(name).filter(|table| !table.is_absent);
+        if let Some(reason) = table.and_then(|it| it.newest()?.ended.as_ref()) {
+            plan.report.note(&plain(&format!(
+                "{owner}.{name} is no longer shared ({reason}). Its copy keeps the last rows"
+            )));
+        }
+    }
+}
+
+/// In another encoding, some characters cannot be stored, or lengths are counted in bytes.
+async fn require_utf8(client: &Client) -> Result<(), Halt> {
+    let ask = "SELECT current_setting('server_encoding')";
+    let encoding: String = client.query_typed_one(ask, &[]).await?.get(0);
+    if encoding == "UTF8" {
+        return Ok(());
+    }
+    Err(Halt::stop(
+        format!("this database has the encoding {encoding}, but shared tables need UTF8"),
+        "use another database, for example: createdb --encoding UTF8 --locale C --template \
+         template0 NAME",
+    ))
 }
 
 /// Returns whether the replicated tables must be reloaded from a certified state, because following
 /// events is not enough to satisfy the options in `plan`. Fails if those options are incompatible
 /// with the stored state.
-fn is_fill_due(plan: &Plan<'_>, kept: Option<&Kept>) -> Result<bool, Halt> {
+fn is_fill_due(plan: &Plan<'_>, stored: Option<&Stored>) -> Result<bool, Halt> {
     let rules = &plan.ledger.rules;
-    let Some(kept) = kept else {
+    let Some(stored) = stored else {
         // A complete history has to be built by replaying all events. That is impossible if this
         // ledger started from another ledger's state, because no event describes the inherited
         // rows.
         let is_successor = rules.genesis().is_some_and(|it| it.successor_of.is_some());
         return Ok(!plan.has_history || is_successor);
     };
-    if kept.chain != rules.chain().to_string() {
+    if stored.chain != rules.chain().to_string() {
         let next =
             format!("check --dir. If this ledger is the successor of the other one, {FILL_AGAIN}");
         return Err(Halt::stop(
@@ -313,12 +473,12 @@ fn is_fill_due(plan: &Plan<'_>, kept: Option<&Kept>) -> Result<bool, Halt> {
             next,
         ));
     }
-    if kept.has_history && !plan.has_history {
+    if stored.has_history && !plan.has_history {
         let next = "add --history to keep recording history, or --again to stop recording it";
         return Err(Halt::stop(
             "this database records history, but --history was not given",
             next,
         ));
     }
-    Ok(plan.has_history != kept.has_history || !kept.excepted.is_subset(&plan.excepted))
+    Ok(plan.has_history != stored.has_history || !stored.excepted.is_subset(&plan.excepted))
 }

@@ -1,0 +1,79 @@
+//! Buffers the parts of an incomplete source transaction in the database, so that a member that
+//! stops halfway uses no memory and does not block the other members.
+
+use consortium_tables::{Change, LargeRow, Piece, ROW_BYTES_MAX};
+use tokio_postgres::types::Type;
+use tokio_postgres::{Client, Error};
+
+use super::super::Halt;
+use super::fault::{FILL_AGAIN, Trouble};
+
+/// The buffered parts and pieces of one member.
+pub(super) struct Buffer<'a> {
+    pub(super) client: &'a Client,
+    pub(super) owner: &'a str,
+}
+
+impl Buffer<'_> {
+    pub(super) async fn add_part(&self, number: i64, changes: &[Change]) -> Result<u64, Error> {
+        let changes = serde_json::to_vec(changes).expect("row changes must serialise to JSON");
+        let values = [
+            (&self.owner as _, Type::TEXT),
+            (&number as _, Type::INT8),
+            (&changes as _, Type::BYTEA),
+        ];
+        let insert = "INSERT INTO consortium.parts VALUES ($1, $2, $3)";
+        self.client.execute_typed(insert, &values).await
+    }
+
+    pub(super) async fn part(&self, number: i64) -> Result<Vec<Change>, Trouble> {
+        let select = "SELECT changes FROM consortium.parts WHERE owner = $1 AND number = $2";
+        let values = [(&self.owner as _, Type::TEXT), (&number as _, Type::INT8)];
+        let part = self.client.query_typed_opt(select, &values).await?;
+        let changes = part.and_then(|part| serde_json::from_slice(part.get(0)).ok());
+        let lost = || Halt::stop("a part is missing from consortium.parts", FILL_AGAIN);
+        changes.ok_or_else(|| Trouble::Halt(lost()))
+    }
+
+    /// Stores a piece. `share` may write it a second time after a crash.
+    pub(super) async fn add_piece(&self, piece: &Piece) -> Result<u64, Error> {
+        let (id, index) = (piece.id.cast_signed(), i64::from(piece.index));
+        let bytes = &piece.bytes[..];
+        let values = [
+            (&self.owner as _, Type::TEXT),
+            (&id as _, Type::INT8),
+            (&index as _, Type::INT8),
+            (&bytes as _, Type::BYTEA),
+        ];
+        let insert = "INSERT INTO consortium.pieces VALUES ($1, $2, $3, $4)
+            ON CONFLICT (owner, id, index) DO UPDATE SET bytes = excluded.bytes";
+        self.client.execute_typed(insert, &values).await
+    }
+
+    /// Returns the pieces of a row in order, or none if they are too large. They are deleted, so
+    /// that many small heads cannot each make us process the same large row.
+    pub(super) async fn take_pieces(&self, head: &LargeRow) -> Result<Vec<Vec<u8>>, Error> {
+        let take = format!(
+            "WITH taken AS (
+                DELETE FROM consortium.pieces WHERE owner = $1 AND id = $2 RETURNING index, bytes
+            ), used AS (SELECT * FROM taken WHERE index < $3)
+            SELECT bytes FROM used
+            WHERE (SELECT sum(octet_length(bytes)) FROM used) <= {ROW_BYTES_MAX} ORDER BY index"
+        );
+        let (id, count) = (head.id.cast_signed(), i64::from(head.pieces));
+        let values = [
+            (&self.owner as _, Type::TEXT),
+            (&id as _, Type::INT8),
+            (&count as _, Type::INT8),
+        ];
+        let rows = self.client.query_typed(&take, &values).await?;
+        Ok(rows.iter().map(|row| row.get(0)).collect())
+    }
+
+    pub(super) async fn clear(&self) -> Result<u64, Error> {
+        let delete = "WITH pieces AS (DELETE FROM consortium.pieces WHERE owner = $1) \
+                      DELETE FROM consortium.parts WHERE owner = $1";
+        let owner = [(&self.owner as _, Type::TEXT)];
+        self.client.execute_typed(delete, &owner).await
+    }
+}

@@ -1,0 +1,107 @@
+//! The local copy of one shared table, and the SQL expressions that refer to it.
+//!
+//! A table without a key still has a key on the ledger, which is needed to delete a row. The copy
+//! must not have an additional column, so its rows are stored in a child table that inherits from
+//! the copy and adds that column. Queries on the copy include the child's rows.
+//!
+//! The expressions use `num_nulls` instead of `IS NULL`. PostgreSQL 15 fails with "unrecognized
+//! node type" if the conversion in `ALTER TABLE` applies `IS NULL` to a `CASE` and the table has a
+//! child.
+
+use consortium_tables::{Column, NAME_BYTES_MAX, Schema};
+use postgres_protocol::escape::escape_literal;
+use tokio_postgres::Client;
+
+use super::super::connect::{qualified, quoted};
+
+/// The column that contains the ledger's key in the child table of a copy without a key.
+pub(super) const SERIAL: &str = "consortium/key";
+
+/// The copy of `table`, whose columns are those of `schema`.
+#[derive(Clone, Copy)]
+pub(super) struct TableCopy<'a> {
+    pub(super) client: &'a Client,
+    pub(super) owner: &'a str,
+    /// The database schema that contains the copy.
+    pub(super) namespace: &'a str,
+    pub(super) table: &'a str,
+    pub(super) schema: &'a Schema,
+}
+
+impl TableCopy<'_> {
+    /// Returns the quoted name of the copy.
+    pub(super) fn name(&self) -> String {
+        qualified(self.namespace, self.table)
+    }
+
+    pub(super) fn is_keyless(&self) -> bool {
+        self.schema.key.is_empty()
+    }
+
+    /// Returns the quoted name of the table that stores the rows.
+    pub(super) fn storage(&self) -> String {
+        if self.is_keyless() {
+            child_name(self.namespace, self.table)
+        } else {
+            self.name()
+        }
+    }
+
+    /// Returns an expression for the ledger key of a row of [`Self::storage`].
+    pub(super) fn key_text(&self) -> String {
+        if self.is_keyless() {
+            return quoted(SERIAL);
+        }
+        let text = |name: &String| {
+            let text = format!("format('%s', {}) COLLATE \"C\"", quoted(name));
+            format!("replace(replace({text}, '%', '%25'), '/', '%2F')")
+        };
+        let key: Vec<String> = self.schema.key.iter().map(text).collect();
+        key.join(" || '/' || ")
+    }
+}
+
+/// Returns the quoted name of the child table of a copy without a key. It cannot be the name of a
+/// shared table, because it contains `/`.
+pub(super) fn child_name(namespace: &str, table: &str) -> String {
+    let mut name = format!("{table}/rows");
+    if name.len() > NAME_BYTES_MAX {
+        let digest = blake3::hash(table.as_bytes()).to_hex();
+        name = with_suffix(table, &format!("/{}", &digest[..16]));
+    }
+    qualified(namespace, &name)
+}
+
+/// Appends `suffix` to `name`, and shortens `name` so that the result is a valid identifier.
+pub(super) fn with_suffix(name: &str, suffix: &str) -> String {
+    let mut name = name.to_owned();
+    while name.len() + suffix.len() > NAME_BYTES_MAX {
+        name.pop();
+    }
+    name + suffix
+}
+
+/// Returns an expression for the text of a column as a client receives it. A cast to `text` gives
+/// another text for some types, such as `boolean`, `inet` and `character(n)`.
+pub(super) fn output_text(column: &str) -> String {
+    let column = quoted(column);
+    format!("(CASE WHEN num_nulls({column}) = 0 THEN format('%s', {column}) END)")
+}
+
+/// Returns an expression that converts `text` to the type of `column`, and fails unless the result
+/// is printed as `text` again. A plain cast would round `0.004`, truncate a long string, and turn
+/// `now` into another value in each database. `key` is the row's key, for the error message.
+pub(super) fn exact_cast(text: &str, column: &Column, key: &str) -> String {
+    let kind = &column.kind;
+    let cast = match &kind[..] {
+        "text" => return text.into(),
+        // PostgreSQL omits one leading line break when it prints XML.
+        "xml" => format!(r"regexp_replace({text}, '^\n', E'\n\n')::xml"),
+        _ => format!("{text}::{kind}"),
+    };
+    let (name, kind_name) = (escape_literal(&column.name), escape_literal(kind));
+    format!(
+        "CASE WHEN num_nulls({text}) = 1 OR format('%s', {cast}) = {text} COLLATE \"C\" \
+         THEN {cast} ELSE consortium.reject({key}, {name}, {text}, {kind_name})::{kind} END"
+    )
+}

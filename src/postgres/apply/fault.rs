@@ -1,0 +1,117 @@
+//! Separates the errors that pause one member's tables from those that interrupt `apply`.
+//!
+//! Another member controls the names, types and values in our statements, so it can provoke almost
+//! any error. Every error that the server reports for such a statement therefore counts as a fault
+//! of that member's tables, unless the server as a whole is unavailable.
+
+use std::fmt::{self, Display};
+
+use serde::{Deserialize, Serialize};
+
+use super::super::Halt;
+use super::super::halt::plain;
+
+/// The advice for a copy that differs from the ledger.
+pub(super) const FILL_AGAIN: &str = "add --again to reload the copies from the certified state";
+/// The advice for invalid data.
+pub(super) const ASK_OWNER: &str = "the member that shares the table must correct or delete this";
+const REMOVE_OBSTACLE: &str = "drop or change the object that is named";
+
+/// The SQLSTATE prefixes of connection failures, a full disk, and a server that is stopping.
+const UNAVAILABLE: [&str; 3] = ["08", "53100", "57P"];
+/// The advice for a fault, by SQLSTATE prefix. The first match is used.
+const NEXT: [(&str, &str); 9] = [
+    ("22", ASK_OWNER),
+    ("23505", FILL_AGAIN),
+    ("23", "drop the constraint that is named from the copy"),
+    ("0A", REMOVE_OBSTACLE),
+    ("2B", REMOVE_OBSTACLE),
+    ("42701", "if you added that column to the copy, rename it"),
+    ("42501", "grant the missing privilege to the role of apply"),
+    (
+        "55P03",
+        "end the transaction that holds a lock on the table or its views (see pg_locks)",
+    ),
+    ("", "see the PostgreSQL server's log for details"),
+];
+
+/// Why a member's tables are paused. Both texts are safe to print.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Fault {
+    what: String,
+    next: String,
+}
+
+/// An error while one member's changes were being applied.
+#[derive(Debug)]
+pub(super) enum Trouble {
+    /// The error affects only that member's tables.
+    Fault(Fault),
+    /// The error affects all tables.
+    Halt(Halt),
+}
+
+impl Trouble {
+    pub(super) fn fault(what: impl Display, next: impl Display) -> Self {
+        Self::Fault(Fault {
+            what: plain(&what.to_string()),
+            next: plain(&next.to_string()),
+        })
+    }
+
+    /// Puts `context` in front of a fault's description.
+    pub(super) fn within(self, context: &str) -> Self {
+        match self {
+            Self::Fault(Fault { what, next }) => Self::fault(format!("{context}: {what}"), next),
+            halt @ Self::Halt(_) => halt,
+        }
+    }
+
+    /// Replaces the advice if this is a fault.
+    pub(super) fn or_next(self, next: &str) -> Self {
+        match self {
+            Self::Fault(fault) => Self::fault(fault.what, next),
+            halt @ Self::Halt(_) => halt,
+        }
+    }
+
+    /// Converts an error that pausing a member cannot resolve, and treats a fault as transient.
+    pub(super) fn into_halt(self) -> Halt {
+        match self {
+            Self::Fault(fault) => Halt::passing(fault.what),
+            Self::Halt(halt) => halt,
+        }
+    }
+
+    /// Converts an error that must end `apply` if it is a fault.
+    pub(super) fn into_stop(self) -> Halt {
+        match self {
+            Self::Fault(fault) => Halt::stop(fault.what, fault.next),
+            Self::Halt(halt) => halt,
+        }
+    }
+}
+
+impl From<tokio_postgres::Error> for Trouble {
+    fn from(error: tokio_postgres::Error) -> Self {
+        let Some(said) = error.as_db_error() else {
+            return Self::Halt(error.into());
+        };
+        let code = said.code().code();
+        if UNAVAILABLE.iter().any(|start| code.starts_with(start)) {
+            return Self::Halt(error.into());
+        }
+        let what = format!("{}. {}", said.message(), said.detail().unwrap_or_default());
+        let next = NEXT.iter().find(|(start, _)| code.starts_with(start));
+        Self::fault(
+            what.trim_end_matches([' ', '.']).replace('\n', "; "),
+            next.map_or("", |(_, next)| next),
+        )
+    }
+}
+
+impl Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} (to resume, {})", self.what, self.next)
+    }
+}

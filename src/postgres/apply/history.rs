@@ -1,0 +1,97 @@
+//! Records every version of every row in `consortium.history`, if `--history` is given.
+//!
+//! Versions are recorded as they arrive, also while their owner's tables are paused, so a pause
+//! leaves no gap.
+
+use consortium_tables::{Change, Stamp};
+use tokio_postgres::types::Type;
+use tokio_postgres::{Client, Error};
+
+/// An SQL prefix that converts a number of microseconds since the Unix epoch into a timestamp. The
+/// number is appended to it.
+const TIME: &str = "timestamptz 'epoch' + interval '1 microsecond' *";
+
+/// Inserts `changes`, whose rows must have been sanitized. Those without a stamp of their own
+/// receive `at`. Duplicates are ignored, because reloading the copies can repeat a version.
+pub(super) async fn record(
+    client: &Client,
+    owner: &str,
+    changes: &[Change],
+    at: &Stamp,
+) -> Result<u64, Error> {
+    let is_storable = |it: &&Change| it.version > 0 && !it.key.contains('\0');
+    let changes = changes.iter().filter(is_storable);
+    let stamps = changes.clone().map(|it| it.stamp.as_ref().unwrap_or(at));
+    let tables: Vec<_> = changes.clone().map(|it| &it.table).collect();
+    let keys: Vec<_> = changes.clone().map(|it| &it.key).collect();
+    let rows: Vec<_> = changes.clone().map(|it| &it.row).collect();
+    let versions: Vec<_> = changes.map(|it| it.version.cast_signed()).collect();
+    let heights: Vec<_> = stamps.clone().map(|it| it.height.cast_signed()).collect();
+    let times: Vec<_> = stamps.clone().map(|it| it.time_us.cast_signed()).collect();
+    let signers: Vec<_> = stamps.map(|it| &it.signer).collect();
+    let insert = format!(
+        "INSERT INTO consortium.history
+        SELECT $1, name, key, version, height, {TIME} us, signer, value::jsonb
+        FROM unnest($2, $3, $4, $5, $6, $7, $8) u(name, key, version, height, us, signer, value)
+        ON CONFLICT DO NOTHING"
+    );
+    let values = [
+        (&owner as _, Type::TEXT),
+        (&tables as _, Type::TEXT_ARRAY),
+        (&keys as _, Type::TEXT_ARRAY),
+        (&versions as _, Type::INT8_ARRAY),
+        (&heights as _, Type::INT8_ARRAY),
+        (&times as _, Type::INT8_ARRAY),
+        (&signers as _, Type::TEXT_ARRAY),
+        (&rows as _, Type::TEXT_ARRAY),
+    ];
+    client.execute_typed(&insert, &values).await
+}
+
+/// After a table has been reloaded from a certified state, records a deletion for each row that has
+/// disappeared. The query `present` selects the remaining keys in UTF-8, and can use `$1` and `$2`
+/// for `owner` and `table`. The signer of such a deletion is unknown.
+pub(super) async fn record_disappeared(
+    client: &Client,
+    owner: &str,
+    table: &str,
+    present: &str,
+    at: &Stamp,
+) -> Result<u64, Error> {
+    let insert = format!(
+        "INSERT INTO consortium.history
+        SELECT $1, $2, key, version + 1, $3, {TIME} $4 FROM (
+            SELECT DISTINCT ON (key) key, version, value IS NOT NULL AS is_there
+            FROM consortium.history WHERE owner = $1 AND name = $2
+            ORDER BY key DESC, version DESC) newest
+        WHERE is_there AND NOT EXISTS (
+            SELECT FROM ({present}) present(key)
+            WHERE present.key = convert_to(newest.key, 'UTF8'))"
+    );
+    let (height, time_us) = (at.height.cast_signed(), at.time_us.cast_signed());
+    let values = [
+        (&owner as _, Type::TEXT),
+        (&table as _, Type::TEXT),
+        (&height as _, Type::INT8),
+        (&time_us as _, Type::INT8),
+    ];
+    client.execute_typed(&insert, &values).await
+}
+
+/// Records that versions are missing from the history of the tables of `owner`. The gap reaches
+/// from the last stored version to the ledger state `at`.
+pub(super) async fn record_gap(client: &Client, owner: &str, at: &Stamp) -> Result<u64, Error> {
+    let insert = format!(
+        "INSERT INTO consortium.gaps
+        SELECT $3, int8range(least(coalesce(max(height), 0), $1), $1),
+            tstzrange(least(coalesce(max(time), '-infinity'), {TIME} $2), {TIME} $2)
+        FROM consortium.history WHERE owner = $3 ON CONFLICT DO NOTHING"
+    );
+    let (height, time_us) = (at.height.cast_signed(), at.time_us.cast_signed());
+    let values = [
+        (&height as _, Type::INT8),
+        (&time_us as _, Type::INT8),
+        (&owner as _, Type::TEXT),
+    ];
+    client.execute_typed(&insert, &values).await
+}

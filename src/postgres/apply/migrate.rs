@@ -1,0 +1,331 @@
+//! Creates the copy of a table, and alters it when the owner's definition changes.
+//!
+//! Columns are matched by their fields, not by their names, so a renamed column keeps its values.
+//! The values of a dropped column are saved in `consortium.dropped_values` by default. The caller
+//! rolls everything back if a statement fails.
+
+use std::collections::BTreeMap;
+
+use consortium_tables::{Column, Schema, keeps_text};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::Type;
+use tokio_postgres::{Client, Error};
+
+use super::super::connect::{qualified, quoted};
+use super::copy::{SERIAL, TableCopy, child_name, exact_cast, output_text, with_suffix};
+use super::fault::{ASK_OWNER, Trouble};
+use super::table::column_of;
+use super::views;
+
+/// A query that says whether the relation `$1` has the trigger that `apply` puts on its copies. It
+/// returns no row if the relation does not exist.
+const IS_COPY: &str = "
+    SELECT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgname = 'consortium_copy')
+    FROM pg_class c WHERE oid = to_regclass($1)";
+const COLUMN_NUMBERS: &str = "SELECT attname::text, attnum FROM pg_attribute \
+    WHERE attrelid = $1::regclass AND attnum > 0 AND NOT attisdropped";
+const PRIMARY_KEY: &str =
+    "SELECT conname::text FROM pg_constraint WHERE conrelid = $1::regclass AND contype = 'p'";
+
+/// What the database has under the name of a copy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Found {
+    Nothing,
+    Copy,
+    /// A relation that `apply` did not create.
+    Other,
+}
+
+/// The change of an existing copy from one definition to another.
+pub(super) struct Migration<'a> {
+    pub(super) old: TableCopy<'a>,
+    pub(super) new: TableCopy<'a>,
+    /// The height of the block whose definition is applied.
+    pub(super) height: u64,
+    pub(super) saves_dropped_values: bool,
+}
+
+pub(super) async fn find(client: &Client, namespace: &str, table: &str) -> Result<Found, Error> {
+    let name = qualified(namespace, table);
+    let row = client
+        .query_typed_opt(IS_COPY, &[(&name, Type::TEXT)])
+        .await;
+    Ok(match row?.map(|row| row.get(0)) {
+        None => Found::Nothing,
+        Some(true) => Found::Copy,
+        Some(false) => Found::Other,
+    })
+}
+
+pub(super) async fn create(copy: TableCopy<'_>) -> Result<(), Trouble> {
+    let columns: Vec<String> = copy.schema.columns.iter().map(definition).collect();
+    let (name, columns) = (copy.name(), columns.join(", "));
+    let (protect, add_key) = (protect(&name), add_key(copy)?);
+    let create = format!("CREATE TABLE {name} ({columns}); {protect}; {add_key}");
+    Ok(copy.client.batch_execute(&create).await?)
+}
+
+/// Drops a copy unless another object depends on it, and returns whether it did.
+pub(super) async fn drop_copy(client: &Client, namespace: &str, name: &str) -> Result<bool, Error> {
+    let (child, parent) = (child_name(namespace, name), qualified(namespace, name));
+    drop_if_unused(client, &format!("DROP TABLE IF EXISTS {child}, {parent}")).await
+}
+
+async fn drop_if_unused(client: &Client, statement: &str) -> Result<bool, Error> {
+    let attempt = format!("SAVEPOINT dropping; {statement}; RELEASE dropping");
+    match client.batch_execute(&attempt).await {
+        Ok(()) => Ok(true),
+        Err(error) if error.code() == Some(&SqlState::DEPENDENT_OBJECTS_STILL_EXIST) => {
+            let undo = "ROLLBACK TO dropping; RELEASE dropping";
+            client.batch_execute(undo).await.map(|()| false)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+impl<'a> Migration<'a> {
+    /// Returns whether rows have other keys on the ledger under the new definition.
+    pub(super) fn changes_key(&self) -> bool {
+        let is_key = |column: &Column| self.new.schema.key.contains(&column.name);
+        let mut kept = self.kept();
+        self.old.schema.key_fields() != self.new.schema.key_fields()
+            || kept.any(|(old, new)| is_key(new) && !keeps_text(&old.kind, &new.kind))
+    }
+
+    pub(super) fn added(&self) -> impl Iterator<Item = &'a Column> + use<'a> {
+        only_in(self.new.schema, self.old.schema)
+    }
+
+    pub(super) fn dropped(&self) -> impl Iterator<Item = &'a Column> + use<'a> {
+        only_in(self.old.schema, self.new.schema)
+    }
+
+    /// Returns the old and the new definition of each column that remains.
+    fn kept(&self) -> impl Iterator<Item = (&'a Column, &'a Column)> + use<'a> {
+        let (old, new) = (self.old.schema, self.new.schema);
+        let pair = move |column| Some((column_of(old, new.field(column))?, column));
+        new.columns.iter().filter_map(pair)
+    }
+
+    pub(super) async fn has_rows(&self) -> Result<bool, Error> {
+        let ask = format!("SELECT EXISTS (SELECT FROM {})", self.old.name());
+        Ok(self.old.client.query_typed_one(&ask, &[]).await?.get(0))
+    }
+
+    /// Alters the copy, after deleting its rows if `empties` is true. A copy whose key changes must
+    /// end up empty. Returns notes for the operator.
+    pub(super) async fn run(&self, empties: bool) -> Result<Vec<String>, Trouble> {
+        let (client, table) = (self.new.client, self.new.name());
+        let rows = client
+            .query_typed(COLUMN_NUMBERS, &[(&table, Type::TEXT)])
+            .await?;
+        let numbers: BTreeMap<String, i16> = rows.iter().map(|it| (it.get(0), it.get(1))).collect();
+        // A dropped column first gets a new name, because another column may take over its name.
+        let mut retired = BTreeMap::new();
+        for column in self.dropped() {
+            if let Some(number) = numbers.get(&column.name) {
+                self.save_values(column).await?;
+                let name = with_suffix(&column.name, &format!(" (dropped {number})"));
+                retired.insert(&column.name[..], name);
+            }
+        }
+        if empties {
+            let delete = format!("DELETE FROM {}", self.old.storage());
+            client.batch_execute(&delete).await?;
+        }
+        let mut names = retired.clone();
+        let renamed = self.kept().filter(|(old, new)| old.name != new.name);
+        names.extend(renamed.map(|(old, new)| (&old.name[..], new.name.clone())));
+        self.rename(&names).await?;
+
+        let changes_key = self.changes_key();
+        let retyped: Vec<_> = self.kept().filter(|(a, b)| a.kind != b.kind).collect();
+        let columns: Vec<&str> = retyped.iter().map(|(_, new)| &new.name[..]).collect();
+        let views = views::drop_dependent(client, &table, &columns, changes_key).await?;
+        if changes_key {
+            self.drop_key(&names).await?;
+        }
+        let add = self.added().map(|it| format!("ADD {}", definition(it)));
+        self.alter(add.collect()).await?;
+        self.retype(&retyped, !empties && !changes_key).await?;
+        if changes_key {
+            client.batch_execute(&add_key(self.new)?).await?;
+        }
+        views::restore(client, &views).await?;
+
+        let mut notes = Vec::new();
+        for (column, name) in retired {
+            let statement = format!("ALTER TABLE {table} DROP {}", quoted(&name));
+            let mut note = format!("the column {column} was dropped");
+            if self.saves_dropped_values {
+                note += ". Its values are in consortium.dropped_values";
+            }
+            if !drop_if_unused(client, &statement).await? {
+                note += &format!(
+                    ". It stays in the copy as {name:?} because a view or another object uses it, \
+                     but it is no longer updated"
+                );
+            }
+            notes.push(note);
+        }
+        Ok(notes)
+    }
+
+    async fn save_values(&self, column: &Column) -> Result<(), Error> {
+        if !self.saves_dropped_values {
+            return Ok(());
+        }
+        let (key, table) = (self.old.key_text(), self.old.storage());
+        let value = output_text(&column.name);
+        let insert = format!(
+            "INSERT INTO consortium.dropped_values SELECT $1, $2, $3, $4, {key}, {value}
+            FROM {table} WHERE {} IS NOT NULL ON CONFLICT DO NOTHING",
+            quoted(&column.name)
+        );
+        let height = self.height.cast_signed();
+        let values = [
+            (&self.old.owner as _, Type::TEXT),
+            (&self.old.table as _, Type::TEXT),
+            (&column.name as _, Type::TEXT),
+            (&height as _, Type::INT8),
+        ];
+        self.old.client.execute_typed(&insert, &values).await?;
+        Ok(())
+    }
+
+    /// Renames columns through temporary names, because they may exchange their names.
+    async fn rename(&self, names: &BTreeMap<&str, String>) -> Result<(), Error> {
+        let table = self.new.name();
+        let (mut first, mut second) = (String::new(), String::new());
+        for (index, (old, new)) in names.iter().enumerate() {
+            let between = quoted(&format!("consortium/{index}"));
+            first += &format!("ALTER TABLE {table} RENAME {} TO {between};", quoted(old));
+            second += &format!("ALTER TABLE {table} RENAME {between} TO {};", quoted(new));
+        }
+        self.new.client.batch_execute(&(first + &second)).await
+    }
+
+    /// Removes the old key. `names` has the current names of the columns that were renamed.
+    async fn drop_key(&self, names: &BTreeMap<&str, String>) -> Result<(), Error> {
+        let (client, table) = (self.old.client, self.old.name());
+        if self.old.is_keyless() {
+            let child = self.old.storage();
+            return client.batch_execute(&format!("DROP TABLE {child}")).await;
+        }
+        let keys = client
+            .query_typed(PRIMARY_KEY, &[(&table, Type::TEXT)])
+            .await?;
+        let constraint = |row: &tokio_postgres::Row| quoted(row.get(0));
+        let constraints = keys.iter().map(constraint);
+        self.alter(
+            constraints
+                .map(|it| format!("DROP CONSTRAINT {it}"))
+                .collect(),
+        )
+        .await?;
+        let columns = self.old.schema.key.iter();
+        let columns = columns.map(|old| quoted(names.get(&old[..]).unwrap_or(old)));
+        self.alter(
+            columns
+                .map(|it| format!("ALTER {it} DROP NOT NULL"))
+                .collect(),
+        )
+        .await
+    }
+
+    /// Changes the types of columns. A row that is not in the backlog has kept its text on the
+    /// ledger, so that text must be exactly a value of the new type.
+    async fn retype(&self, columns: &[(&Column, &Column)], has_rows: bool) -> Result<(), Error> {
+        let mut actions = Vec::new();
+        let mut cleared = Vec::new();
+        for (old, new) in columns {
+            let name = quoted(&new.name);
+            let mut action = format!("ALTER {name} TYPE {}", new.kind);
+            if !only_raises_limit(&old.kind, &new.kind) {
+                // The parent of a copy without a key has no column that identifies the row.
+                let key = if self.new.is_keyless() {
+                    "'without a key'".into()
+                } else {
+                    self.new.key_text()
+                };
+                action += &format!(" USING {}", exact_cast(&output_text(&new.name), new, &key));
+                if has_rows && !self.new.schema.key.contains(&new.name) {
+                    cleared.push(format!("{name} = NULL"));
+                }
+            }
+            actions.push(action);
+        }
+        if !cleared.is_empty() {
+            // The backlog will overwrite these values, which may not fit the new type.
+            let (table, key) = (self.new.storage(), self.new.key_text());
+            let clear = format!(
+                "UPDATE {table} SET {} WHERE convert_to({key}, 'UTF8') IN (
+                    SELECT b.key FROM consortium.backlog b WHERE b.owner = $1 AND b.name = $2)",
+                cleared.join(", ")
+            );
+            let names = [
+                (&self.new.owner as _, Type::TEXT),
+                (&self.new.table as _, Type::TEXT),
+            ];
+            self.new.client.execute_typed(&clear, &names).await?;
+        }
+        self.alter(actions).await
+    }
+
+    async fn alter(&self, actions: Vec<String>) -> Result<(), Error> {
+        if actions.is_empty() {
+            return Ok(());
+        }
+        let alter = format!("ALTER TABLE {} {}", self.new.name(), actions.join(", "));
+        self.new.client.batch_execute(&alter).await
+    }
+}
+
+/// Returns the columns of `schema` whose fields `other` does not have.
+fn only_in<'a>(schema: &'a Schema, other: &'a Schema) -> impl Iterator<Item = &'a Column> {
+    let columns = schema.columns.iter();
+    columns.filter(|it| column_of(other, schema.field(it)).is_none())
+}
+
+/// Returns whether every stored value is already a value of the type `new`. PostgreSQL then does
+/// not rewrite the table, unless we give it a conversion.
+fn only_raises_limit(old: &str, new: &str) -> bool {
+    let family = |kind: &str| match kind.split('(').next() {
+        _ if kind.ends_with("[]") => None,
+        Some("text" | "character varying") => Some("text"),
+        Some("numeric") => Some("numeric"),
+        Some(_) | None => None,
+    };
+    keeps_text(old, new) && family(old).is_some() && family(old) == family(new)
+}
+
+fn add_key(copy: TableCopy<'_>) -> Result<String, Trouble> {
+    let table = copy.name();
+    if !copy.is_keyless() {
+        let key: Vec<String> = copy.schema.key.iter().map(|name| quoted(name)).collect();
+        return Ok(format!(
+            "ALTER TABLE {table} ADD PRIMARY KEY ({})",
+            key.join(", ")
+        ));
+    }
+    if copy.schema.columns.iter().any(|it| it.name == SERIAL) {
+        let what = format!("the column name {SERIAL} is reserved");
+        return Err(Trouble::fault(what, ASK_OWNER));
+    }
+    let (child, serial) = (copy.storage(), quoted(SERIAL));
+    Ok(format!(
+        "CREATE TABLE {child} ({serial} text COLLATE \"C\" PRIMARY KEY) INHERITS ({table}); {}",
+        protect(&child)
+    ))
+}
+
+fn protect(table: &str) -> String {
+    format!(
+        "CREATE TRIGGER consortium_copy BEFORE INSERT OR UPDATE OR DELETE OR TRUNCATE ON {table} \
+         EXECUTE FUNCTION consortium.refuse()"
+    )
+}
+
+fn definition(column: &Column) -> String {
+    format!("{} {}", quoted(&column.name), column.kind)
+}

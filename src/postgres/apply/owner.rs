@@ -1,0 +1,474 @@
+//! Applies the complete transactions of one member, or defers them if that fails.
+//!
+//! Each attempt runs in a savepoint. If it fails, the member's changes go to the backlog instead,
+//! and the other members' tables are unaffected. Later attempts apply the whole backlog at once,
+//! under the newest definitions, so they succeed as soon as the member has corrected its data or
+//! the operator has removed an obstacle. The member counts as *paused* once such an attempt fails.
+//!
+//! A single table is *held* in the backlog in the same way while it is migrated. That normally ends
+//! with the transaction, but after a change of type it lasts until the member has shared the new
+//! values. Readers therefore never see a value that the member's table did not have.
+//!
+//! Invariants:
+//! - A copy, overlaid with its backlog, equals the ledger after the last complete transaction.
+//! - A table that is not held has no backlog, unless all of the member's changes are deferred.
+
+use std::mem;
+use std::time::Duration;
+
+use consortium_tables::{Change, LargeRow, Place, Position, Schema, Stamp, TABLES_EVER_MAX};
+use tokio::time::Instant;
+use tokio_postgres::Client;
+
+use super::super::Halt;
+use super::super::compare::State;
+use super::super::halt::plain;
+use super::backlog::{self, Backlog};
+use super::buffer::Buffer;
+use super::copy::TableCopy;
+use super::fault::{ASK_OWNER, Fault, Trouble};
+use super::migrate::{self, Found, Migration};
+use super::rows::{self, BATCH_BYTES_MAX, NetChange, Rows};
+use super::state::{Source, Waiting};
+use super::table::{Table, without_schema};
+use super::{Plan, history, namespace};
+
+/// Progress is shown for transactions with at least this many rows.
+const SHOWN_ROWS: u64 = 50_000;
+
+/// One or more complete source transactions.
+pub(super) struct Transaction {
+    /// The parts that are buffered in the database.
+    pub(super) buffered: Waiting,
+    /// The changes that follow those parts.
+    pub(super) changes: Vec<Change>,
+    /// The stamp of every change that has none of its own.
+    pub(super) at: Stamp,
+}
+
+/// One member's tables in an open database transaction.
+pub(super) struct Owner<'a> {
+    plan: &'a Plan<'a>,
+    client: &'a Client,
+    name: &'a str,
+    source: &'a mut Source,
+    /// What the operator is told if the attempt succeeds.
+    notes: Vec<String>,
+    /// The time that the attempt has spent on altering or reloading existing copies.
+    migrating: Duration,
+}
+
+impl<'a> Owner<'a> {
+    pub(super) fn new(
+        plan: &'a Plan<'a>,
+        client: &'a Client,
+        name: &'a str,
+        source: &'a mut Source,
+    ) -> Self {
+        Self {
+            plan,
+            client,
+            name,
+            source,
+            notes: Vec::new(),
+            migrating: Duration::ZERO,
+        }
+    }
+
+    /// Writes `transaction` to the copies if possible, and otherwise to the backlog.
+    pub(super) async fn settle(mut self, transaction: &Transaction) -> Result<(), Halt> {
+        let migrates = |table: &Table| {
+            table.pending.is_some() && table.newest().is_some_and(|it| table.needs_migration(it))
+        };
+        let must_rest = self.source.retry.is_resting(Instant::now())
+            && self.source.tables.values().any(migrates);
+        if self.source.is_deferred || must_rest || self.attempt(Some(transaction)).await?.is_some()
+        {
+            self.source.is_deferred = true;
+            self.source.retry.on_changes();
+            self.write(transaction).await.map_err(Trouble::into_halt)?;
+        }
+        if transaction.buffered.is_fill && self.plan.has_history {
+            self.record_disappeared(&transaction.at).await?;
+        }
+        Ok(())
+    }
+
+    /// Tries to apply the backlog of a member whose changes are deferred.
+    pub(super) async fn retry(mut self) -> Result<(), Halt> {
+        let start = Instant::now();
+        self.source.is_deferred = false;
+        self.source.fault = self.attempt(None).await?;
+        if self.source.fault.is_some() {
+            self.source.is_deferred = true;
+            let took = start.elapsed();
+            self.source.retry.on_failure(Instant::now(), took);
+        }
+        Ok(())
+    }
+
+    /// Applies `transaction`, or the backlog if there is none. If that fails because of this
+    /// member's tables, undoes all changes and returns the reason.
+    async fn attempt(&mut self, transaction: Option<&Transaction>) -> Result<Option<Fault>, Halt> {
+        let mut held = Vec::new();
+        if transaction.is_none() {
+            held = backlog::tables(self.client, self.name).await?;
+        }
+        let mut before = self.source.tables.iter().collect::<Vec<_>>();
+        before.retain(|(name, table)| table.is_due() || held.contains(name));
+        let before = before.into_iter().map(|(a, b)| (a.clone(), b.clone()));
+        let before: Vec<(String, Table)> = before.collect();
+        let namespace = self.source.namespace.clone();
+
+        self.client.batch_execute("SAVEPOINT attempt").await?;
+        let applied = self.apply(transaction, &held).await;
+        self.plan.report.end();
+        match applied {
+            Ok(()) => self.client.batch_execute("RELEASE attempt").await?,
+            Err(Trouble::Halt(halt)) => return Err(halt),
+            Err(Trouble::Fault(fault)) => {
+                let undo = "ROLLBACK TO attempt; RELEASE attempt";
+                self.client.batch_execute(undo).await?;
+                self.source.tables.extend(before);
+                self.source.namespace = namespace;
+                return Ok(Some(fault));
+            }
+        }
+        for (name, table) in before {
+            if self.source.tables[&name] != table {
+                self.source.unsaved.insert(name);
+            }
+        }
+        if let Some(received) = self.source.received.take() {
+            self.source.position = received.position;
+            self.source.height = received.height;
+        }
+        let took = self.migrating;
+        self.source.retry.on_migration(Instant::now(), took);
+        for note in &self.notes {
+            self.plan.report.note(&plain(note));
+        }
+        Ok(None)
+    }
+
+    async fn apply(
+        &mut self,
+        transaction: Option<&Transaction>,
+        held: &[String],
+    ) -> Result<(), Trouble> {
+        if let Some(why) = &self.source.position_flaw {
+            let what = format!("the position on the ledger is invalid: {why}");
+            return Err(Trouble::fault(what, "that member must write a valid one"));
+        }
+        if self.source.has_too_many_tables {
+            return Err(Trouble::fault(
+                format!("that member has more than {TABLES_EVER_MAX} tables"),
+                format!("{ASK_OWNER}, and then you must add --again"),
+            ));
+        }
+        for name in held {
+            match self.source.tables.get_mut(name) {
+                Some(table) => table.is_held = true,
+                None => return Err(self.about(name, without_schema())),
+            }
+        }
+        let due = self.source.names(Table::is_due);
+        for name in &due {
+            let prepared = self.prepare(name).await;
+            prepared.map_err(|trouble| self.about(name, trouble))?;
+        }
+        if let Some(transaction) = transaction {
+            self.write(transaction).await?;
+        }
+        for name in &due {
+            let released = self.release(name).await;
+            released.map_err(|trouble| self.about(name, trouble))?;
+        }
+        Ok(())
+    }
+
+    /// Makes a table ready for the transaction's rows, or holds it until they are in the backlog.
+    async fn prepare(&mut self, name: &str) -> Result<(), Trouble> {
+        let table = self.table(name);
+        let schema = table.target()?;
+        if table.is_held || table.awaits_conversion(&schema) {
+            table.is_held = true;
+        } else if table.applied.is_none() || table.is_replaced {
+            self.migrate(name, schema).await?;
+        } else if table.needs_migration(&schema) {
+            table.is_held = true;
+        } else {
+            table.applied = Some(schema);
+            table.pending = None;
+        }
+        Ok(())
+    }
+
+    /// Migrates a held table and writes its backlog, unless its values are still being converted.
+    async fn release(&mut self, name: &str) -> Result<(), Trouble> {
+        let table = self.table(name);
+        if !table.is_held {
+            return Ok(());
+        }
+        let schema = table.target()?;
+        if table.awaits_conversion(&schema) {
+            return Ok(());
+        }
+        table.is_held = false;
+        self.migrate(name, schema).await?;
+        let (client, owner, table) = (self.client, self.name, name);
+        let backlog = Backlog {
+            client,
+            owner,
+            table,
+        };
+        let mut reader = backlog.read();
+        while let Some(rows) = reader.next().await? {
+            self.write_rows(name, &rows).await?;
+        }
+        backlog.clear().await?;
+        Ok(())
+    }
+
+    /// Gives the copy the definition `schema`. If the copy cannot keep its rows, they are loaded
+    /// from the ledger into the backlog.
+    async fn migrate(&mut self, name: &str, schema: Schema) -> Result<(), Trouble> {
+        let start = Instant::now();
+        let mut table = self.source.tables[name].clone();
+        let found = match &self.source.namespace {
+            Some(namespace) => migrate::find(self.client, namespace, name).await?,
+            None => Found::Nothing,
+        };
+        let is_known = table.applied.is_some();
+        let has_copy = is_known && !table.is_absent && found == Found::Copy;
+        // The copy of a table that is no longer shared is not created again once it is gone.
+        let is_unwanted = self.plan.drops_removed || is_known && !has_copy;
+        table.is_absent = schema.ended.is_some() && is_unwanted;
+        if table.is_absent && has_copy {
+            let namespace = self.copy(name, &schema).namespace;
+            table.is_absent = migrate::drop_copy(self.client, namespace, name).await?;
+        }
+        let needs_rows = if table.is_absent {
+            false
+        } else if has_copy {
+            self.alter(name, &mut table, &schema).await?
+        } else if found == Found::Nothing {
+            namespace::ensure(self.client, self.plan, self.name, self.source).await?;
+            migrate::create(self.copy(name, &schema)).await?;
+            is_known
+        } else {
+            let what = "a relation of that name exists and was not created by apply";
+            return Err(Trouble::fault(what, "rename or drop it"));
+        };
+        if needs_rows && !table.is_replaced {
+            table.hidden_fields.clear();
+            self.reload(name).await?;
+        }
+        if is_known && !table.is_replaced {
+            self.migrating += start.elapsed();
+        }
+        table.applied = Some(schema);
+        table.pending = None;
+        table.is_replaced = false;
+        *self.table(name) = table;
+        Ok(())
+    }
+
+    /// Alters an existing copy, and returns whether its rows had to be deleted.
+    async fn alter(
+        &mut self,
+        name: &str,
+        table: &mut Table,
+        new: &Schema,
+    ) -> Result<bool, Trouble> {
+        let old = table.applied.take().ok_or_else(without_schema)?;
+        let migration = Migration {
+            old: self.copy(name, &old),
+            new: self.copy(name, new),
+            height: self.source.newest().height,
+            saves_dropped_values: !self.plan.drops_removed,
+        };
+        // `share` deletes all rows before it changes a key, and never reuses a field. Its earlier
+        // releases did neither, and the deletions may also still be in the backlog.
+        let empties = table.is_replaced
+            || migration.added().any(|it| table.may_hide(new.field(it)))
+            || migration.changes_key() && migration.has_rows().await?;
+        let notes = migration.run(empties).await?;
+        if empties {
+            table.hidden_fields.clear();
+        } else {
+            table.hide(migration.dropped().map(|it| old.field(it).into()));
+        }
+        let owner = self.name;
+        let notes = notes.iter().map(|note| format!("{owner}.{name}: {note}"));
+        self.notes.extend(notes);
+        Ok(empties)
+    }
+
+    /// Replaces the backlog of a table by all its rows after the last complete transaction.
+    async fn reload(&self, table: &str) -> Result<(), Trouble> {
+        let (client, owner, ledger) = (self.client, self.name, &self.plan.ledger);
+        let unavailable = |why: &str| {
+            Trouble::fault(
+                format!("its rows cannot be reloaded from the ledger yet: {why}"),
+                "wait for that member's next transaction, or add --again",
+            )
+        };
+        let of_ledger = |(Halt::Passing(why) | Halt::Stop(why, _))| unavailable(&why);
+        let newest = self.source.newest();
+        let state = State::At(newest.height);
+        let position = ledger.get(Place::Position.key(owner), state).await;
+        let position = position.map_err(of_ledger)?;
+        let position = position.and_then(|json| serde_json::from_slice::<Position>(&json).ok());
+        if position.unwrap_or_default() != newest.position {
+            return Err(unavailable("the block contains further changes"));
+        }
+        let backlog = Backlog {
+            client,
+            owner,
+            table,
+        };
+        backlog.clear().await?;
+        let mut listing = ledger.list(Place::Row(table, "").key(owner), state);
+        let (mut rows, mut bytes) = (Rows::new(), 0);
+        while let Some((key, stored)) = listing.next().await.map_err(of_ledger)? {
+            let whole = ledger.whole(owner, stored).await.map_err(of_ledger)?;
+            bytes += key.len() + whole.len();
+            let (existed, row) = (false, Some(rows::sanitize(&whole)));
+            rows.insert(key, NetChange { existed, row });
+            if bytes > BATCH_BYTES_MAX {
+                backlog.add(&mem::take(&mut rows)).await?;
+                bytes = 0;
+            }
+        }
+        Ok(backlog.add(&rows).await?)
+    }
+
+    /// Writes the rows of `transaction` in batches.
+    async fn write(&mut self, transaction: &Transaction) -> Result<(), Trouble> {
+        let (client, owner, report) = (self.client, self.name, self.plan.report);
+        let (buffer, buffered) = (Buffer { client, owner }, &transaction.buffered);
+        if buffered.rows >= SHOWN_ROWS {
+            report.begin("write", buffered.rows);
+        }
+        let (mut batch, mut bytes, mut done) = (Vec::new(), 0, 0);
+        for number in 1..=buffered.parts + 1 {
+            let changes = if number <= buffered.parts {
+                buffer.part(number).await?
+            } else {
+                transaction.changes.clone()
+            };
+            done += changes.len() as u64;
+            for mut change in changes {
+                if let Some(stored) = &change.row {
+                    change.row = Some(self.whole_row(stored, buffered).await?);
+                }
+                bytes += change.bytes();
+                batch.push(change);
+                if bytes > BATCH_BYTES_MAX {
+                    self.write_batch(mem::take(&mut batch), &transaction.at)
+                        .await?;
+                    bytes = 0;
+                }
+            }
+            report.advance(done);
+        }
+        report.end();
+        self.write_batch(batch, &transaction.at).await
+    }
+
+    /// Returns the sanitized row, after joining its pieces if `stored` is the head of a large row.
+    async fn whole_row(&self, stored: &str, buffered: &Waiting) -> Result<String, Trouble> {
+        let Some(head) = LargeRow::of(stored.as_bytes()) else {
+            return Ok(rows::sanitize(stored.as_bytes()));
+        };
+        let (client, owner) = (self.client, self.name);
+        let pieces = Buffer { client, owner }.take_pieces(&head).await?;
+        Ok(match head.join(&pieces) {
+            Ok(row) => rows::sanitize(row.as_bytes()),
+            Err(_) if buffered.lacks_pieces => {
+                let ledger = &self.plan.ledger;
+                let whole = async {
+                    let state = State::Since(self.source.newest().height);
+                    ledger.get(Place::Position.key(owner), state).await?;
+                    ledger.whole(owner, stored.to_owned().into()).await
+                };
+                rows::sanitize(&whole.await.map_err(Trouble::Halt)?)
+            }
+            Err(why) => rows::invalid(why),
+        })
+    }
+
+    async fn write_batch(&mut self, changes: Vec<Change>, at: &Stamp) -> Result<(), Trouble> {
+        if self.plan.has_history && !changes.is_empty() {
+            history::record(self.client, self.name, &changes, at).await?;
+        }
+        for (name, rows) in rows::merge(changes) {
+            let written = self.write_rows(&name, &rows).await;
+            written.map_err(|trouble| self.about(&name, trouble))?;
+        }
+        Ok(())
+    }
+
+    async fn write_rows(&mut self, name: &str, rows: &Rows) -> Result<(), Trouble> {
+        let table = self.source.tables.get(name);
+        if self.source.is_deferred || table.is_some_and(|it| it.is_held) {
+            let (client, owner, table) = (self.client, self.name, name);
+            let backlog = Backlog {
+                client,
+                owner,
+                table,
+            };
+            return Ok(backlog.add(rows).await?);
+        }
+        if table.is_some_and(|it| it.is_absent) {
+            return Ok(());
+        }
+        let schema = table.and_then(|it| it.applied.as_ref());
+        let copy = self.copy(name, schema.ok_or_else(without_schema)?);
+        let unknown_fields = copy.write(rows).await?;
+        if self.table(name).hide(unknown_fields) {
+            self.source.unsaved.insert(name.into());
+        }
+        Ok(())
+    }
+
+    /// After a fill, records the deletion of the rows that only the history still has.
+    async fn record_disappeared(&self, at: &Stamp) -> Result<(), Halt> {
+        for (name, table) in &self.source.tables {
+            let present = match &table.applied {
+                _ if table.is_replaced => "SELECT key FROM consortium.backlog \
+                    WHERE owner = $1 AND name = $2 AND value IS NOT NULL"
+                    .into(),
+                Some(schema) if !table.is_absent => {
+                    let copy = self.copy(name, schema);
+                    let (key, storage) = (copy.key_text(), copy.storage());
+                    format!("SELECT convert_to({key}, 'UTF8') FROM {storage}")
+                }
+                Some(_) | None => continue,
+            };
+            history::record_disappeared(self.client, self.name, name, &present, at).await?;
+        }
+        Ok(())
+    }
+
+    fn copy<'b>(&'b self, table: &'b str, schema: &'b Schema) -> TableCopy<'b> {
+        let namespace = self.source.namespace.as_deref();
+        TableCopy {
+            client: self.client,
+            owner: self.name,
+            namespace: namespace.unwrap_or_default(),
+            table,
+            schema,
+        }
+    }
+
+    fn table(&mut self, name: &str) -> &mut Table {
+        let table = self.source.tables.get_mut(name);
+        table.expect("a table must not be removed during an attempt")
+    }
+
+    fn about(&self, table: &str, trouble: Trouble) -> Trouble {
+        trouble.within(&format!("{}.{table}", self.name))
+    }
+}

@@ -1,0 +1,204 @@
+//! Validates changed rows, and writes them to a copy with three statements.
+//!
+//! Invariants:
+//! - A row exists in the copy exactly if it existed on the ledger. If an update or deletion finds
+//!   no row, or an insertion finds one, the copy has diverged.
+//! - Every value in the copy is printed exactly as it is stored on the ledger.
+//! - Data from other members reaches the server only as parameters, quoted names and permitted
+//!   types.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use consortium_tables::{Change, Column, join_key, split_key};
+use postgres_protocol::escape::escape_literal;
+use serde_json::{Value, json};
+use tokio_postgres::types::Type;
+
+use super::super::connect::quoted;
+use super::copy::{SERIAL, TableCopy, exact_cast};
+use super::fault::{ASK_OWNER, FILL_AGAIN, Trouble};
+
+/// The number of bytes of rows that are gathered before they are written.
+pub(super) const BATCH_BYTES_MAX: usize = 4 << 20;
+/// Expands the statement's parameters into rows `r` with their keys and their 1-based indexes `n`.
+const ROWS: &str = "unnest($1::jsonb[], $2) WITH ORDINALITY u(r, key, n)";
+
+/// The combined effect of one or more changes of a row.
+pub(super) struct NetChange {
+    /// Whether the row existed before the first change.
+    pub(super) existed: bool,
+    /// The newest value as returned by [`sanitize`], or `None` if the row was deleted.
+    pub(super) row: Option<String>,
+}
+
+/// Changed rows of one table, by key.
+pub(super) type Rows = BTreeMap<String, NetChange>;
+
+type Object = BTreeMap<String, Value>;
+
+/// Returns the combined effect of `changes`, by table.
+pub(super) fn merge(changes: Vec<Change>) -> BTreeMap<String, Rows> {
+    let mut tables = BTreeMap::<String, Rows>::new();
+    for change in changes {
+        let (existed, row) = (change.existed, None);
+        let rows = tables.entry(change.table).or_default();
+        let net = rows.entry(change.key).or_insert(NetChange { existed, row });
+        net.row = change.row;
+    }
+    tables
+}
+
+/// Returns JSON that PostgreSQL is certain to accept as `jsonb`: either the row, or the result of
+/// [`invalid`].
+pub(super) fn sanitize(row: &[u8]) -> String {
+    let is_text = |value: &Value| value.as_str().is_some_and(|text| !text.contains('\0'));
+    let is_valid = |(field, value): (&String, &Value)| match value {
+        // The field with the empty name lists the columns that were left out.
+        Value::Array(left_out) if field.is_empty() => left_out.iter().all(is_text),
+        _ => !field.is_empty() && !field.contains('\0') && (value.is_null() || is_text(value)),
+    };
+    match serde_json::from_slice::<Object>(row) {
+        Ok(object) if object.iter().all(is_valid) => {
+            serde_json::to_string(&object).expect("a row must serialise to JSON")
+        }
+        Ok(_) | Err(_) => invalid("it is not a JSON object of strings without zero bytes"),
+    }
+}
+
+/// Returns the JSON that represents an invalid row in the backlog and in the history.
+pub(super) fn invalid(why: &str) -> String {
+    json!({ "": why }).to_string()
+}
+
+/// The parameters of a statement that reads [`ROWS`].
+#[derive(Default)]
+struct Parameters<'a> {
+    rows: Vec<&'a str>,
+    keys: Vec<&'a str>,
+}
+
+impl<'a> Parameters<'a> {
+    fn push(&mut self, key: &'a str, row: &'a str) {
+        self.keys.push(key);
+        self.rows.push(row);
+    }
+}
+
+impl TableCopy<'_> {
+    /// Writes `rows`, and returns the fields that they contain but the schema does not.
+    pub(super) async fn write(&self, rows: &Rows) -> Result<BTreeSet<String>, Trouble> {
+        let unknown_fields = self.validate(rows)?;
+        let mut deleted_keys = Vec::new();
+        let mut updated = Parameters::default();
+        let mut inserted = Parameters::default();
+        for (key, change) in rows {
+            match (change.existed, &change.row) {
+                (true, None) => deleted_keys.push((key, self.key_json(key))),
+                (true, Some(row)) => updated.push(key, row),
+                (false, Some(row)) => inserted.push(key, row),
+                (false, None) => {}
+            }
+        }
+        let mut deleted = Parameters::default();
+        for (key, row) in &deleted_keys {
+            deleted.push(key, row);
+        }
+
+        let mut names = Vec::new();
+        let mut values = Vec::new();
+        let mut same = Vec::new();
+        for column in &self.schema.columns {
+            let (name, text) = (quoted(&column.name), self.text(column));
+            if self.schema.key.contains(&column.name) {
+                same.push(format!("t.{name} = {text}::{}", column.kind));
+            }
+            names.push(name);
+            values.push(exact_cast(&text, column, "u.key"));
+        }
+        if self.is_keyless() {
+            same.push(format!("t.{} = u.key", quoted(SERIAL)));
+            names.push(quoted(SERIAL));
+            values.push("u.key".into());
+        }
+        let (names, values, same) = (names.join(", "), values.join(", "), same.join(" AND "));
+        let table = self.storage();
+
+        // Delete rows before inserting any. Keys such as 1.0 and 1.00 differ on the ledger but are
+        // equal in the database, so a new row could otherwise collide with a row that is about to
+        // be deleted.
+        let delete = format!("DELETE FROM {table} t USING {ROWS} WHERE {same}");
+        self.change_all(&delete, &deleted).await?;
+        let update = format!("UPDATE {table} t SET ({names}) = ROW({values}) FROM {ROWS}");
+        self.change_all(&format!("{update} WHERE {same}"), &updated)
+            .await?;
+        if !inserted.rows.is_empty() {
+            let insert = format!("INSERT INTO {table} ({names}) SELECT {values} FROM {ROWS}");
+            let values = [
+                (&inserted.rows as _, Type::TEXT_ARRAY),
+                (&inserted.keys as _, Type::TEXT_ARRAY),
+            ];
+            self.client.execute_typed(&insert, &values).await?;
+        }
+        Ok(unknown_fields)
+    }
+
+    /// Checks that each row is valid and is stored under its own key. Returns the unknown fields.
+    fn validate(&self, rows: &Rows) -> Result<BTreeSet<String>, Trouble> {
+        let schema = self.schema;
+        let key_fields = schema.key_fields();
+        let known: BTreeSet<&str> = schema.columns.iter().map(|it| schema.field(it)).collect();
+        let mut unknown = BTreeSet::new();
+        for (key, change) in rows {
+            let Some(row) = &change.row else {
+                continue;
+            };
+            let wrong = |why| Trouble::fault(format!("the row {key} is invalid: {why}"), ASK_OWNER);
+            let mut object: Object = serde_json::from_str(row).unwrap_or_default();
+            if let Some(Value::String(why)) = object.remove("") {
+                return Err(wrong(why));
+            }
+            let values = key_fields.iter().map(|field| object.get(*field)?.as_str());
+            let own_key = values.collect::<Option<Vec<_>>>().map(join_key);
+            if key.contains('\0') || !self.is_keyless() && own_key.as_ref() != Some(key) {
+                return Err(wrong("its key columns do not match its key".into()));
+            }
+            unknown.extend(object.into_keys().filter(|it| !known.contains(&it[..])));
+        }
+        Ok(unknown)
+    }
+
+    /// Runs an update or a deletion, which must find a row for each of its parameters.
+    async fn change_all(&self, statement: &str, rows: &Parameters<'_>) -> Result<(), Trouble> {
+        if rows.rows.is_empty() {
+            return Ok(());
+        }
+        let first_missed = format!(
+            "WITH met AS ({statement} RETURNING u.n) SELECT $2[min(n)] FROM ( \
+             SELECT generate_series(1, cardinality($2)) EXCEPT SELECT n FROM met) missed(n)"
+        );
+        let values = [
+            (&rows.rows as _, Type::TEXT_ARRAY),
+            (&rows.keys as _, Type::TEXT_ARRAY),
+        ];
+        let missed = self.client.query_typed_one(&first_missed, &values).await?;
+        match missed.get::<_, Option<&str>>(0) {
+            Some(key) => Err(Trouble::fault(
+                format!("the copy has diverged: it lacks the row {key}"),
+                FILL_AGAIN,
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns an expression for the text of `column` in the row `r`.
+    fn text(&self, column: &Column) -> String {
+        format!("(u.r ->> {})", escape_literal(self.schema.field(column)))
+    }
+
+    /// Returns a JSON row that contains only the key columns.
+    fn key_json(&self, key: &str) -> String {
+        let fields = self.schema.key_fields().into_iter();
+        let values: BTreeMap<_, _> = fields.zip(split_key(key)).collect();
+        serde_json::to_string(&values).expect("key columns must serialise to JSON")
+    }
+}

@@ -1,0 +1,278 @@
+//! How the copies follow migrations of the source's tables without an operator.
+
+use serde_json::json;
+
+use super::destination::{delete, put, schema};
+use super::{Rig, assert_says, rig};
+
+const CREATE: &str = "CREATE TABLE @ (id int PRIMARY KEY, a int, b varchar(9), c boolean);
+    INSERT INTO @ VALUES (1, 10, 'one', true), (2, 20, '2', NULL);";
+
+/// Migrations of a table `@`, each in two steps.
+const MIGRATIONS: [[&str; 2]; 12] = [
+    [
+        "ALTER TABLE @ ADD d date",
+        "ALTER TABLE @ ADD e text DEFAULT 'filled'",
+    ],
+    [
+        "ALTER TABLE @ RENAME a TO d; ALTER TABLE @ RENAME id TO key",
+        "UPDATE @ SET d = 0",
+    ],
+    [
+        "ALTER TABLE @ RENAME a TO x; ALTER TABLE @ RENAME b TO a; ALTER TABLE @ RENAME x TO b",
+        "INSERT INTO @ VALUES (3, 30, 'x')",
+    ],
+    [
+        "ALTER TABLE @ DROP c",
+        "ALTER TABLE @ ADD c int; INSERT INTO @ VALUES (3, 3, 3, 3)",
+    ],
+    [
+        "ALTER TABLE @ ALTER b TYPE varchar(99), ALTER id TYPE bigint",
+        "INSERT INTO @ VALUES (9876543210, 1, 'much longer than before')",
+    ],
+    [
+        "ALTER TABLE @ ALTER c TYPE text",
+        "ALTER TABLE @ ALTER c TYPE boolean USING c::boolean",
+    ],
+    [
+        "ALTER TABLE @ ALTER a TYPE numeric(6,2)",
+        "ALTER TABLE @ ALTER a TYPE int",
+    ],
+    [
+        "ALTER TABLE @ ALTER b TYPE int USING length(b)",
+        "ALTER TABLE @ ALTER a TYPE money",
+    ],
+    [
+        "ALTER TABLE @ DROP CONSTRAINT @_pkey, ADD PRIMARY KEY (b, a)",
+        "ALTER TABLE @ ALTER id DROP NOT NULL; INSERT INTO @ VALUES (NULL, 3, 'x')",
+    ],
+    [
+        "ALTER TABLE @ ALTER id TYPE date USING date '2026-01-01' + id",
+        "DELETE FROM @ WHERE a = 10",
+    ],
+    [
+        "ALTER TABLE @ DROP CONSTRAINT @_pkey; INSERT INTO @ TABLE @",
+        "ALTER TABLE @ ALTER a TYPE numeric(6,2); ALTER TABLE @ RENAME b TO d",
+    ],
+    ["ALTER TABLE @ DROP id", "ALTER TABLE @ ADD PRIMARY KEY (b)"],
+];
+
+fn for_all_tables(statements: impl Fn(usize) -> &'static str) -> String {
+    let each = |n| statements(n).replace('@', &format!("t{n}")) + ";";
+    (0..MIGRATIONS.len()).map(each).collect()
+}
+
+/// Waits until `copy` has the rows, column names and column order of alice's `table`.
+fn same_as_source(rig: &mut Rig, table: &str, copy: &str) {
+    let all = "SELECT string_agg(row_to_json(t)::text, '' ORDER BY t::text) FROM";
+    let want = rig.alter(&format!("{all} {table} t"));
+    rig.arrives(&format!("({all} {copy} t) = $rows${want}$rows$"));
+}
+
+#[test]
+fn migrations_reach_the_copy_and_a_newcomer_with_history() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alter(&for_all_tables(|_| CREATE));
+    rig.share(&["--schema", "public"]);
+    rig.apply(&[]);
+    rig.equal("t0");
+    for step in 0..2 {
+        rig.alter(&for_all_tables(|n| MIGRATIONS[n][step]));
+        for n in 0..MIGRATIONS.len() {
+            same_as_source(&mut rig, &format!("t{n}"), &format!("alice.t{n}"));
+        }
+    }
+    assert_eq!(rig.check().1, Some(0));
+    assert!(
+        !rig.said("apply").contains("paused"),
+        "{}",
+        rig.said("apply")
+    );
+    let dropped = "SELECT key, value FROM consortium.dropped_values WHERE name = 't3'";
+    assert_eq!(rig.local(dropped), "1|t");
+
+    rig.kill("apply");
+    rig.local("DROP SCHEMA alice, consortium CASCADE");
+    rig.apply(&["--history"]);
+    for n in 0..MIGRATIONS.len() {
+        same_as_source(&mut rig, &format!("t{n}"), &format!("alice.t{n}"));
+        let as_of = format!("consortium.as_of(null::alice.t{n}, 'infinity'::timestamptz)");
+        same_as_source(&mut rig, &format!("t{n}"), &as_of);
+    }
+    // A renamed column has its old values, a new column has none, and an old value that does not
+    // fit the current type is null.
+    let first = "(SELECT min(height) FROM consortium.history WHERE name = '@')";
+    for (table, rows) in [
+        ("t1", "(1,10,one,t)(2,20,2,)"),
+        ("t3", "(1,10,one,)(2,20,2,)"),
+        ("t7", "(1,$10.00,,t)(2,$20.00,2,)"),
+    ] {
+        let first = first.replace('@', table);
+        rig.copy_is(
+            &format!("consortium.as_of(null::alice.{table}, {first})"),
+            rows,
+        );
+    }
+}
+
+#[test]
+fn views_on_a_copy_survive_with_their_privileges_and_other_obstacles_are_named() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alter(&CREATE.replace('@', "t"));
+    rig.share(&["--tables", "t"]);
+    rig.apply(&[]);
+    rig.equal("t");
+    rig.local(
+        "CREATE ROLE analyst; CREATE ROLE guest; GRANT SELECT ON alice.t TO analyst;
+        CREATE VIEW inner_view WITH (security_barrier) AS SELECT id, a, b, c FROM alice.t;
+        ALTER VIEW inner_view OWNER TO analyst; GRANT SELECT (id) ON inner_view TO guest;
+        CREATE VIEW outer_view AS SELECT v.a, t.b FROM inner_view v JOIN alice.t USING (id);
+        GRANT SELECT ON outer_view TO guest WITH GRANT OPTION;
+        COMMENT ON VIEW outer_view IS 'a view'; COMMENT ON COLUMN outer_view.a IS 'a column';
+        CREATE INDEX ON alice.t (a);
+        ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC",
+    );
+    let properties = "SELECT relname, attname, relowner, reloptions, attacl,
+            ARRAY(SELECT unnest(coalesce(relacl, acldefault('r', relowner)))::text ORDER BY 1),
+            obj_description(c.oid), col_description(c.oid, attnum)
+        FROM pg_class c JOIN pg_attribute ON attrelid = c.oid
+        WHERE relname IN ('inner_view', 'outer_view') ORDER BY 1, 2";
+    let before = rig.local(properties);
+    rig.alter("ALTER TABLE t ALTER a TYPE numeric(6,2), DROP c; ALTER TABLE t RENAME b TO name");
+    rig.copy_is("outer_view", "(10.00,one)(20.00,2)");
+    assert_eq!(rig.local(properties), before);
+    rig.hear("apply", "stays in the copy as \"c (dropped 4)\"");
+    assert_eq!(rig.local("SELECT c FROM inner_view WHERE id = 1"), "t");
+
+    rig.local(
+        "CREATE MATERIALIZED VIEW totals AS SELECT sum(a) FROM alice.t;
+        CREATE VIEW doubled AS SELECT a * 2 FROM alice.t",
+    );
+    rig.alter("ALTER TABLE t ALTER a TYPE text");
+    rig.pauses("alice", "materialized view public.totals");
+    rig.local("DROP MATERIALIZED VIEW totals");
+    rig.pauses("alice", "the view public.doubled cannot be recreated");
+    rig.alter("UPDATE t SET a = 'text' WHERE id = 1");
+    rig.copy_is("outer_view", "(10.00,one)(20.00,2)");
+    rig.local("DROP VIEW doubled");
+    rig.copy_is("outer_view", "(20.00,2)(text,one)");
+    assert_eq!(rig.check().1, Some(0));
+}
+
+#[test]
+fn a_table_that_is_no_longer_shared_keeps_its_rows_unless_asked_and_can_return() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alter(&(CREATE.replace('@', "t") + "CREATE PUBLICATION chosen FOR TABLE t"));
+    rig.share(&["--publication", "chosen"]);
+    rig.apply(&[]);
+    rig.equal("t");
+    rig.alter("ALTER PUBLICATION chosen DROP TABLE t");
+    rig.copy_becomes("alice.t", "no longer shared");
+    rig.hear("apply", "alice.t is no longer shared");
+    rig.equal("t");
+    let (checked, code) = rig.check();
+    assert_eq!(
+        (&checked[0]["state"], code),
+        (&json!("no longer shared"), Some(0))
+    );
+
+    rig.apply(&["--drop-removed"]);
+    rig.arrives("to_regclass('alice.t') IS NULL");
+    // Only the difference is shared, so the other row has to come from the ledger.
+    rig.alter("DELETE FROM t WHERE id = 1; ALTER PUBLICATION chosen ADD TABLE t");
+    rig.equal("t");
+    rig.alter("ALTER TABLE t DROP b");
+    rig.equal("t");
+    rig.copy_is("consortium.dropped_values", "");
+    rig.copy_becomes("alice.t", "current");
+}
+
+#[test]
+fn large_rows_and_tables_without_a_key_arrive_by_stream_and_by_reload() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alter(
+        "CREATE TABLE scan (id int PRIMARY KEY, body bytea, note text);
+        CREATE TABLE log (at int, page xml); ALTER TABLE log REPLICA IDENTITY FULL",
+    );
+    rig.share(&["--tables", "scan,log"]);
+    rig.apply(&["--history"]);
+    rig.equal("scan");
+    rig.alter(
+        "INSERT INTO scan SELECT n, decode(repeat('00ff', 150000), 'hex'), repeat('é', 1000)
+            FROM generate_series(1, 2) n;
+        UPDATE scan SET note = 'changed' WHERE id = 1;
+        INSERT INTO log VALUES (1, NULL), (1, NULL), (2, E'\\n\\n<a/>')",
+    );
+    for arguments in [&["--history"][..], &["--history", "--again"]] {
+        rig.apply(arguments);
+        rig.hear("apply", "applies the shared tables");
+        rig.equal("scan");
+        rig.equal("log");
+        assert_eq!(rig.check().1, Some(0));
+    }
+    rig.copy_is("consortium.pieces", "");
+    let note = "SELECT note FROM consortium.as_of(null::alice.scan, now()) WHERE id = 1";
+    assert_eq!(rig.local(note), "changed");
+    let refused = rig.bob.try_sql("bob", "DELETE FROM alice.log");
+    assert_says(&refused.expect_err("it is a copy"), "read-only");
+    rig.alter("TRUNCATE log; INSERT INTO log VALUES (1, NULL)");
+    rig.equal("log");
+}
+
+#[test]
+fn a_copy_keeps_its_old_values_until_all_have_been_converted() {
+    let Some(mut rig) = rig(&[]) else { return };
+    let with = |kind| schema(&[("id", "integer"), ("a", kind)]);
+    let row = |id: &str, a: &str| put(&format!("table/t/{id}"), json!({"id": id, "a": a}));
+    let mut converting = with("numeric(6,2)");
+    converting["converting"] = json!(["a"]);
+    rig.create_space("carol");
+    let schemas = [
+        put("schema/t", with("integer")),
+        put("schema/u", with("text")),
+    ];
+    rig.writes(
+        "carol",
+        &[&schemas[..], &[row("1", "10"), row("2", "20")]].concat(),
+    );
+    rig.apply(&[]);
+    rig.copy_is("carol.t", "(1,10)(2,20)");
+    rig.writes("carol", &[put("schema/t", converting), row("1", "10.00")]);
+    rig.writes("carol", &[put("table/u/1", json!({"id": "1"}))]);
+    rig.copy_is("carol.u", "(1,)");
+    rig.copy_becomes("carol.t", "converting");
+    rig.copy_is("carol.t", "(1,10)(2,20)");
+
+    // The owner claims to have finished, but one row still has the text of an integer.
+    rig.writes("carol", &[put("schema/t", with("numeric(6,2)"))]);
+    rig.pauses("carol", "the value '20' in the column a of the row 2");
+    rig.writes("carol", &[row("2", "20.00")]);
+    rig.copy_is("carol.t", "(1,10.00)(2,20.00)");
+}
+
+#[test]
+fn migrations_that_the_first_release_of_share_wrote_are_followed() {
+    let Some(mut rig) = rig(&[]) else { return };
+    let first = schema(&[("id", "integer"), ("status", "text")]);
+    let row = json!({"id": "1", "status": "due"});
+    rig.create_space("carol");
+    rig.writes("carol", &[put("schema/t", &first), put("table/t/1", &row)]);
+    rig.apply(&["--history"]);
+    rig.copy_is("carol.t", "(1,due)");
+    // A rename that is undone before the rows have been compared.
+    let renamed = schema(&[("id", "integer"), ("state", "text")]);
+    rig.writes("carol", &[put("schema/t", renamed)]);
+    rig.copy_is("carol.t", "(1,)");
+    rig.writes("carol", &[put("schema/t", &first)]);
+    rig.copy_is("carol.t", "(1,due)");
+    // A new key, whose rows replace the old ones only in a later transaction.
+    let mut rekeyed = first.clone();
+    rekeyed["key"] = json!(["status"]);
+    rig.writes("carol", &[put("schema/t", rekeyed)]);
+    rig.writes("carol", &[delete("table/t/1"), put("table/t/due", &row)]);
+    rig.writes(
+        "carol",
+        &[put("table/t/paid", json!({"id": "1", "status": "paid"}))],
+    );
+    rig.copy_is("carol.t", "(1,due)(1,paid)");
+}

@@ -1,0 +1,212 @@
+//! One member's invalid data or name affects only the copies of that member's tables.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::process::Stdio;
+
+use serde_json::json;
+
+use super::destination::{delete, put, schema};
+use super::{Rig, assert_says, rig};
+
+/// Creates the spaces of alice and carol, and alice's table `t`.
+fn two_members() -> Option<Rig> {
+    let rig = rig(&[])?;
+    rig.create_space("alice");
+    rig.create_space("carol");
+    rig.writes("alice", &[put("schema/t", schema(&[("id", "integer")]))]);
+    Some(rig)
+}
+
+/// Checks that a new row of alice reaches its copy.
+fn alice_continues(rig: &mut Rig, id: usize) {
+    let row = json!({"id": id.to_string()});
+    rig.writes("alice", &[put(&format!("table/t/{id}"), row)]);
+    rig.arrives(&format!("EXISTS (SELECT FROM alice.t WHERE id = {id})"));
+}
+
+fn metrics(rig: &Rig) -> String {
+    let said = rig.said("apply");
+    let after = said.split("metrics at http://").nth(1).expect("an address");
+    let address = after.split('/').next().expect("an address");
+    let mut stream = TcpStream::connect(address).expect("it listens");
+    let request = b"GET /metrics HTTP/1.0\r\n\r\n";
+    stream.write_all(request).expect("it reads");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("it responds");
+    response
+}
+
+#[test]
+fn a_bad_row_pauses_only_its_owner_until_it_is_corrected() {
+    let Some(mut rig) = two_members() else { return };
+    let columns = schema(&[
+        ("id", "integer"),
+        ("at", "timestamp with time zone"),
+        ("price", "numeric(9,2)"),
+        ("code", "character varying(3)"),
+    ]);
+    rig.writes("carol", &[put("schema/t", columns)]);
+    rig.apply(&["--history", "--metrics", "127.0.0.1:0"]);
+    let head = json!({"": {"id": 1, "pieces": 2, "digest": "0"}}).to_string();
+    let bad_rows = [
+        (
+            r#"{"id":"1","at":"now"}"#,
+            "the value 'now' in the column at",
+        ),
+        (r#"{"id":"1","price":"0.004"}"#, "the value '0.004'"),
+        (r#"{"id":"1","code":"long"}"#, "the value 'long'"),
+        (r#"{"id":"1","price":"x"}"#, "invalid input syntax"),
+        (r#"{"id":"2"}"#, "do not match its key"),
+        (r#"{"id":"1","other":"\u0000"}"#, "not a JSON object"),
+        (&head[..], "a piece of the row is missing"),
+    ];
+    for (n, (row, why)) in bad_rows.into_iter().enumerate() {
+        rig.writes("carol", &[put("table/t/1", row)]);
+        rig.pauses("carol", why);
+        alice_continues(&mut rig, n);
+    }
+    assert_says(&metrics(&rig), "consortium_apply_paused_members 1");
+    rig.until("a line in status", |rig| {
+        let status = rig.done(&["status", "--dir", "bob"]);
+        status.contains("the tables of carol are paused")
+    });
+    rig.writes("carol", &[put("table/t/2", json!({"id": "2"}))]);
+    rig.writes("carol", &[put("table/t/\0", "[")]);
+    rig.restart("apply");
+    alice_continues(&mut rig, 100);
+    rig.copy_is("carol.t", "");
+    assert_eq!(rig.check().1, Some(1));
+
+    let corrected = put("table/t/1", json!({"id": "1", "price": "0.01"}));
+    rig.writes("carol", &[corrected, delete("table/t/\0")]);
+    rig.copy_is("carol.t", "(1,,0.01,)(2,,,)");
+    rig.hear("apply", "the tables of carol have resumed");
+    rig.copy_is("consortium.backlog", "");
+    assert_eq!(rig.check().1, Some(0));
+    // The history has every version, and no invalid one makes `as_of` fail or depend on the time.
+    let history = "SELECT count(*), count(at) FROM consortium.history h
+        LEFT JOIN LATERAL consortium.as_of(null::carol.t, h.height) t ON t.id = 1
+        WHERE owner = 'carol' AND key = '1'";
+    assert_eq!(rig.local(history), "8|0");
+}
+
+#[test]
+fn invalid_definitions_pause_only_their_owner_in_a_reload_and_in_the_stream() {
+    let Some(mut rig) = two_members() else { return };
+    rig.local("CREATE TABLE own (id int)");
+    let with = |name, kind| put("schema/t", schema(&[(name, kind)]));
+    let injection = with("id", "integer); DROP TABLE public.own; --");
+    rig.writes("carol", &[injection, put("table/a\n/1", "{}")]);
+    rig.apply(&[]);
+    rig.pauses("carol", "is not one that can be shared");
+    for (n, (write, why)) in [
+        (with("ctid", "integer"), "conflicts with a system column"),
+        (with("id", "json"), "no default operator class"),
+        (
+            put("position", "{"),
+            "the position on the ledger is invalid",
+        ),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        rig.writes("carol", &[write]);
+        rig.pauses("carol", why);
+        alice_continues(&mut rig, n);
+    }
+    let totals = json!({"rows": 0, "bytes": 0, "held": 0});
+    let position = json!({"source": "\0", "run": 1, "step": 1, "lsn": 1, "totals": totals});
+    let row = put("table/t/1", json!({"id": "1"}));
+    rig.writes(
+        "carol",
+        &[put("position", position), delete("schema/t"), row],
+    );
+    rig.pauses("carol", "carol.t");
+    rig.writes("carol", &[with("id", "integer"), put("table/u/1", "{}")]);
+    rig.pauses("carol", "carol.u: it has rows but no schema");
+    rig.writes("carol", &[delete("table/u/1")]);
+    rig.copy_is("carol.t", "(1)");
+    rig.copy_is("own", "");
+    assert_eq!(rig.check().1, Some(0));
+
+    let tail = ["tail", "--from", "0", "--format", "cloudevents", "--rows"];
+    let events = rig.done(&[&tail[..], &["--prefix", "_tables/alice/", "--dir", "bob"]].concat());
+    assert_eq!(events.lines().count(), 3, "carol's schema ends no feed");
+    let forged = json!({"put": {"key": "_tables/alice/table/t/9", "value": "{}"}});
+    let forged = json!({"transact": {"do": [forged]}}).to_string();
+    let submit = ["submit", "--dir", "carol", "--as", "carol", &forged];
+    assert!(
+        !rig.command(&submit)
+            .output()
+            .expect("it runs")
+            .status
+            .success()
+    );
+
+    rig.writes("carol", &[put("table/t/2", "[")]);
+    rig.apply(&["--except", "carol"]);
+    alice_continues(&mut rig, 100);
+    assert_eq!(rig.check().1, Some(0));
+}
+
+#[test]
+fn a_lock_or_a_constraint_on_one_copy_does_not_stall_the_others() {
+    let Some(mut rig) = two_members() else { return };
+    let with = |name| put("schema/t", schema(&[("id", "integer"), (name, "text")]));
+    rig.writes("carol", &[with("a")]);
+    rig.apply(&[]);
+    rig.copy_is("carol.t", "");
+    let mut psql = rig.bob.tool("psql");
+    let psql = psql.args(["-Xq", "bob"]).stdin(Stdio::piped());
+    let mut reader = psql.stdout(Stdio::null()).spawn().expect("psql starts");
+    let mut input = reader.stdin.take().expect("a pipe");
+    writeln!(input, "BEGIN; TABLE carol.t;").expect("psql reads its input");
+    rig.arrives(
+        "EXISTS (SELECT FROM pg_stat_activity WHERE state = 'idle in transaction' \
+                 AND application_name = 'psql' AND pg_stat_clear_snapshot() IS NOT NULL)",
+    );
+    rig.writes("carol", &[with("b")]);
+    rig.pauses("carol", "lock timeout");
+    alice_continues(&mut rig, 1);
+    drop(input);
+    reader.wait().expect("psql ends");
+    rig.copy_is("(SELECT b FROM carol.t)", "");
+
+    rig.local("ALTER TABLE carol.t ADD CONSTRAINT own UNIQUE (b) INITIALLY DEFERRED");
+    let row = |id: &str| put(&format!("table/t/{id}"), json!({"id": id, "b": "same"}));
+    rig.writes("carol", &[row("1"), row("2")]);
+    rig.pauses("carol", "constraint \"own\"");
+    alice_continues(&mut rig, 2);
+    rig.local("ALTER TABLE carol.t DROP CONSTRAINT own");
+    rig.copy_is("carol.t", "(1,same)(2,same)");
+}
+
+#[test]
+fn a_members_schema_hides_no_local_table_and_can_be_given_another_name() {
+    let Some(mut rig) = two_members() else { return };
+    rig.local("CREATE SCHEMA carol");
+    let table = put("schema/t", schema(&[("id", "integer")]));
+    rig.writes("carol", &[table, put("table/t/1", json!({"id": "1"}))]);
+    rig.apply(&["--history"]);
+    rig.pauses("carol", "it exists and was not created for that member");
+    rig.local("BEGIN; CREATE ROLE carol; DROP SCHEMA carol; COMMIT");
+    rig.pauses("carol", "a role has that name");
+    rig.local(r#"BEGIN; ALTER DATABASE bob SET search_path = "A b", Carol; DROP ROLE carol; END"#);
+    rig.pauses("carol", "it is on a search path");
+    rig.pauses("carol", "--schema carol=NAME");
+    alice_continues(&mut rig, 1);
+
+    rig.local("CREATE ROLE alice");
+    rig.apply(&["--history", "--schema", "carol=from_carol"]);
+    rig.copy_is("from_carol.t", "(1)");
+    rig.hear("apply", "the tables of alice can hide local tables");
+    rig.apply(&["--history", "--schema", "alice=from_carol"]);
+    assert_says(&rig.stopped("apply"), "reserved or in use");
+    // An existing schema is renamed, and earlier choices are remembered.
+    rig.apply(&["--history", "--schema", "alice=from_alice"]);
+    rig.writes("carol", &[put("table/t/2", json!({"id": "2"}))]);
+    rig.copy_is("from_carol.t", "(1)(2)");
+    rig.copy_is("consortium.as_of(null::from_alice.t, now())", "(1)");
+    assert_eq!(rig.local("SELECT to_regnamespace('alice')"), "");
+}
