@@ -27,6 +27,8 @@
 //! cargo run --release --example campaign -- records
 //! cargo run --release --example campaign -- tables                     # PostgreSQL
 //! cargo run --release --example campaign -- table-kills --minutes 30   # PostgreSQL
+//! cargo run --release --example campaign -- table-changes --seeds 1000 # PostgreSQL
+//! cargo run --release --example campaign -- table-migrations           # PostgreSQL, Django
 //! ```
 
 use std::num::NonZeroU32;
@@ -54,6 +56,8 @@ mod records;
 mod restart;
 mod steady;
 mod syncs;
+mod table_changes;
+mod table_migrations;
 mod tables;
 mod views;
 
@@ -141,6 +145,10 @@ enum Campaign {
     Tables(tables::Words),
     /// Kill `share`, `apply`, members and both databases at random under load
     TableKills(tables::KillWords),
+    /// Run random DDL and DML while `share` and `apply` are killed, and compare all copies
+    TableChanges(table_changes::Arguments),
+    /// Run Django migrations under load, and measure how long `share` makes queries wait
+    TableMigrations(table_migrations::Arguments),
 }
 
 fn main() -> ExitCode {
@@ -176,6 +184,8 @@ fn main() -> ExitCode {
         Campaign::Records(words) => Ok(records::run(&plan, &words)),
         Campaign::Tables(words) => tables::figures(&plan, &words),
         Campaign::TableKills(words) => tables::kills(&plan, &words),
+        Campaign::TableChanges(arguments) => table_changes::campaign(&plan, &arguments),
+        Campaign::TableMigrations(arguments) => table_migrations::campaign(&plan, &arguments),
     };
     match report {
         Ok(Value::String(text)) => {

@@ -48,7 +48,7 @@ pub(crate) struct Words {
     copy_rows: u64,
 }
 
-fn rig(plan: &Plan) -> Result<Rig, Lacking> {
+pub(crate) fn rig(plan: &Plan) -> Result<Rig, Lacking> {
     let program = plan.program.canonicalize().expect("the program is there");
     Rig::new(&program, &[]).ok_or_else(|| Lacking("PostgreSQL".into()))
 }
@@ -224,7 +224,7 @@ fn copied(rig: &mut Rig, rows: u64) -> Value {
     })
 }
 
-fn wait(server: &Server, database: &str, condition: &str) {
+pub(crate) fn wait(server: &Server, database: &str, condition: &str) {
     assert!(
         server.comes_true(database, condition, SECONDS_MAX),
         "{condition}"
