@@ -56,6 +56,7 @@ pages! {
     use_http: "docs/use/http.md",
     use_records: "docs/use/records.md",
     use_postgres: "docs/use/postgres.md",
+    use_migrations: "docs/use/migrations.md",
     use_proofs: "docs/use/proofs.md",
     use_forgetting: "docs/use/forgetting.md",
     use_client: "docs/use/write-a-client.md",
