@@ -114,10 +114,13 @@ impl<'a> Owner<'a> {
         if transaction.is_none() {
             held = backlog::tables(self.client, self.name).await?;
         }
-        let mut before = self.source.tables.iter().collect::<Vec<_>>();
-        before.retain(|(name, table)| table.is_due() || held.contains(name));
-        let before = before.into_iter().map(|(a, b)| (a.clone(), b.clone()));
-        let before: Vec<(String, Table)> = before.collect();
+        // The state of these tables is restored if the savepoint is rolled back.
+        let mut before = Vec::new();
+        for (name, table) in &self.source.tables {
+            if table.is_due() || held.contains(name) {
+                before.push((name.clone(), table.clone()));
+            }
+        }
         let namespace = self.source.namespace.clone();
 
         self.client.batch_execute("SAVEPOINT attempt").await?;
@@ -216,12 +219,7 @@ impl<'a> Owner<'a> {
         }
         table.is_held = false;
         self.migrate(name, schema).await?;
-        let (client, owner, table) = (self.client, self.name, name);
-        let backlog = Backlog {
-            client,
-            owner,
-            table,
-        };
+        let backlog = self.backlog(name);
         let mut reader = backlog.read();
         while let Some(rows) = reader.next().await? {
             self.write_rows(name, &rows).await?;
@@ -307,7 +305,7 @@ impl<'a> Owner<'a> {
 
     /// Replaces the backlog of a table by all its rows after the last complete transaction.
     async fn reload(&self, table: &str) -> Result<(), Trouble> {
-        let (client, owner, ledger) = (self.client, self.name, &self.plan.ledger);
+        let (owner, ledger) = (self.name, &self.plan.ledger);
         let unavailable = |why: &str| {
             Trouble::fault(
                 format!("its rows cannot be reloaded from the ledger yet: {why}"),
@@ -323,11 +321,7 @@ impl<'a> Owner<'a> {
         if position.unwrap_or_default() != newest.position {
             return Err(unavailable("the block contains further changes"));
         }
-        let backlog = Backlog {
-            client,
-            owner,
-            table,
-        };
+        let backlog = self.backlog(table);
         backlog.clear().await?;
         let mut listing = ledger.list(Place::Row(table, "").key(owner), state);
         let (mut rows, mut bytes) = (Rows::new(), 0);
@@ -413,13 +407,7 @@ impl<'a> Owner<'a> {
     async fn write_rows(&mut self, name: &str, rows: &Rows) -> Result<(), Trouble> {
         let table = self.source.tables.get(name);
         if self.source.is_deferred || table.is_some_and(|it| it.is_held) {
-            let (client, owner, table) = (self.client, self.name, name);
-            let backlog = Backlog {
-                client,
-                owner,
-                table,
-            };
-            return Ok(backlog.add(rows).await?);
+            return Ok(self.backlog(name).add(rows).await?);
         }
         if table.is_some_and(|it| it.is_absent) {
             return Ok(());
@@ -450,6 +438,17 @@ impl<'a> Owner<'a> {
             history::record_disappeared(self.client, self.name, name, &present, at).await?;
         }
         Ok(())
+    }
+
+    fn backlog<'b>(&self, table: &'b str) -> Backlog<'b>
+    where
+        'a: 'b,
+    {
+        Backlog {
+            client: self.client,
+            owner: self.name,
+            table,
+        }
     }
 
     fn copy<'b>(&'b self, table: &'b str, schema: &'b Schema) -> TableCopy<'b> {

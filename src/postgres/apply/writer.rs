@@ -20,6 +20,7 @@ use super::super::{Applying, Halt};
 use super::buffer::Buffer;
 use super::fault::{FILL_AGAIN, Trouble};
 use super::owner::{Owner, Transaction};
+use super::retry::Retry;
 use super::rows::BATCH_BYTES_MAX;
 use super::state::{self, Received, Source, Stored, Waiting};
 use super::strays::{self, Tables};
@@ -303,7 +304,7 @@ impl<'a> Writer<'a> {
         if is_fill {
             source.is_deferred = false;
             source.fault = None;
-            source.retry = Default::default();
+            source.retry = Retry::default();
             backlog::clear_all(&self.client, owner).await?;
         }
         self.owner(owner).settle(&transaction).await?;
@@ -345,7 +346,9 @@ impl<'a> Writer<'a> {
     pub(super) async fn commit(&mut self) -> Result<(), Halt> {
         self.flush().await?;
         let now = Instant::now();
-        let due = self.deferred().filter(|it| it.1.retry.wait(now).is_zero());
+        let due = self
+            .deferred()
+            .filter(|(_, it)| it.retry.wait(now).is_zero());
         for owner in Vec::from_iter(due.map(|(owner, _)| owner.clone())) {
             self.owner(&owner).retry().await?;
         }
