@@ -251,8 +251,11 @@ impl Trial<'_> {
             _ => {
                 let is_long = |it: &&Column| it.kind == "text" || it.kind == "bytea";
                 let Column { name, kind } = columns.iter().find(is_long).unwrap_or(&columns[0]);
+                // PostgreSQL rejects this value in a key, because it cannot be compressed enough.
+                // The ledger's keys are shorter still.
                 format!(
-                    "UPDATE {table} SET {name} = repeat(md5('{number}'), 6000)::{kind}
+                    "UPDATE {table} SET {name} = (SELECT string_agg(md5(n::text), '')
+                        FROM generate_series({number}, {number} + 6000) n)::{kind}
                     WHERE ctid = (SELECT ctid FROM {table} t ORDER BY t::text LIMIT 1)"
                 )
             }
