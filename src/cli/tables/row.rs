@@ -12,7 +12,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::super::args::{Common, GetArgs};
-use super::super::chance;
+use super::super::error_probability;
 use super::super::failure::Failure;
 use super::super::next_step::{next, on_ledger};
 use super::super::output::{Output, say};
@@ -160,7 +160,7 @@ impl Reader<'_> {
         };
         proved::note_stale(targets, page.height, page.stale_for);
         if let Some(path) = &self.args.proof {
-            chance::write_proof(path, &page.proof, targets)?;
+            error_probability::write_proof(path, &page.proof, targets)?;
         }
         let output = Output::new(common);
         if output.is_json() {
