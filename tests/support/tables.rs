@@ -29,35 +29,46 @@ pub(crate) struct Rig {
 }
 
 impl Rig {
-    /// None where PostgreSQL is not installed.
+    /// Starts all of `MEMBERS`. Returns `None` if PostgreSQL is not installed.
     pub(crate) fn new(program: &Path, init: &[&str]) -> Option<Self> {
-        let mut rig = Self {
+        let mut rig = Self::without_ledger(program)?;
+        rig.new_ledger(&MEMBERS, init);
+        Some(rig)
+    }
+
+    /// Starts only the two servers. Returns `None` if PostgreSQL is not installed.
+    pub(crate) fn without_ledger(program: &Path) -> Option<Self> {
+        Some(Self {
             alice: Server::new(LOGICAL, &["alice"])?,
             bob: Server::new(LOGICAL, &["bob"])?,
             program: program.into(),
             running: BTreeMap::new(),
             folder: tempfile::tempdir().expect("a folder"),
-        };
-        let names = MEMBERS.join(",");
-        rig.done(
-            &[
-                &["init", "--members", "4", "--names", &names, "--dir", "."],
-                init,
-            ]
-            .concat(),
-        );
-        for member in MEMBERS {
-            rig.start(member, &["start", "--dir", member]);
+        })
+    }
+
+    /// Kills all programs, and starts a ledger of `members` in a new directory.
+    pub(crate) fn new_ledger(&mut self, members: &[&str], init: &[&str]) {
+        self.kill_all();
+        self.folder = tempfile::tempdir().expect("a folder");
+        let (count, names) = (members.len().to_string(), members.join(","));
+        let words = ["init", "--members", &count, "--names", &names, "--dir", "."];
+        self.done(&[&words, init].concat());
+        for member in members {
+            self.start(member, &["start", "--dir", member]);
         }
-        for member in MEMBERS {
+        for member in members {
             let asked = ["submit", "--dir", member, "put", "ready", member];
-            rig.until("a member that orders", |rig| {
-                rig.command(&asked)
-                    .output()
-                    .is_ok_and(|it| it.status.success())
+            self.until("a member that orders", |rig| {
+                run(&mut rig.command(&asked)).is_ok()
             });
         }
-        Some(rig)
+    }
+
+    /// Keeps the current directory, which has the ledger and the logs, and returns its path.
+    pub(crate) fn keep_folder(&mut self) -> PathBuf {
+        self.folder.disable_cleanup(true);
+        self.folder.path().into()
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -118,6 +129,18 @@ impl Rig {
         words
     }
 
+    pub(crate) fn kill_all(&mut self) {
+        for name in Vec::from_iter(self.running.keys().cloned()) {
+            self.kill(&name);
+        }
+    }
+
+    /// Returns the name of a program that has ended by itself, if there is one.
+    pub(crate) fn ended(&mut self) -> Option<String> {
+        let mut all = self.running.iter_mut();
+        all.find_map(|(name, (child, _))| child.try_wait().expect("ours").map(|_| name.clone()))
+    }
+
     pub(crate) fn restart(&mut self, name: &str) {
         let words = self.kill(name);
         self.start(name, &words.iter().map(String::as_str).collect::<Vec<_>>());
@@ -152,11 +175,7 @@ impl Rig {
     pub(crate) fn until(&mut self, what: &str, mut look: impl FnMut(&Self) -> bool) {
         let start = Instant::now();
         while !look(self) {
-            let mut all = self.running.iter_mut();
-            let ended = all.find_map(|(name, (child, _))| {
-                child.try_wait().expect("ours").map(|_| name.clone())
-            });
-            if let Some(name) = ended {
+            if let Some(name) = self.ended() {
                 panic!("{name} has ended: {}", self.said(&name));
             }
             assert!(start.elapsed() < LIMIT, "not seen in time: {what}");
@@ -208,9 +227,7 @@ impl Rig {
 impl Drop for Rig {
     /// A run that fails shows what its programs said last: the folder goes with it.
     fn drop(&mut self) {
-        for name in Vec::from_iter(self.running.keys().cloned()) {
-            self.kill(&name);
-        }
+        self.kill_all();
         for name in ["alice", "share", "apply"]
             .iter()
             .filter(|_| std::thread::panicking())
