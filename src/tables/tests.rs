@@ -7,6 +7,8 @@ use serde_json::{Value, json};
 
 use super::*;
 
+const LARGE_COLUMNS: [(&str, &str); 3] = [("id", "text"), ("scan", "bytea"), ("note", "text")];
+
 fn schema(columns: &[(&str, &str)], key: &[&str]) -> Result<Schema, String> {
     let column = |(name, kind): &(&str, &str)| json!({"name": name, "type": kind});
     let columns: Vec<Value> = columns.iter().map(column).collect();
@@ -210,8 +212,7 @@ fn a_schema_with_invalid_fields_or_an_unknown_format_is_rejected() {
 
 #[test]
 fn a_large_row_is_joined_only_from_its_own_pieces_and_bytea_is_not_doubled() {
-    let columns = [("id", "text"), ("scan", "bytea"), ("note", "text")];
-    let schema = schema(&columns, &["id"]).expect("a schema");
+    let schema = schema(&LARGE_COLUMNS, &["id"]).expect("a schema");
     let scan = format!("\\x{}", "00ff".repeat(1_000));
     let mut row = Row::new(&schema, [Some("é\n"), Some(&scan), None]);
     row.left_out.push(2);
@@ -244,6 +245,44 @@ proptest! {
         let key = Place::Row("t", &joined).key("alice");
         prop_assert_eq!(Place::of(key.as_bytes()), Some(("alice", Place::Row("t", &joined))));
         prop_assert_eq!(split_key(&joined), values);
+    }
+
+    #[test]
+    fn a_large_row_is_joined_to_the_same_values_whatever_the_size_of_its_pieces(
+        values in prop::collection::vec(prop::option::of("(\\\\x)?[0-9a-fAé\"\\n]{0,8}"), 3),
+        is_left_out in any::<bool>(),
+        piece_bytes in 1..40_usize,
+    ) {
+        let schema = schema(&LARGE_COLUMNS, &["id"]).expect("a schema");
+        let mut row = Row::new(&schema, values.iter().map(Option::as_deref));
+        if is_left_out {
+            row.leave_out_longest();
+        }
+        let (head, pieces) = LargeRow::split(&row, 7, piece_bytes).expect("it is below the limit");
+        let joined = head.join(&pieces).expect("a row");
+        prop_assert_eq!(Row::read(&schema, joined.as_bytes()), Some(row));
+    }
+
+    /// The owner chooses the digest too, so the digest does not protect the decoder.
+    #[test]
+    fn damaged_pieces_are_rejected_or_joined_to_json_of_a_bounded_size(
+        damage in prop::collection::vec((any::<prop::sample::Index>(), 0..12_u8), 0..4),
+        end in prop::option::of(any::<prop::sample::Index>()),
+    ) {
+        let schema = schema(&LARGE_COLUMNS, &["id"]).expect("a schema");
+        let mut row = Row::new(&schema, [Some("é\n"), Some("\\x00ff"), None]);
+        row.left_out.push(2);
+        let (mut head, pieces) = LargeRow::split(&row, 7, 100).expect("it is below the limit");
+        let mut bytes = pieces.concat();
+        for (at, byte) in damage {
+            *at.get_mut(&mut bytes) = byte;
+        }
+        bytes.truncate(end.map_or(bytes.len(), |end| end.index(bytes.len())));
+        head.digest = blake3::hash(&bytes).to_string();
+        if let Ok(json) = head.join(&[&bytes]) {
+            prop_assert!(json.len() <= 2 + 6 * bytes.len());
+            prop_assert!(Row::read(&schema, json.as_bytes()).is_some());
+        }
     }
 
     #[test]
