@@ -78,12 +78,17 @@ fn an_absent_ledger_delays_no_migration_no_update_and_no_shutdown() {
 #[test]
 fn share_is_no_synchronous_standby_and_a_failed_first_run_leaves_nothing() {
     let Some(mut rig) = rig(&[]) else { return };
-    rig.alter("CREATE TABLE t (id text PRIMARY KEY); INSERT INTO t VALUES (repeat('x', 2000))");
+    rig.alter("CREATE TABLE t (id text PRIMARY KEY); INSERT INTO t VALUES ('first')");
+    let lock = "BEGIN; LOCK t IN SHARE UPDATE EXCLUSIVE MODE";
+    let mut holder = Session::open(&rig, "alice", lock);
     rig.share(&["--tables", "t"]);
-    assert_says(&rig.stopped("share"), "has a key longer than");
+    rig.hear("share", "public.t is waiting to be published");
+    let name = rig.alter("SELECT max(pubname) FROM pg_publication");
+    rig.alter(&format!("DROP PUBLICATION {name}"));
+    assert_says(&rig.stopped("share"), "was dropped");
     let made = "SELECT (SELECT count(*) FROM pg_publication), count(*) FROM pg_replication_slots";
     assert_eq!(rig.alter(made), "0|0");
-    rig.alter("UPDATE t SET id = 'short'");
+    holder.run("COMMIT");
     rig.share(&["--tables", "t"]);
     rig.shares("t");
 

@@ -5,6 +5,7 @@
 
 use serde_json::{Value, json};
 
+use super::source::Session;
 use super::{assert_says, rig};
 
 const CREATE: &str = "CREATE TABLE @ (id int PRIMARY KEY, a int, b varchar(9));
@@ -180,6 +181,46 @@ fn changes_that_bypass_the_stream_are_shared() {
         rig.share(&["--publication", "chosen"]);
         rig.shares("muted");
         assert_says(&rig.said("share"), "slot is ahead of the ledger");
+    }
+}
+
+#[test]
+fn changes_that_leave_no_trace_in_the_catalog_or_overtake_a_writer_are_shared() {
+    let Some(mut rig) = rig(&[]) else { return };
+    rig.alter(
+        "CREATE TABLE hourly (id int PRIMARY KEY) PARTITION BY LIST (id);
+        CREATE TABLE steady PARTITION OF hourly FOR VALUES IN (1);
+        CREATE TABLE visitor (id int PRIMARY KEY); CREATE TABLE log AS VALUES (1), (2);
+        CREATE TYPE mood AS ENUM ('calm'); CREATE TABLE diary (id int PRIMARY KEY, a mood);
+        CREATE TABLE plain (id int PRIMARY KEY); CREATE TYPE size AS ENUM ('s')",
+    );
+    rig.share(&["--schema", "public", "--compare-every", "0"]);
+    rig.hear("share", "alice shares");
+    rig.alter("INSERT INTO hourly VALUES (1)");
+    rig.shares("hourly");
+    assert_eq!(rig.comparisons("hourly"), 1, "the partition is known");
+
+    // The stream has the label that the row had when it was written.
+    let mut writer = Session::open(&rig, "alice", "BEGIN; INSERT INTO diary VALUES (1, 'calm')");
+    rig.alter("ALTER TYPE mood RENAME VALUE 'calm' TO 'quiet'");
+    rig.until("a comparison", |rig| rig.comparisons("diary") == 2);
+    writer.run("COMMIT");
+    rig.shares("diary");
+
+    // The crash discards the statistics that show the deletion from the table without a key.
+    rig.kill("share");
+    rig.alter(
+        "ALTER TABLE hourly ATTACH PARTITION visitor FOR VALUES IN (2);
+        INSERT INTO hourly VALUES (2); ALTER TABLE hourly DETACH PARTITION visitor;
+        ALTER TABLE plain ADD a size; INSERT INTO plain VALUES (1, 's');
+        ALTER TYPE size RENAME VALUE 's' TO 'small';
+        DELETE FROM log WHERE column1 = 1; INSERT INTO diary VALUES (2)",
+    );
+    rig.alice.stop("KILL");
+    rig.alice.start();
+    rig.share(&["--schema", "public", "--compare-every", "0"]);
+    for table in ["diary", "hourly", "visitor", "plain", "log"] {
+        rig.shares(table);
     }
 }
 

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use super::postgres::run;
+use super::source::Session;
 use super::{assert_says, rig, statements};
 
 /// A type, and values at its edges.
@@ -224,22 +225,24 @@ fn each_kind_of_change_arrives_and_a_row_is_proved_until_it_goes() {
 }
 
 #[test]
-fn a_large_transaction_is_seen_whole_and_a_large_row_has_a_way_on() {
+fn a_large_transaction_is_seen_whole_even_if_share_is_killed_in_the_middle() {
     let Some(mut rig) = rig(&[]) else { return };
     rig.alice
         .sql("alice", "CREATE TABLE t (id int PRIMARY KEY, body text)");
     rig.share(&["--tables", "t"]);
     rig.apply(&[]);
     rig.equal("t");
-    // The row above the bound stops `share` half way through the transaction.
-    rig.alice.sql(
+    // The commit waits for a standby, so `share` cannot see the new column and waits half way.
+    let standbys = "ALTER SYSTEM SET synchronous_standby_names";
+    rig.alter(&format!("{standbys} = 'absent'; SELECT pg_reload_conf()"));
+    rig.holds("current_setting('synchronous_standby_names') = 'absent'");
+    let mut writer = Session::open(
+        &rig,
         "alice",
-        "INSERT INTO t SELECT id, repeat('x', (id = 9000)::int * 17000000) \
-        FROM generate_series(1, 20000) id",
+        "BEGIN; INSERT INTO t SELECT id, repeat('x', 100) FROM generate_series(1, 3000) id;
+        ALTER TABLE t ADD note text; INSERT INTO t SELECT generate_series(3001, 3100)",
     );
-    let said = rig.stopped("share");
-    assert_says(&said, "the row 9000 of t is larger than the limit");
-    assert_says(&said, "--leave-out");
+    writer.send("COMMIT");
     rig.arrives("EXISTS (SELECT FROM consortium.parts)");
     assert_eq!(rig.bob.sql("bob", "SELECT count(*) FROM alice.t"), "0");
     // Nor does who comes now see the half that the state has.
@@ -251,13 +254,49 @@ fn a_large_transaction_is_seen_whole_and_a_large_row_has_a_way_on() {
         "t"
     );
 
-    rig.share(&["--tables", "t", "--leave-out"]);
-    let whole = "(SELECT (count(*), count(body)) FROM alice.t) = (20000::int8, 19999::int8)";
-    rig.arrives(whole);
+    rig.kill("share");
+    rig.alter(&format!("{standbys} = ''; SELECT pg_reload_conf()"));
+    writer.run("");
+    rig.share(&["--tables", "t"]);
+    rig.equal("t");
+    let whole = "(SELECT count(*) FROM alice.t) = 3100";
     rig.until("the late copy", |rig| rig.bob.comes_true("late", whole, 1));
     assert_eq!(rig.check().1, Some(0));
-    let row = rig.done(&["row", "alice.t", "9000", "--dir", "bob"]);
-    assert_eq!(row, r#"{"id":"9000","":["body"]}"#);
+}
+
+#[test]
+fn a_row_that_does_not_fit_ends_only_its_table_until_it_is_fixed() {
+    let Some(mut rig) = rig(&[]) else { return };
+    let columns: String = (0..1500).map(|n| format!("c{n:062} time,")).collect();
+    rig.alter(&format!(
+        "CREATE TABLE copied (id text PRIMARY KEY); INSERT INTO copied VALUES (repeat('x', 2000));
+        CREATE TABLE streamed (id text PRIMARY KEY); INSERT INTO streamed VALUES ('short');
+        CREATE TABLE large (id int PRIMARY KEY, body text); CREATE TABLE free (id int PRIMARY KEY);
+        CREATE TABLE wide ({columns} id int PRIMARY KEY)"
+    ));
+    rig.share(&["--schema", "public"]);
+    rig.apply(&[]);
+    rig.equal("streamed");
+    rig.status_says("public.copied is not shared: the key that starts with");
+    rig.status_says("public.wide is not shared: its columns do not fit");
+    rig.alter(
+        "DROP TABLE wide; BEGIN; INSERT INTO free VALUES (1);
+        INSERT INTO streamed VALUES ('before'), (repeat('y', 2000)), ('after');
+        INSERT INTO large VALUES (7, repeat('x', 17000000)); INSERT INTO free VALUES (2); COMMIT",
+    );
+    rig.equal("free");
+    assert_says(&rig.ends("streamed"), "key of one of its rows is too long");
+    assert_eq!(rig.ends("large"), "one of its rows is too large");
+    rig.status_says("public.large is not shared: the row 7 is larger than the limit");
+
+    rig.alter("UPDATE copied SET id = 'fixed'; DELETE FROM streamed WHERE length(id) > 9");
+    rig.equal("copied");
+    rig.equal("streamed");
+    rig.share(&["--schema", "public", "--leave-out"]);
+    rig.arrives("EXISTS (SELECT FROM alice.large WHERE id = 7 AND body IS NULL)");
+    assert_eq!(rig.check().1, Some(0));
+    let row = rig.done(&["row", "alice.large", "7", "--dir", "bob"]);
+    assert_eq!(row, r#"{"id":"7","":["body"]}"#);
 }
 
 #[test]
@@ -308,6 +347,8 @@ fn share_says_what_to_run_harms_no_write_and_leaves_nothing() {
     let busy = "INSERT INTO busy SELECT repeat('x', 999) FROM generate_series(1, 3000);
         SELECT pg_current_wal_lsn()";
     let end = rig.alice.sql("alice", busy);
+    // The position is written sooner if the stream is a whole WAL segment ahead of it.
+    rig.alter(&"INSERT INTO busy VALUES (''); SELECT pg_switch_wal();".repeat(2));
     let confirmed = format!("(SELECT confirmed_flush_lsn FROM pg_replication_slots) >= '{end}'");
     rig.until("the log", |rig| {
         rig.alice.comes_true("alice", &confirmed, 1)
@@ -357,13 +398,17 @@ fn a_copy_that_was_cut_off_goes_on_and_so_does_a_table_that_was_replaced_or_rest
         "alice",
         "CREATE TABLE small (id int PRIMARY KEY);
         CREATE TABLE t (id int PRIMARY KEY, body text);
-        INSERT INTO t SELECT id, repeat('x', 50000 + (id = 7)::int * 17000000)
-            FROM generate_series(1, 9) id",
+        INSERT INTO t SELECT id, repeat('x', 50000) FROM generate_series(1, 9) id",
     );
     rig.apply(&[]);
+    // This lock keeps the table out of the publication, so the copy cannot finish.
+    let lock = "BEGIN; LOCK small IN SHARE UPDATE EXCLUSIVE MODE";
+    let mut holder = Session::open(&rig, "alice", lock);
     rig.share(&["--tables", "small,t"]);
-    assert_says(&rig.stopped("share"), "the row 7 of t");
+    rig.shares("t");
     rig.arrives("EXISTS (SELECT FROM consortium.parts)");
+    rig.kill("share");
+    holder.run("COMMIT");
     rig.alice.sql(
         "alice",
         "DELETE FROM t WHERE id IN (1, 7); UPDATE t SET body = '' WHERE id = 2",

@@ -59,7 +59,7 @@ pub(crate) struct ShareArgs {
     /// Share the tables of this existing publication, with its column lists and row filters.
     #[arg(long, value_name = "NAME", conflicts_with_all = ["tables", "schema", "all_tables"])]
     publication: Option<String>,
-    /// If a row exceeds 16 MiB, omit its longest values instead of stopping.
+    /// If a row exceeds 16 MiB, omit its longest values instead of no longer sharing its table.
     #[arg(long)]
     leave_out: bool,
     /// Drop the replication slot once it retains this much write-ahead log.

@@ -32,7 +32,8 @@ pub(super) struct Definition {
     pub(super) ancestors: Vec<u32>,
     /// Changes whenever the table moves to another schema or parent, even if it moves back.
     pub(super) placement: String,
-    /// The number of updated and deleted rows, according to the server's statistics.
+    /// The number of updated and deleted rows, according to the server's statistics. A crash
+    /// discards the statistics, so the time of their last reset is added to the number.
     #[serde(skip)]
     pub(super) modified_rows: i64,
     /// The planner's estimate of the number of rows.

@@ -13,8 +13,9 @@ use tokio::time::Instant;
 use super::super::Halt;
 use super::super::pgoutput::{self, Cell, Change, Tuple};
 use super::catalog::{Attribute, Part, TypeId};
-use super::entry::Alignment;
+use super::entry::{Alignment, Entry};
 use super::follow::Follower;
+use super::obstacles::Obstacle;
 use super::outbox::limits;
 use super::rows::{Shape, digest};
 use super::table::{SourceColumn, published};
@@ -41,6 +42,9 @@ struct Followed {
     shape: Shape,
     /// Whether updates and deletions come with the key of the old row.
     is_identified: bool,
+    /// The places of the columns whose user-defined type no poll has recorded yet. If that type is
+    /// altered before the next poll, the text of their values changes unnoticed.
+    unmarked_places: Vec<usize>,
 }
 
 impl Relation {
@@ -64,8 +68,14 @@ impl Relation {
 }
 
 impl Follower<'_> {
-    /// Shares one change of the transaction `xid`.
-    pub(super) async fn on_change(&mut self, change: Change<'_>, xid: u32) -> Result<(), Halt> {
+    /// Shares one change of the transaction `xid`. `described` is the table that the stream has
+    /// described just before it.
+    pub(super) async fn on_change(
+        &mut self,
+        change: Change<'_>,
+        xid: u32,
+        described: Option<u32>,
+    ) -> Result<(), Halt> {
         let (oid, old, new) = match change {
             Change::Truncate(oids) => return self.truncate(&oids, xid).await,
             Change::Insert(oid, new) => (oid, None, Some(new)),
@@ -74,6 +84,9 @@ impl Follower<'_> {
                 (oid, Some(old.unwrap_or_else(|| new.clone())), Some(new))
             }
         };
+        if let Some(partition) = described.filter(|it| *it != oid) {
+            self.on_partition(oid, partition).await?;
+        }
         let Some(table) = self.followed(oid, xid).await? else {
             return Ok(());
         };
@@ -90,6 +103,7 @@ impl Follower<'_> {
             if old_key.is_none() || !table.is_identified {
                 return self.compare_later(name).await;
             }
+            old_key = old_key.filter(|key| limits(self.plan).accepts_key(name, key));
         }
         let mut new_key = None;
         if let Some(mut new) = new {
@@ -99,6 +113,9 @@ impl Follower<'_> {
                 }
             }
             new_key = self.put(&table, old_key.as_deref(), &new, xid).await?;
+            if new_key.is_none() {
+                return Ok(());
+            }
         }
         // If the update changed the row's key, delete the old row only after writing the new one.
         // If a crash makes us repeat this update, we need the old row for its large unchanged
@@ -112,7 +129,28 @@ impl Follower<'_> {
         Ok(())
     }
 
-    /// Writes the row `cells`, which replaces the row `old_key`, and returns its key.
+    /// Handles the first change that reaches the table `root` through `partition`.
+    ///
+    /// If a partition is attached, written to and removed between two polls, the catalog keeps no
+    /// trace of it. The root then has rows on the ledger that it has lost in the source, and if the
+    /// partition is also shared on its own, it has missed those changes.
+    async fn on_partition(&mut self, root: u32, partition: u32) -> Result<(), Halt> {
+        let mut tables = self.selection.tables.iter();
+        let table = tables.find(|it| it.definition.oid == root);
+        let table = table.filter(|it| it.definition.parts.iter().any(|it| it.oid == partition));
+        let is_affected = |entry: &Entry| {
+            let is_known = || table.is_some_and(|table| entry.has_stream_of(table));
+            entry.origin.oid == partition || entry.origin.oid == root && !is_known()
+        };
+        let affected = self.entries.iter().filter(|(_, entry)| is_affected(entry));
+        for name in affected.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.compare_later(&name).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the row `cells`, which replaces the row `old_key`. Returns its key, or `None` if the
+    /// row cannot be written.
     async fn put(
         &mut self,
         table: &Followed,
@@ -126,20 +164,18 @@ impl Follower<'_> {
         let holes: Vec<usize> = holes.collect();
         let is_complete =
             holes.is_empty() || self.complete(table, old_key, &holes, &mut row).await?;
-        limits(self.plan).fit(&mut row);
-        let key = if table.shape.is_keyless() {
-            Some(self.outbox.serial_key())
-        } else {
-            row.key(&table.shape.key_places)
+        let key = match limits(self.plan).admit(&table.shape, &mut row) {
+            Ok(key) => key.unwrap_or_else(|| self.outbox.serial_key()),
+            // The column may have stopped being the key, which the next poll will show.
+            Err(Obstacle::NullKey) => return self.compare_later(name).await.map(|()| None),
+            Err(obstacle) => return self.block(name, obstacle).await.map(|()| None),
         };
         // A comparison that is required anyway also supplies the values that we could not find.
         let is_repaired = !table.shape.is_keyless() && self.comparisons.is_required(name);
-        if key.is_none() || !is_complete && !is_repaired {
+        let has_value = |place: &usize| row.values[*place].is_some();
+        if !is_complete && !is_repaired || table.unmarked_places.iter().any(has_value) {
             self.compare_later(name).await?;
         }
-        let Some(key) = key else {
-            return Ok(None);
-        };
         match self.comparisons.tally(name) {
             Some(tally) if table.shape.is_keyless() => {
                 tally.streamed_without_key(key.clone(), digest(&row), xid);
@@ -283,12 +319,13 @@ impl Follower<'_> {
         let types = source.catalog.types(&source.client, kinds).await?;
         let column = |it| SourceColumn::new(it, &types, self.selection.money_scale);
         let columns: Vec<SourceColumn> = described.iter().map(column).collect();
-        if columns.is_empty() || !old.keeps_keys(&columns) {
+        let mut entry = old.clone();
+        let must_compare = entry.alter(&columns, &old.key_numbers(), self.outbox.position.step);
+        let fits = self.outbox.has_room_for(&entry.stored());
+        if columns.is_empty() || !old.keeps_keys(&columns) || !fits {
             self.comparisons.cancel(&name);
             return self.compare_later(&name).await.map(|()| None);
         }
-        let mut entry = old.clone();
-        let must_compare = entry.alter(&columns, &old.key_numbers(), self.outbox.position.step);
         if entry != old {
             self.altered_at = Instant::now();
             self.comparisons.cancel(&name);
@@ -302,11 +339,14 @@ impl Follower<'_> {
             entry.schema.copied = None;
             self.comparisons.cancel(&name);
         }
+        let unmarked_places = (0..columns.len()).filter(|at| entry.lacks_type_mark(&columns[*at]));
+        let unmarked_places = unmarked_places.collect();
         self.store(&name, entry).await?;
         let is_identity = |place: &usize| attributes[*place].is_identity;
         Ok(Some(Followed {
             oid,
             is_identified: shape.key_places.iter().all(is_identity),
+            unmarked_places,
             shape,
         }))
     }

@@ -22,11 +22,10 @@ use super::super::Halt;
 use super::super::compare::State;
 use super::super::connect::{qualified, quoted};
 use super::super::halt::plain;
-use super::comparisons::key_of;
 use super::entry::{Entries, Entry, assign_names};
 use super::outbox::limits;
 use super::rows::{Digest, Shape, digest};
-use super::scan::{Finding, Found, Job, Scanner, Scanners};
+use super::scan::{Chunk, Finding, Found, Job, Scanner, Scanners};
 use super::selection::Selection;
 use super::source::Source;
 use super::start::entries;
@@ -47,6 +46,7 @@ const LOCK: &str = "hashtextextended('consortium check ' || $1, 0)";
 /// Reported instead of a row's key if a difference concerns the whole table.
 const WHOLE_TABLE: &str = "(whole table)";
 const NOT_ON_LEDGER: &str = "not on the ledger";
+const CANNOT_BE_SHARED: &str = "cannot be shared";
 const NOT_IN_SOURCE: &str = "not in the source";
 
 /// The result of checking one table.
@@ -114,7 +114,7 @@ pub async fn check(plan: &Plan<'_>) -> Result<Vec<Checked>, Halt> {
     for (name, table) in names.iter().zip(&selection.tables) {
         let mut checked = named(name);
         match entries.get(name).filter(|entry| entry.is_live()) {
-            _ if table.flaw.is_some() => checked.add(WHOLE_TABLE, "cannot be shared"),
+            _ if table.flaw.is_some() => checked.add(WHOLE_TABLE, CANNOT_BE_SHARED),
             None => checked.add(WHOLE_TABLE, NOT_ON_LEDGER),
             Some(entry) if !is_defined_like(entry, table) => {
                 checked.add(WHOLE_TABLE, "its columns or its key differ");
@@ -202,17 +202,20 @@ impl Checker<'_> {
                         }
                     }
                 }
-                Found::Rows { rows, .. } => {
+                Found::Rows(Chunk { rows, .. }) => {
                     for scanned in &rows {
                         let mut row = shape.row(scanned.values());
-                        limits(self.plan).fit(&mut row);
-                        suspects.judge(&mut tally, &shape, &row, scanned.ctid())?;
+                        let ctid = scanned.ctid();
+                        match limits(self.plan).admit(&shape, &mut row) {
+                            Ok(key) => suspects.judge(&mut tally, key, digest(&row), ctid),
+                            Err(_) => checked.add(&format!("ctid {ctid}"), CANNOT_BE_SHARED),
+                        }
                     }
                     checked.rows += rows.len() as u64;
                     self.scanned_rows += rows.len() as u64;
                     self.plan.report.advance(self.scanned_rows);
                 }
-                Found::End | Found::Turn => break finding.watermark,
+                Found::Ready | Found::End | Found::Turn => break finding.watermark,
                 Found::Waiting(what) => {
                     let note = format!("the check of {} is waiting for {what}", shape.name);
                     self.plan.report.note(&plain(&note));
@@ -220,6 +223,12 @@ impl Checker<'_> {
                 Found::Outdated => {
                     let what = format!("{} was altered during the check", shape.name);
                     return Err(Halt::passing(plain(&what)));
+                }
+                Found::Blocked(obstacle) => {
+                    let note = format!("cannot check {}: {}", shape.name, obstacle.advice());
+                    self.plan.report.note(&plain(&note));
+                    checked.add(WHOLE_TABLE, CANNOT_BE_SHARED);
+                    return Ok(());
                 }
                 Found::Failed(halt) => return Err(halt),
             }
@@ -340,27 +349,18 @@ impl Checker<'_> {
 }
 
 impl Suspects {
-    fn judge(
-        &mut self,
-        tally: &mut Tally,
-        shape: &Shape,
-        row: &Row<'_>,
-        ctid: &str,
-    ) -> Result<(), Halt> {
-        let digest = digest(row);
-        if shape.is_keyless() {
-            if tally.scanned_without_key(digest, 0) == Verdict::Missing {
+    fn judge(&mut self, tally: &mut Tally, key: Option<String>, digest: Digest, ctid: &str) {
+        let Some(key) = key else {
+            if tally.scanned_without_key(digest, 0, 0) == Verdict::Missing {
                 self.unlisted.entry(digest).or_default().push(ctid.into());
             }
-            return Ok(());
-        }
-        let key = key_of(shape, row)?;
+            return;
+        };
         match tally.scanned(&key, digest, u64::MAX) {
             Verdict::Correct => {}
             Verdict::Missing => self.by_key.push((key, NOT_ON_LEDGER)),
             Verdict::Changed | Verdict::Incomplete(_) => self.by_key.push((key, "changed")),
         }
-        Ok(())
     }
 }
 

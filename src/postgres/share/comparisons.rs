@@ -3,6 +3,11 @@
 //! `scan` reads both sides in a task of its own, and `tally` decides which rows differ. The
 //! differences are written between two source transactions, so the stream keeps flowing for all
 //! tables, including the one that is being compared.
+//!
+//! The tally trusts every row that the stream writes. However, the server decodes a row with the
+//! catalog of the moment when it was written, and renaming an enum label or altering a publication
+//! does not wait for a table's writers. A required comparison therefore begins only after the
+//! stream has delivered the transactions that were writing to the table when it became due.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,9 +23,10 @@ use super::super::{Halt, Report};
 use super::Plan;
 use super::changes::Relation;
 use super::follow::Follower;
+use super::obstacles::Obstacle;
 use super::outbox::limits;
 use super::rows::{Shape, digest};
-use super::scan::{Finding, Found, Job, ScannedRow, Scanner, Scanners};
+use super::scan::{Chunk, Finding, Found, Job, Scanner, Scanners};
 use super::source::Source;
 use super::table::Table;
 use super::tally::{Tally, Verdict};
@@ -30,6 +36,11 @@ const DELETIONS_AT_ONCE: usize = 4096;
 /// The first background comparison starts this soon, so that a process that is restarted often
 /// still runs it.
 const FIRST_SWEEP_WITHIN: Duration = Duration::from_secs(60);
+/// A longer pause than these hundred years could overflow the clock.
+const SWEEP_PAUSE_MAX: Duration = Duration::from_secs(100 * 365 * 86_400);
+/// A comparison that waits for another session starts again once the stream has added this many
+/// keys to its tally, which would otherwise grow for as long as that session stays open.
+const WAITING_KEYS_MAX: usize = 100_000;
 
 /// Why a table is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,6 +54,8 @@ pub(super) enum Purpose {
     Background,
     /// The table's key has changed, so all its rows are deleted.
     Clear,
+    /// The table is not shared because of an obstacle, and is only read (see `obstacles`).
+    Probe,
 }
 
 struct Comparison {
@@ -51,6 +64,8 @@ struct Comparison {
     /// The running job, which is aborted when the comparison is dropped.
     job: JoinSet<()>,
     tally: Tally,
+    /// Whether the tally has started to record the stream's changes.
+    has_begun: bool,
     /// Whether rows must be written even if they are equal.
     rewrites: bool,
     /// The rows that remain to be deleted after the last scan.
@@ -61,6 +76,8 @@ struct Comparison {
     /// Whether a comparison for [`Purpose::Clear`] has deleted all rows.
     is_cleared: bool,
     waits_for: Option<String>,
+    /// The number of keys that the tally had at the last finding.
+    keys_count: usize,
 }
 
 /// The running comparisons, by table name.
@@ -94,7 +111,20 @@ impl Comparisons {
     }
 
     pub(super) fn tally(&mut self, table: &str) -> Option<&mut Tally> {
-        self.running.get_mut(table).map(|it| &mut it.tally)
+        let comparison = self.running.get_mut(table).filter(|it| it.has_begun);
+        comparison.map(|it| &mut it.tally)
+    }
+
+    pub(super) fn is_running(&self, table: &str) -> bool {
+        self.running.contains_key(table)
+    }
+
+    /// Cancels the waiting comparisons that are not needed or have grown too much.
+    pub(super) fn cancel_stalled(&mut self) {
+        self.running.retain(|_, it| {
+            let has_grown = it.tally.keys_count() > it.keys_count + WAITING_KEYS_MAX;
+            it.waits_for.is_none() || it.purpose != Purpose::Background && !has_grown
+        });
     }
 
     pub(super) fn cancel(&mut self, table: &str) {
@@ -162,19 +192,19 @@ impl Follower<'_> {
         let Comparisons { running, sweep, .. } = &mut self.comparisons;
         let (pause, sweep_at) = (self.plan.compare_every, &self.exchange.sweep_at);
         let now = Instant::now();
-        let is_waiting = |it: &Comparison| it.waits_for.is_some();
-        running.retain(|_, it| it.purpose != Purpose::Background || !is_waiting(it));
+        let later = now + pause.min(SWEEP_PAUSE_MAX);
         let is_busy = running.values().any(|it| it.purpose == Purpose::Background);
         if sweep_at.get().is_none() {
             sweep_at.set(Some(now + pause.min(FIRST_SWEEP_WITHIN)));
         } else if is_busy || !sweep.is_empty() {
-            sweep_at.set(now.checked_add(pause));
+            sweep_at.set(Some(later));
         }
         if pause.is_zero() || is_busy || !is_quiet {
             return None;
         }
         if sweep.is_empty() && sweep_at.get().is_some_and(|due| due <= now) {
             sweep.extend(self.entries.keys().rev().cloned());
+            sweep_at.set(Some(later));
         }
         let is_current = |name: &String| self.entries[name].schema.copied.is_some();
         let name = std::iter::from_fn(|| sweep.pop()).find(is_current);
@@ -185,13 +215,6 @@ impl Follower<'_> {
         &mut self,
         due: &[(&String, &Table, Purpose)],
     ) -> Result<(), Halt> {
-        if due.is_empty() {
-            return Ok(());
-        }
-        // The listings must include everything that the stream has delivered so far.
-        self.flush().await?;
-        self.outbox.drain().await?;
-        let first_xid = self.source.next_xid().await?;
         let required = due.iter().filter(|(.., it)| *it == Purpose::Required);
         let rows = required.map(|(_, table, _)| table.definition.estimated_rows);
         if let (Some(rows), None) = (rows.reduce(u64::saturating_add), self.comparisons.progress) {
@@ -199,37 +222,65 @@ impl Follower<'_> {
             self.comparisons.progress = Some(0);
         }
         for &(name, table, purpose) in due {
-            let entry = &self.entries[name];
+            let entry = match purpose {
+                Purpose::Probe => self.preview(name, table),
+                Purpose::Required | Purpose::Updates | Purpose::Background | Purpose::Clear => {
+                    self.entries[name].clone()
+                }
+            };
             self.comparisons.next_id += 1;
             let scanner = Scanner {
                 id: self.comparisons.next_id,
                 common: self.comparisons.scanners.clone(),
                 table: table.clone(),
                 shape: Arc::new(Shape::new(name, &entry.schema, &table.columns)),
-                is_slow: matches!(purpose, Purpose::Updates | Purpose::Background),
+                is_slow: !matches!(purpose, Purpose::Required | Purpose::Clear),
             };
             let mut comparison = Comparison {
                 purpose,
                 scanner: Arc::new(scanner),
                 job: JoinSet::new(),
-                tally: Tally::new(first_xid),
+                tally: Tally::default(),
+                has_begun: false,
                 rewrites: entry.origin.is_rewrite_due,
                 leftovers: Vec::new(),
                 differences: 0,
                 is_outdated: false,
                 is_cleared: false,
                 waits_for: None,
+                keys_count: 0,
             };
-            if purpose == Purpose::Clear {
-                self.relations
-                    .entry(entry.origin.oid)
-                    .and_modify(Relation::forget);
-                comparison.run(Job::Clear(self.outbox.height));
-            } else {
-                comparison.run(Job::Compare(self.outbox.height));
+            match purpose {
+                Purpose::Required => comparison.run(Job::Wait),
+                Purpose::Probe => comparison.run(Job::Scan),
+                Purpose::Updates | Purpose::Background => {
+                    self.begin(&mut comparison, Job::Compare).await?;
+                }
+                Purpose::Clear => {
+                    self.relations
+                        .entry(entry.origin.oid)
+                        .and_modify(Relation::forget);
+                    self.begin(&mut comparison, Job::Clear).await?;
+                }
             }
             self.comparisons.running.insert(name.clone(), comparison);
         }
+        Ok(())
+    }
+
+    /// Starts the tally, and runs `job` with the height of the ledger at this point of the stream.
+    async fn begin(
+        &mut self,
+        comparison: &mut Comparison,
+        job: fn(u64) -> Job,
+    ) -> Result<(), Halt> {
+        // The listing must include everything that the stream has delivered so far.
+        self.flush().await?;
+        self.outbox.drain().await?;
+        comparison.tally = Tally::new(self.source.next_xid().await?);
+        comparison.has_begun = true;
+        comparison.is_outdated = false;
+        comparison.run(job(self.outbox.height));
         Ok(())
     }
 
@@ -244,6 +295,7 @@ impl Follower<'_> {
         let is_step_over = matches!(finding.found, Found::End | Found::Turn);
         comparison.waits_for = None;
         match finding.found {
+            Found::Ready => self.begin(&mut comparison, Job::Compare).await?,
             Found::Listed(rows) => {
                 for (key, digest) in rows {
                     let digest = digest.filter(|_| !comparison.rewrites);
@@ -254,11 +306,20 @@ impl Follower<'_> {
                     }
                 }
             }
-            Found::Rows { rows, read_at } => self.repair(&mut comparison, &rows, read_at).await?,
+            Found::Rows(chunk) => {
+                if let Some(obstacle) = self.repair(&mut comparison, &chunk).await? {
+                    return self.block(&name, obstacle).await;
+                }
+            }
+            Found::End if comparison.purpose == Purpose::Probe => {
+                self.blocked.remove(&name);
+                self.exchange.poll_now.notify_one();
+                return Ok(());
+            }
             Found::End => {
                 let is_scanned = comparison.purpose != Purpose::Clear;
                 if is_scanned && comparison.tally.end_pass(scanner.table.streams_updates) {
-                    comparison.run(Job::ScanAgain);
+                    comparison.run(Job::Scan);
                     self.comparisons.running.insert(name, comparison);
                     return Ok(());
                 }
@@ -268,6 +329,7 @@ impl Follower<'_> {
             Found::Waiting(what) => comparison.waits_for = Some(what),
             // The next poll starts the comparison again, unless it was a background comparison.
             Found::Outdated => return Ok(()),
+            Found::Blocked(obstacle) => return self.block(&name, obstacle).await,
             Found::Failed(halt) => return Err(halt),
         }
         if is_step_over {
@@ -283,31 +345,34 @@ impl Follower<'_> {
                 return self.finish(&name, &comparison).await;
             }
         }
+        comparison.keys_count = comparison.tally.keys_count();
         self.comparisons.running.insert(name, comparison);
         Ok(())
     }
 
-    /// Shares those of the scanned `rows` that differ from the ledger.
+    /// Shares the rows of `chunk` that differ from the ledger, up to the first obstacle.
     async fn repair(
         &mut self,
         comparison: &mut Comparison,
-        rows: &[ScannedRow],
-        read_at: u64,
-    ) -> Result<(), Halt> {
+        chunk: &Chunk,
+    ) -> Result<Option<Obstacle>, Halt> {
         let shape = comparison.scanner.shape.clone();
         let (name, limits) = (&shape.name, limits(self.plan));
-        for scanned in rows {
+        for scanned in &chunk.rows {
             let mut row = shape.row(scanned.values());
-            limits.fit(&mut row);
-            let (key, verdict) = if shape.is_keyless() {
-                let verdict = comparison
-                    .tally
-                    .scanned_without_key(digest(&row), scanned.xmin());
-                (self.outbox.serial_key(), verdict)
-            } else {
-                let key = key_of(&shape, &row)?;
-                let verdict = comparison.tally.scanned(&key, digest(&row), read_at);
-                (key, verdict)
+            let tally = &mut comparison.tally;
+            let (key, verdict) = match limits.admit(&shape, &mut row) {
+                Err(obstacle) => return Ok(Some(obstacle)),
+                Ok(_) if comparison.purpose == Purpose::Probe => continue,
+                Ok(Some(key)) => {
+                    let verdict = tally.scanned(&key, digest(&row), chunk.read_at);
+                    (key, verdict)
+                }
+                Ok(None) => {
+                    let verdict =
+                        tally.scanned_without_key(digest(&row), scanned.xmin(), chunk.next_xid);
+                    (self.outbox.serial_key(), verdict)
+                }
             };
             let existed = verdict != Verdict::Missing;
             match verdict {
@@ -325,7 +390,9 @@ impl Follower<'_> {
                         merged.values[place] = row.values[place].take();
                     }
                     row = merged;
-                    limits.fit(&mut row);
+                    if let Err(obstacle) = limits.admit(&shape, &mut row) {
+                        return Ok(Some(obstacle));
+                    }
                 }
             }
             comparison.differences += 1;
@@ -334,10 +401,10 @@ impl Follower<'_> {
         if let (Purpose::Required, Some(done)) =
             (comparison.purpose, &mut self.comparisons.progress)
         {
-            *done += rows.len() as u64;
+            *done += chunk.rows.len() as u64;
             self.plan.report.advance(*done);
         }
-        Ok(())
+        Ok(None)
     }
 
     async fn delete_leftovers(&mut self, comparison: &mut Comparison) -> Result<(), Halt> {
@@ -377,12 +444,4 @@ impl Follower<'_> {
         }
         self.conclude().await
     }
-}
-
-/// Returns the key of a scanned row.
-pub(super) fn key_of(shape: &Shape, row: &Row<'_>) -> Result<String, Halt> {
-    row.key(&shape.key_places).ok_or_else(|| {
-        let what = format!("{} has a row with a null key", plain(&shape.name));
-        Halt::stop(what, "validate the NOT NULL constraints of its key columns")
-    })
 }

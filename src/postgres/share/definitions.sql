@@ -39,7 +39,9 @@ LATERAL (
         SELECT inhrelid, i.xmin::text FROM tree JOIN pg_inherits i ON inhparent = tree.oid
         WHERE c.relkind = 'p')
     SELECT array_agg(p.oid) AS oids,
-        sum(pg_stat_get_tuples_updated(p.oid) + pg_stat_get_tuples_deleted(p.oid))::int8 AS unsent,
+        sum(pg_stat_get_tuples_updated(p.oid) + pg_stat_get_tuples_deleted(p.oid))::int8
+            + coalesce((extract(epoch FROM pg_stat_get_bgwriter_stat_reset_time()) * 1e6)::int8, 0)
+            AS unsent,
         coalesce(sum(greatest(p.reltuples, 0)) FILTER (WHERE p.relkind = 'r'), 0)::int8 AS estimate,
         json_agg(json_build_object(
             'oid', p.oid::int8, 'file', p.relfilenode::int8, 'attached', attached,
@@ -48,7 +50,8 @@ LATERAL (
             'has_rows', p.relkind <> 'p', 'is_foreign', p.relkind = 'f',
             'is_logged', p.relpersistence = 'p' OR p.relkind = 'p',
             'is_readable', (has_schema_privilege(p.relnamespace, 'USAGE')
-                AND has_table_privilege(p.oid, 'SELECT') AND NOT row_security_active(p.oid)) IS TRUE,
+                AND has_table_privilege(p.oid, 'SELECT')
+                AND NOT row_security_active(p.oid)) IS TRUE,
             'is_identity_full', p.relreplident = 'f',
             'identity', ARRAY(
                 SELECT attname FROM pg_index JOIN pg_attribute ON attrelid = indrelid

@@ -68,7 +68,7 @@ struct Marks {
     /// with `VACUUM FULL`, and the second alone with statements such as `SET DEFAULT`.
     file: u32,
     columns: String,
-    /// The number of updated and deleted rows, if the stream does not carry them.
+    /// See [`Definition::modified_rows`]. It is kept only if the stream does not carry updates.
     unsent_rows: i64,
     /// For each column of a user-defined type, the number of enum labels and a fingerprint.
     types: BTreeMap<i16, (usize, String)>,
@@ -203,20 +203,11 @@ impl Entry {
     /// been used and renamed in the meantime.
     pub(super) fn mark(&mut self, table: &Table, was_watched: bool) -> bool {
         let definition = &table.definition;
-        let partitions = definition.parts[1..].iter();
-        let partitions: Vec<_> = partitions
-            .map(|it| (it.oid, it.file, &it.attached))
-            .collect();
-        let scales: Option<usize> = table.columns.iter().find_map(|it| it.money_scale);
-        // While a table has no key, it can get duplicates. Removing them needs a replica identity,
-        // so the stream shows that the key was different, unless the identity is the whole row.
-        let key = table.key.as_ref().map(|key| key.oid);
-        let key = key.filter(|_| definition.root().is_identity_full);
         let versions: Vec<_> = definition.columns.iter().map(|it| &it.version).collect();
         let user_defined = table.columns.iter();
         let user_defined = user_defined.filter(|it| !it.source_type.structure.is_empty());
         let mut new = Marks {
-            stream: fingerprint(&(&table.membership, key, partitions, scales)),
+            stream: stream_mark(table),
             file: definition.root().file,
             columns: fingerprint(&versions),
             unsent_rows: 0,
@@ -244,6 +235,19 @@ impl Entry {
         new.unsent_rows = old.unsent_rows;
         self.origin.marks = Some(new);
         is_changed
+    }
+
+    /// Returns whether the recorded publication, key and partitions are those of `table`.
+    pub(super) fn has_stream_of(&self, table: &Table) -> bool {
+        let marks = self.origin.marks.as_ref();
+        marks.is_some_and(|marks| marks.stream == stream_mark(table))
+    }
+
+    /// Returns whether `column` has a user-defined type that the marks do not cover yet.
+    pub(super) fn lacks_type_mark(&self, column: &SourceColumn) -> bool {
+        let marks = self.origin.marks.as_ref();
+        !column.source_type.structure.is_empty()
+            && marks.is_some_and(|marks| !marks.types.contains_key(&column.number))
     }
 
     /// Records how many rows have been updated or deleted outside the stream, and returns whether
@@ -308,6 +312,20 @@ impl Entry {
             Alignment::Unknown
         }
     }
+}
+
+fn stream_mark(table: &Table) -> String {
+    let definition = &table.definition;
+    let partitions = definition.parts[1..].iter();
+    let partitions: Vec<_> = partitions
+        .map(|it| (it.oid, it.file, &it.attached))
+        .collect();
+    let scales: Option<usize> = table.columns.iter().find_map(|it| it.money_scale);
+    // While a table has no key, it can get duplicates. Removing them needs a replica identity, so
+    // the stream shows that the key was different, unless the identity is the whole row.
+    let key = table.key.as_ref().map(|key| key.oid);
+    let key = key.filter(|_| definition.root().is_identity_full);
+    fingerprint(&(&table.membership, key, partitions, scales))
 }
 
 /// Returns the number of enum labels, up to `labels_max`, and a fingerprint of the type with those

@@ -26,6 +26,7 @@ use super::super::replication::Replication;
 use super::changes::Relation;
 use super::comparisons::Comparisons;
 use super::entry::{Entries, Entry};
+use super::obstacles::Blocked;
 use super::outbox::Outbox;
 use super::reconcile::Overview;
 use super::scan::Finding;
@@ -57,6 +58,8 @@ struct Current {
     /// whole transaction is skipped.
     count: u64,
     shared: u64,
+    /// The table that a Relation message has described since the last change.
+    described: Option<u32>,
 }
 
 /// The only writer of the member's tables on the ledger. `changes`, `reconcile` and `comparisons`
@@ -76,6 +79,8 @@ pub(super) struct Follower<'a> {
     pub(super) altered_at: Instant,
     pub(super) comparisons: Comparisons,
     pub(super) overview: Overview,
+    /// The tables that have a row which cannot be shared, by name.
+    pub(super) blocked: BTreeMap<String, Blocked>,
     current: Option<Current>,
     /// All transactions below this WAL position have been read.
     seen: u64,
@@ -104,6 +109,7 @@ impl<'a> Follower<'a> {
             altered_at: Instant::now(),
             comparisons: Comparisons::new(plan).await?,
             overview: Overview::default(),
+            blocked: BTreeMap::new(),
             current: None,
             confirmed: 0,
             advanced_at: None,
@@ -307,6 +313,7 @@ impl<'a> Follower<'a> {
                     xid,
                     count: 0,
                     shared: if lsn < due { u64::MAX } else { changes },
+                    described: None,
                 });
                 self.outbox.committed = time;
             }
@@ -320,12 +327,14 @@ impl<'a> Follower<'a> {
             (Message::Change(change), Some(current)) => {
                 let (lsn, xid, changes) = (current.lsn, current.xid, current.count);
                 current.count += 1;
+                let described = current.described.take();
                 if changes >= current.shared {
                     self.outbox.position.unfinished = Some(Unfinished { lsn, changes });
-                    self.on_change(change, xid).await?;
+                    self.on_change(change, xid, described).await?;
                 }
             }
-            (Message::Relation(oid, attributes), Some(_)) => {
+            (Message::Relation(oid, attributes), Some(current)) => {
+                current.described = Some(oid);
                 self.relations.insert(oid, Relation::new(attributes));
             }
             (Message::Other, _) => {}

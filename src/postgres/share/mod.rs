@@ -21,6 +21,7 @@ mod check;
 mod comparisons;
 mod entry;
 mod follow;
+mod obstacles;
 mod outbox;
 mod reconcile;
 mod rows;
@@ -169,6 +170,8 @@ async fn round(plan: &Plan<'_>, exchange: &Exchange) -> Result<Infallible, Halt>
         },
     };
     if matches!(halt, Halt::Stop(..)) && exchange.is_slot_disposable.get() {
+        // The watcher may have been interrupted in the middle of a transaction.
+        let _fails_again_below = source.client.batch_execute("ROLLBACK").await;
         let dropped = source
             .drop_slot()
             .await

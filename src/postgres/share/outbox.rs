@@ -38,6 +38,9 @@ const UNDER_WAY_BYTES_MAX: usize = 256 << 10;
 const POSITIONS_BYTES: usize = 1024;
 /// The encoding overhead of one change, in addition to its key and value.
 const CHANGE_BYTES: usize = 9;
+/// The bytes reserved for the key of a schema, and for what can be added to a schema without
+/// changing its columns, such as the reason why its table has ended.
+const SCHEMA_SPARE_BYTES: usize = 1024;
 /// Rows of at least this size may have values that the stream omits from later updates. The recent
 /// ones are cached up to a total size, because reading a row from the ledger stalls the stream.
 const CACHED_ROW_BYTES_MIN: usize = 1024;
@@ -193,8 +196,8 @@ impl<'a> Outbox<'a> {
         self.position.totals.rows.to_string()
     }
 
-    /// Writes a row. `existed` says whether the row existed before, and only affects the
-    /// statistics.
+    /// Writes a row that [`Limits::admit`] has accepted. `existed` says whether the row existed
+    /// before, and only affects the statistics.
     pub(super) async fn put_row(
         &mut self,
         table: &str,
@@ -203,14 +206,6 @@ impl<'a> Outbox<'a> {
         existed: bool,
     ) -> Result<(), Halt> {
         let key_bytes = Place::Row(table, key).key(&self.plan.owner).len();
-        let named = || format!("the row {} of {}", plain(key), plain(table));
-        if key_bytes > KEY_BYTES_MAX {
-            let what = format!("{} has a key longer than {KEY_BYTES_MAX} bytes", named());
-            return Err(Halt::stop(
-                what,
-                "shorten the row's key, then run share with --again",
-            ));
-        }
         let most = room(self.plan).saturating_sub(key_bytes + CHANGE_BYTES);
         let most = most.min(VALUE_BYTES_MAX);
         let text_bytes: usize = row.values.iter().flatten().map(|text| text.len()).sum();
@@ -224,16 +219,9 @@ impl<'a> Outbox<'a> {
             }
             return Ok(());
         }
-        let limits = limits(self.plan);
         let id = self.position.totals.rows;
-        let Some((head, pieces)) = LargeRow::split(row, id, limits.piece_bytes) else {
-            let most = limits.row_bytes_max();
-            return Err(Halt::stop(
-                format!("{} is larger than the limit of {most} bytes", named()),
-                "add --leave-out to share such rows without their longest values, or shorten the \
-                 row and run share with --again",
-            ));
-        };
+        let (head, pieces) = LargeRow::split(row, id, limits(self.plan).piece_bytes)
+            .expect("the row must have been admitted");
         // The pieces and the head must form one transaction, even during a comparison.
         let was_copying = self.position.copying;
         self.position.copying |= self.position.unfinished.is_none();
@@ -309,15 +297,14 @@ impl<'a> Outbox<'a> {
         format!("{}large/{row}", space_of(&self.plan.owner))
     }
 
+    /// Returns whether `schema` fits into one operation, even if its table ends later.
+    pub(super) fn has_room_for(&self, schema: &Schema) -> bool {
+        let json = serde_json::to_vec(schema).expect("a schema must serialise to JSON");
+        json.len() + SCHEMA_SPARE_BYTES <= room(self.plan).min(VALUE_BYTES_MAX)
+    }
+
     pub(super) async fn set_schema(&mut self, table: &str, schema: &Schema) -> Result<(), Halt> {
         let json = serde_json::to_vec(schema).expect("a schema must serialise to JSON");
-        if json.len() + KEY_BYTES_MAX > room(self.plan).min(VALUE_BYTES_MAX) {
-            let table = plain(table);
-            return Err(Halt::stop(
-                format!("the columns of {table} do not fit into one operation on the ledger"),
-                "create a publication with fewer columns, and pass it with --publication",
-            ));
-        }
         let key = Place::Schema(table).key(&self.plan.owner);
         self.set(key, Some(json.into())).await
     }
@@ -426,6 +413,7 @@ pub(super) fn limits(plan: &Plan<'_>) -> Limits {
     let piece_bytes = room(plan).saturating_sub(size(&longest_key, None));
     Limits {
         piece_bytes: piece_bytes.min(VALUE_BYTES_MAX),
+        key_bytes: KEY_BYTES_MAX.saturating_sub(Place::Row("", "").key(&plan.owner).len()),
         leaves_out: plan.leaves_out,
     }
 }

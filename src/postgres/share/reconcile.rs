@@ -53,6 +53,10 @@ impl Follower<'_> {
         let was_unpublished = mem::take(&mut self.overview.unpublished);
         let mut problems = Vec::new();
         self.end_absent_tables(&names).await?;
+        self.comparisons.cancel_stalled();
+        for (name, _) in self.blocked.extract_if(.., |name, _| !names.contains(name)) {
+            self.comparisons.cancel(&name);
+        }
         let mut due = Vec::new();
         for (name, table) in tables() {
             let target = table.target();
@@ -62,6 +66,12 @@ impl Follower<'_> {
             if let Some(flaw) = &table.flaw {
                 let next = flaw.next.replace("\n   ", "");
                 problems.push(format!("{target} is not shared: {}; {next}", flaw.what));
+            } else if let Some(blocked) = self.blocked.get(name) {
+                let advice = blocked.obstacle.advice();
+                problems.push(format!("{target} is not shared: {advice}"));
+                if blocked.probe_at <= Instant::now() && !self.comparisons.is_running(name) {
+                    due.push((name, table, Purpose::Probe));
+                }
             } else if !self.has_room_for(name) {
                 problems.push(format!(
                     "{target} is not shared: a member can share {TABLES_MAX} tables at a time, and \
@@ -73,6 +83,16 @@ impl Follower<'_> {
                 }
                 self.overview.unpublished.push(name.clone());
                 self.suspend(name, table).await?;
+            } else if !self
+                .outbox
+                .has_room_for(&self.preview(name, table).stored())
+            {
+                self.end_table(name, "it has too many columns".into())
+                    .await?;
+                problems.push(format!(
+                    "{target} is not shared: its columns do not fit into one operation on the \
+                     ledger; use --publication with a column list"
+                ));
             } else {
                 let purpose = self.update(name, table).await?;
                 due.extend(purpose.map(|purpose| (name, table, purpose)));
@@ -108,7 +128,7 @@ impl Follower<'_> {
             let oid = self.entries[&name].origin.oid;
             let place = names.iter().position(|other| *other == name);
             let renamed = selection.tables.iter().find(|it| it.definition.oid == oid);
-            let mut reason = match (place.map(|place| &selection.tables[place].flaw), renamed) {
+            let reason = match (place.map(|place| &selection.tables[place].flaw), renamed) {
                 (Some(None), _) => continue,
                 (None, Some(table)) => format!("it was renamed to {}", table.target()),
                 _ if !was_absent.contains(&name) => {
@@ -121,16 +141,45 @@ impl Follower<'_> {
                 }
                 (None, None) => "it is no longer selected for sharing".into(),
             };
-            reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
-            let note = format!("{name} is no longer shared, because {reason}");
-            self.plan.report.note(&plain(&note));
-            self.comparisons.cancel(&name);
-            let mut entry = self.entries[&name].clone();
-            entry.schema.copied = None;
-            entry.schema.ended = Some(reason);
-            self.store(&name, entry).await?;
+            self.end_table(&name, reason).await?;
         }
         Ok(())
+    }
+
+    /// Marks a table as no longer shared, unless it already is. Its rows stay on the ledger.
+    pub(super) async fn end_table(&mut self, name: &str, mut reason: String) -> Result<(), Halt> {
+        self.comparisons.cancel(name);
+        let Some(mut entry) = self.entries.get(name).filter(|it| it.is_live()).cloned() else {
+            return Ok(());
+        };
+        reason.truncate(reason.floor_char_boundary(REASON_BYTES_MAX));
+        let note = format!("{name} is no longer shared, because {reason}");
+        self.plan.report.note(&plain(&note));
+        entry.schema.copied = None;
+        entry.schema.ended = Some(reason);
+        self.store(name, entry).await
+    }
+
+    /// Returns the entry `name`, or a new one, with `table` as its source.
+    fn bound(&self, name: &str, table: &Table) -> Entry {
+        let identity = &self.source.identity;
+        let new = || Entry::new(Schema::new(Vec::new(), Vec::new()), identity);
+        let mut entry = self.entries.get(name).cloned().unwrap_or_else(new);
+        entry.bind(table, identity);
+        entry.origin.publication = self.plan.choice.publication().map(str::to_owned);
+        entry
+    }
+
+    /// Returns the entry that `table` would get if it were shared now.
+    pub(super) fn preview(&self, name: &str, table: &Table) -> Entry {
+        let mut entry = self.bound(name, table);
+        entry.alter(
+            &table.columns,
+            table.key_numbers(),
+            self.outbox.position.step,
+        );
+        entry.mark(table, true);
+        entry
     }
 
     fn has_room_for(&self, name: &str) -> bool {
@@ -156,12 +205,8 @@ impl Follower<'_> {
 
     /// Updates the ledger's entry for `table`, and returns the comparison that it needs.
     async fn update(&mut self, name: &str, table: &Table) -> Result<Option<Purpose>, Halt> {
-        let identity = &self.source.identity;
         let old = self.entries.get(name).cloned();
-        let new = || Entry::new(Schema::new(Vec::new(), Vec::new()), identity);
-        let mut entry = old.clone().unwrap_or_else(new);
-        entry.bind(table, identity);
-        entry.origin.publication = self.plan.choice.publication().map(str::to_owned);
+        let mut entry = self.bound(name, table);
         let keeps_keys =
             entry.key_numbers() == table.key_numbers() && entry.keeps_keys(&table.columns);
         if old.is_some() && !keeps_keys && !self.comparisons.is_cleared(name) {

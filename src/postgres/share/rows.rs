@@ -4,10 +4,13 @@ use std::borrow::Cow;
 
 use consortium_tables::{LargeRow, PIECES_MAX, ROW_BYTES_MAX, Row, Schema};
 
+use super::obstacles::Obstacle;
 use super::table::SourceColumn;
 
 /// An upper bound for the bytes that a large row needs for each column, besides its value.
 const COLUMN_OVERHEAD_BYTES: usize = 96;
+/// The number of characters with which an overlong key is named in messages.
+const KEY_SHOWN_CHARS: usize = 40;
 
 /// A hash of a row's values.
 pub(super) type Digest = [u8; 16];
@@ -26,6 +29,8 @@ pub(super) struct Shape {
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     pub(super) piece_bytes: usize,
+    /// The bytes that a ledger key has for the table's name and the row's key together.
+    pub(super) key_bytes: usize,
     /// Whether a row that is too large is shared without its longest values.
     pub(super) leaves_out: bool,
 }
@@ -56,24 +61,40 @@ impl Shape {
 }
 
 impl Limits {
-    pub(super) fn row_bytes_max(self) -> usize {
-        ROW_BYTES_MAX.min(self.piece_bytes * PIECES_MAX as usize)
+    /// Returns whether the ledger can have a row of `table` with this key.
+    pub(super) fn accepts_key(self, table: &str, key: &str) -> bool {
+        table.len() + key.len() <= self.key_bytes
     }
 
-    /// Leaves out values of `row` until it fits, if that is allowed.
-    pub(super) fn fit(self, row: &mut Row<'_>) {
+    /// Checks that the ledger can store `row`, after leaving out values if that is needed and
+    /// allowed. Returns the row's key, or `None` if the table has no key.
+    pub(super) fn admit(
+        self,
+        shape: &Shape,
+        row: &mut Row<'_>,
+    ) -> Result<Option<String>, Obstacle> {
+        let key = row.key(&shape.key_places);
+        match &key {
+            None if !shape.is_keyless() => return Err(Obstacle::NullKey),
+            Some(key) if !self.accepts_key(&shape.name, key) => {
+                return Err(Obstacle::LongKey {
+                    start: key.chars().take(KEY_SHOWN_CHARS).collect(),
+                    bytes_max: self.key_bytes.saturating_sub(shape.name.len()),
+                });
+            }
+            Some(_) | None => {}
+        }
+        let bytes_max = ROW_BYTES_MAX.min(self.piece_bytes * PIECES_MAX as usize);
         let is_small = |row: &Row<'_>| {
-            let lengths = row
-                .values
-                .iter()
-                .map(|it| it.as_ref().map_or(0, |it| it.len()));
-            lengths.map(|it| it + COLUMN_OVERHEAD_BYTES).sum::<usize>() <= self.row_bytes_max()
+            let text_bytes: usize = row.values.iter().flatten().map(|it| it.len()).sum();
+            text_bytes + row.values.len() * COLUMN_OVERHEAD_BYTES <= bytes_max
         };
-        while self.leaves_out
-            && !is_small(row)
-            && LargeRow::split(row, 0, self.piece_bytes).is_none()
-            && row.leave_out_longest()
-        {}
+        while !is_small(row) && LargeRow::split(row, 0, self.piece_bytes).is_none() {
+            if !self.leaves_out || !row.leave_out_longest() {
+                return Err(Obstacle::LargeRow { key, bytes_max });
+            }
+        }
+        Ok(key)
     }
 }
 

@@ -24,6 +24,7 @@ use super::super::Halt;
 use super::super::compare::{Ledger, State};
 use super::super::connect::quoted;
 use super::catalog::Part;
+use super::obstacles::Obstacle;
 use super::rows::{Digest, Shape, digest};
 use super::source::Source;
 use super::table::Table;
@@ -43,7 +44,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(200);
 /// A wait is reported to the operator once it has lasted this many attempts.
 const REPORTED_ATTEMPTS: u32 = 10;
-/// An error can be caused by a migration that was undone just afterwards, so it is fatal only if it
+/// An error can be caused by a migration that was undone just afterwards, so it counts only if it
 /// occurs this many times.
 const ERRORS_MAX: u32 = 3;
 /// A slow comparison rests this many times as long as it works.
@@ -55,13 +56,16 @@ const CLEARING_DELAY: Duration = Duration::from_secs(2);
 /// What a [`Scanner`] is asked to do.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Job {
+    /// Wait for the transactions that have written to the table, and then report [`Found::Ready`].
+    Wait,
     /// List the ledger's rows in a state at or above this height, and then scan the table.
     Compare(u64),
     /// Like `Compare`, but without waiting for open transactions.
     Check(u64),
     /// Only list the ledger's rows, so that they can be deleted.
     Clear(u64),
-    ScanAgain,
+    /// Only scan the table.
+    Scan,
     /// Report [`Found::Turn`], which lets the stream catch up before the comparison continues.
     Yield,
 }
@@ -76,20 +80,27 @@ pub(super) struct Finding {
 }
 
 pub(super) enum Found {
+    Ready,
     /// Keys on the ledger, each with its row's digest unless the row is invalid.
     Listed(Vec<(String, Option<Digest>)>),
-    /// A chunk, which was read after the WAL position `read_at`.
-    Rows {
-        rows: Vec<ScannedRow>,
-        read_at: u64,
-    },
+    Rows(Chunk),
     End,
     Turn,
     /// The comparison is waiting for this.
     Waiting(String),
     /// The table has been altered, so the comparison must start again.
     Outdated,
+    Blocked(Obstacle),
     Failed(Halt),
+}
+
+/// The rows that one transaction has read.
+pub(super) struct Chunk {
+    pub(super) rows: Vec<ScannedRow>,
+    /// The rows were read after this WAL position.
+    pub(super) read_at: u64,
+    /// The rows were written by transactions before this one.
+    pub(super) next_xid: u32,
 }
 
 /// A row's `ctid` and `xmin`, followed by its shared values.
@@ -116,6 +127,7 @@ pub(super) struct Scanner {
 /// Why a job ends early.
 enum Interrupted {
     Outdated,
+    Blocked(Obstacle),
     Failed(Halt),
 }
 
@@ -184,6 +196,7 @@ impl Scanner {
         match self.work(job).await {
             Ok(()) => {}
             Err(Interrupted::Outdated) => self.report(0, Found::Outdated).await,
+            Err(Interrupted::Blocked(obstacle)) => self.report(0, Found::Blocked(obstacle)).await,
             Err(Interrupted::Failed(halt)) => self.report(0, Found::Failed(halt)).await,
         }
     }
@@ -191,9 +204,14 @@ impl Scanner {
     async fn work(&self, job: Job) -> Result<(), Interrupted> {
         let source = &self.common.source;
         match job {
+            Job::Wait => {
+                self.wait_for_writers().await?;
+                self.report(source.watermark().await?, Found::Ready).await;
+                return Ok(());
+            }
             Job::Compare(_) => self.wait_for_writers().await?,
             Job::Clear(_) => sleep(CLEARING_DELAY).await,
-            Job::Check(_) | Job::ScanAgain => {}
+            Job::Check(_) | Job::Scan => {}
             Job::Yield => {
                 self.report(source.watermark().await?, Found::Turn).await;
                 return Ok(());
@@ -335,8 +353,15 @@ impl Scanner {
             let rows: Vec<ScannedRow> = rows.map(ScannedRow).collect();
             cursor.advance(&rows, worked);
             if !rows.is_empty() {
-                let watermark = self.common.source.watermark().await?;
-                self.report(watermark, Found::Rows { rows, read_at }).await;
+                let source = &self.common.source;
+                let (next_xid, watermark) =
+                    tokio::try_join!(source.next_xid(), source.watermark())?;
+                let chunk = Chunk {
+                    rows,
+                    read_at,
+                    next_xid,
+                };
+                self.report(watermark, Found::Rows(chunk)).await;
             }
             if cursor.page >= pages {
                 return Ok(());
@@ -407,7 +432,10 @@ impl Scanner {
                 errors += 1;
             }
             if errors == ERRORS_MAX {
-                return Err(Halt::from(error).into());
+                return Err(match Halt::from(error) {
+                    Halt::Stop(error, _) => Interrupted::Blocked(Obstacle::Unreadable { error }),
+                    passing @ Halt::Passing(_) => passing.into(),
+                });
             }
             if attempts == REPORTED_ATTEMPTS {
                 let what = "a lock that another session holds or has requested".into();

@@ -81,7 +81,8 @@ impl Source {
     /// Fails if the server cannot stream changes. Otherwise returns warnings for the operator.
     pub(super) async fn check_server(&self) -> Result<Vec<String>, Halt> {
         let ask = "SELECT current_setting('wal_level') = 'logical', \
-            current_setting('max_slot_wal_keep_size') = '-1'";
+            current_setting('max_slot_wal_keep_size') = '-1', \
+            current_setting('track_counts')::bool";
         let row = self.client.query_typed_one(ask, &[]).await?;
         let is_unbounded: bool = row.get(1);
         if !row.get::<_, bool>(0) {
@@ -102,8 +103,14 @@ impl Source {
                  disk. To set a limit, run this as a superuser: {BOUND} SELECT pg_reload_conf();"
             )
         });
+        let uncounted = (!row.get::<_, bool>(2)).then(|| {
+            "track_counts is off, so if only the insertions into a table are streamed, only the \
+             background comparison finds its updates and deletions"
+                .into()
+        });
         Ok(unbounded
             .into_iter()
+            .chain(uncounted)
             .chain(self.other_slots().await?)
             .collect())
     }

@@ -10,7 +10,7 @@
 //!
 //! The tally holds the key and a digest of each row, which is less than every member holds for it.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 use super::rows::Digest;
 
@@ -40,14 +40,6 @@ enum State {
     },
 }
 
-/// The rows of a table without a key that the stream has inserted and no chunk has had yet.
-#[derive(Default)]
-struct Inserted {
-    /// The rows of transactions that were running when the comparison started.
-    early: usize,
-    late: usize,
-}
-
 /// The state of one comparison.
 #[derive(Default)]
 pub(super) struct Tally {
@@ -56,9 +48,11 @@ pub(super) struct Tally {
     rows: HashMap<String, State>,
     /// For a table without a key: the listed rows that no chunk has had, by digest.
     unmatched: HashMap<Option<Digest>, Vec<String>>,
-    inserted: HashMap<Digest, Inserted>,
+    /// For a table without a key: the number of streamed rows that no chunk has had, by their
+    /// digest and the [offset](Self::offset) of their transaction.
+    inserted: BTreeMap<(Digest, i32), usize>,
     inserted_keys: HashSet<String>,
-    /// The first transaction ID that had not been assigned when the comparison started.
+    /// A transaction ID above those of all transactions that had ended when the comparison started.
     first_xid: u32,
 }
 
@@ -68,6 +62,11 @@ impl Tally {
             first_xid,
             ..Self::default()
         }
+    }
+
+    /// Returns the number of keys that the tally holds, not counting listed rows without a key.
+    pub(super) fn keys_count(&self) -> usize {
+        self.rows.len() + self.inserted_keys.len()
     }
 
     pub(super) fn listed(&mut self, key: String, digest: Option<Digest>) {
@@ -177,33 +176,36 @@ impl Tally {
 
     /// Records that the transaction `xid` has inserted a row into a table without a key.
     pub(super) fn streamed_without_key(&mut self, key: String, digest: Digest, xid: u32) {
-        let is_late = self.is_late(xid);
-        let inserted = self.inserted.entry(digest).or_default();
-        if is_late {
-            inserted.late += 1;
-        } else {
-            inserted.early += 1;
-        }
+        *self.inserted.entry((digest, self.offset(xid))).or_default() += 1;
         self.inserted_keys.insert(key);
     }
 
-    /// Judges a row of a table without a key, which the transaction `xmin` wrote.
+    /// Judges a row of a table without a key, which the transaction `xmin` wrote before
+    /// `next_xid` was assigned.
     ///
     /// Equal rows can only be counted. A row that was inserted during the comparison may or may not
     /// be scanned, so it must not be mistaken for an equal older row that the ledger lacks.
-    pub(super) fn scanned_without_key(&mut self, digest: Digest, xmin: u32) -> Verdict {
-        let is_late = self.is_late(xmin);
-        let mut none = Inserted::default();
-        let inserted = self.inserted.get_mut(&digest).unwrap_or(&mut none);
-        let take = |count: &mut usize| count.checked_sub(1).map(|rest| *count = rest).is_some();
-        // A subtransaction of an early transaction can have a late ID.
-        let is_found = is_late && (take(&mut inserted.late) || take(&mut inserted.early))
-            || self
-                .unmatched
-                .get_mut(&Some(digest))
-                .and_then(Vec::pop)
-                .is_some()
-            || take(&mut inserted.early);
+    pub(super) fn scanned_without_key(
+        &mut self,
+        digest: Digest,
+        xmin: u32,
+        next_xid: u32,
+    ) -> Verdict {
+        // A frozen row keeps its ID, which seems to lie in the future once the IDs have wrapped.
+        let offset = Some(self.offset(xmin)).filter(|it| *it < self.offset(next_xid));
+        let offset = offset.unwrap_or(i32::MIN);
+        // The stream names only top-level transactions, whose subtransactions have later IDs.
+        let mut candidates = self.inserted.range((digest, i32::MIN)..=(digest, offset));
+        let writer = candidates.next_back().map(|((_, writer), _)| *writer);
+        let is_streamed = writer.is_some_and(|writer| writer == offset || offset >= 0);
+        let listed = self.unmatched.get_mut(&Some(digest));
+        let is_listed = !is_streamed && listed.and_then(Vec::pop).is_some();
+        if let Some(writer) = writer.filter(|_| !is_listed) {
+            let count = self.inserted.remove(&(digest, writer)).unwrap_or_default();
+            self.inserted
+                .extend((count > 1).then(|| ((digest, writer), count - 1)));
+        }
+        let is_found = is_listed || writer.is_some();
         if is_found {
             Verdict::Correct
         } else {
@@ -211,8 +213,10 @@ impl Tally {
         }
     }
 
-    fn is_late(&self, xid: u32) -> bool {
-        xid.wrapping_sub(self.first_xid).cast_signed() >= 0
+    /// Returns the distance of `xid` from the start of the comparison, which is negative if it is
+    /// older.
+    fn offset(&self, xid: u32) -> i32 {
+        xid.wrapping_sub(self.first_xid).cast_signed()
     }
 }
 
@@ -262,11 +266,31 @@ mod tests {
         for (key, digest) in [("1", OLD), ("2", NEW), ("7", OLD)] {
             tally.listed_without_key(key.into(), Some(digest));
         }
-        let verdicts = [4, u32::MAX - 9, u32::MAX - 8].map(|it| tally.scanned_without_key(OLD, it));
+        let verdicts =
+            [4, u32::MAX - 9, u32::MAX - 8].map(|it| tally.scanned_without_key(OLD, it, 9));
         assert_eq!(
             verdicts,
             [Verdict::Correct, Verdict::Correct, Verdict::Missing]
         );
         assert_eq!(tally.leftovers(), ["2"]);
+    }
+
+    #[test]
+    fn a_streamed_row_without_a_key_is_not_mistaken_for_an_equal_older_row() {
+        // The comparison starts at transaction 100, and the chunk is read before 120.
+        for (streamed_by, xmin, want) in [
+            (90, 90, Verdict::Correct),
+            (90, 110, Verdict::Correct),
+            (105, 106, Verdict::Correct),
+            (90, 80, Verdict::Missing),
+            (110, 105, Verdict::Missing),
+            (105, 1 << 30, Verdict::Missing),
+        ] {
+            let mut tally = Tally::new(100);
+            tally.streamed_without_key("7".into(), OLD, streamed_by);
+            let verdict = tally.scanned_without_key(OLD, xmin, 120);
+            assert_eq!(verdict, want, "{streamed_by} and {xmin}");
+            assert_eq!(tally.scanned_without_key(OLD, 50, 120), Verdict::Missing);
+        }
     }
 }
