@@ -146,6 +146,7 @@ fn only_a_type_that_prints_every_old_value_unchanged_keeps_the_text() {
         ("character varying", "character varying(5)", false),
         ("character(5)", "character(6)", false),
         ("boolean", "text", true),
+        ("xml", "text", false),
         ("text", "integer", false),
         ("real", "double precision", false),
         ("time(3) with time zone", "time with time zone", true),

@@ -43,7 +43,9 @@ pub fn is_portable(kind: &str) -> bool {
 /// Returns whether the text of every value of type `old` is also the text of a value of type `new`.
 /// If so, a column can change from one type to the other without invalidating any shared row.
 pub fn keeps_text(old: &str, new: &str) -> bool {
-    if old == new || new == "text" || new == "character varying" {
+    // An `xml` value is printed without a redundant XML declaration, but a cast to text keeps it.
+    let is_text = new == "text" || new == "character varying";
+    if old == new || is_text && old != "xml" {
         return true;
     }
     if let (Some(old), Some(new)) = (old.strip_suffix("[]"), new.strip_suffix("[]")) {
