@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_blocks::{Header, time};
@@ -13,6 +14,7 @@ use consortium_crypto::{Digest, PublicKey};
 use serde::{Deserialize, Serialize};
 
 use super::data::{BlockKind, BlockTransaction, Event};
+use super::scopes::Scopes;
 
 /// The maximum length of `MEMBER/CLIENT`: two names of 64 bytes and a slash.
 const NAME_BYTES_MAX: usize = 129;
@@ -69,6 +71,10 @@ pub struct EventFilter {
     pub prefix: Bytes,
     /// Selects the transactions of this signer.
     pub signer: Option<Whose>,
+    /// The scopes of a caller that may not read everything. The host must skip the operations for
+    /// which [`Scopes::sees_operation`] is false.
+    #[doc(hidden)]
+    pub scopes: Option<Arc<Scopes>>,
 }
 
 impl EventFilter {
@@ -77,12 +83,13 @@ impl EventFilter {
         Self {
             prefix: prefix.into(),
             signer,
+            scopes: None,
         }
     }
 
     /// Returns whether the filter selects every event.
     pub fn takes_all(&self) -> bool {
-        self.prefix.is_empty() && self.signer.is_none()
+        self.prefix.is_empty() && self.signer.is_none() && self.scopes.is_none()
     }
 
     /// Returns whether the filter selects an operation. `keys` are the application keys that the

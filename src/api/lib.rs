@@ -5,8 +5,8 @@
 //! serves an OpenAPI description at `/v1/openapi.json`. Errors are returned as a [`Problem`].
 //!
 //! `serve` runs the server on a listener and passes each request to a `Host`, which a running
-//! member implements. The server speaks HTTP/1.1 without TLS, and `Limits` bounds the connections
-//! and time that clients can use.
+//! member implements. The server speaks HTTP/1.1, and `Limits` bounds the connections and time
+//! that clients can use. A launched member adds TLS and credentials according to its settings.
 
 mod checkpoints;
 mod cloud_event;
@@ -21,6 +21,7 @@ mod overlay;
 mod problem;
 mod proofs;
 mod records;
+mod scopes;
 #[cfg(feature = "server")]
 mod server;
 mod startup;
@@ -36,6 +37,8 @@ pub use self::overlay::*;
 pub use self::problem::{Problem, Refusal};
 pub use self::proofs::*;
 pub use self::records::*;
+#[doc(hidden)]
+pub use self::scopes::{ScopeError, Scopes};
 #[cfg(feature = "server")]
 pub use self::server::*;
 pub use self::startup::*;

@@ -51,6 +51,16 @@ impl StateProofs {
         }
     }
 
+    /// Removes the first proof for which `keeps` is false and all later ones. Returns the number of
+    /// proofs that remain.
+    #[cfg(feature = "server")]
+    pub(crate) fn keep_while(&mut self, keeps: impl Fn(usize, &[u8]) -> bool) -> usize {
+        let maps = self.maps.iter().enumerate();
+        let count = maps.take_while(|(at, Hex(map))| keeps(*at, map)).count();
+        self.maps.truncate(count);
+        count
+    }
+
     /// Returns a standalone proof for each key that the response covers. `keys` must be the
     /// requested keys, in the same order.
     pub fn each<'a>(&'a self, keys: &'a [Bytes]) -> impl Iterator<Item = StateProof> + 'a {

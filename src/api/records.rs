@@ -5,11 +5,14 @@
 //! application. Each response is one page of a query on a certified state.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use consortium_blocks::proof::Proof;
 use consortium_committee::Height;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+
+use super::scopes::Scopes;
 
 /// A query of the `records` application, as it appears in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,6 +27,10 @@ pub struct RecordsQuery {
     pub state: Option<Height>,
     /// Whether to include a proof in the response.
     pub is_certified: bool,
+    /// The scopes of a caller that may not read everything. The host must leave out the spaces for
+    /// which [`Scopes::sees_space`] is false.
+    #[doc(hidden)]
+    pub scopes: Option<Arc<Scopes>>,
 }
 
 /// One page of a query's result.

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
+use super::access::{CertificateCommand, TokenCommand};
 use super::archive::ArchiveArgs;
 use super::checkpoint::{CheckpointCommand, CheckpointsOfGenesis};
 use super::engines::{EngineArgs, EnginesArgs};
@@ -194,6 +195,18 @@ pub(crate) enum Command {
     /// Print or check a member's settings.
     #[command(after_help = "Example:  consortium config check --dir ledger/member-0")]
     Config(ConfigArgs),
+    /// Create, list or revoke the credentials that a member's API accepts.
+    #[command(
+        subcommand,
+        after_help = "Example:  consortium token add billing --may read,submit --dir alice"
+    )]
+    Token(TokenCommand),
+    /// Create a TLS certificate for a member's API.
+    #[command(
+        subcommand,
+        after_help = "Example:  consortium certificate create --dir alice --host alice.example"
+    )]
+    Certificate(CertificateCommand),
     #[command(flatten)]
     Overlay(OverlayCommand),
     /// Verify a proof, a member's directory or an archive against the genesis file.

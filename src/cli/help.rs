@@ -21,7 +21,10 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ),
     ("Controlling who may write", &["space", "client", "forget"]),
     ("Sharing PostgreSQL tables", &["share", "apply", "row"]),
-    ("Running a member", &["key", "init", "config", "start"]),
+    (
+        "Running a member",
+        &["key", "init", "certificate", "token", "config", "start"],
+    ),
     (
         "Managing the membership",
         &["member", "faults", "tags", "event", "keyring"],

@@ -12,6 +12,7 @@ use consortium_admin::{LedgerOptions, ports};
 use consortium_util::fs::create_file;
 use serde::Serialize;
 
+use super::access::ExposureReport;
 use super::address::reachable;
 use super::args::{Common, ConfigAction, ConfigArgs, InitArgs, KeyAction, KeyArgs, Tables};
 use super::documents::{self, Document};
@@ -22,6 +23,7 @@ use crate::blocks::{Clients, Founder, GENESIS_VERSION, Genesis, Parameters};
 use crate::committee::{Height, MemberId};
 use crate::crypto::{Digest, PublicKey};
 use crate::membership::register::Register;
+use crate::node::access::Exposure;
 use crate::node::config::Settings;
 use crate::node::folder_access::{self, Purpose};
 use crate::node::member_dir::{self, CheckedTiming, MemberInfo, read_text};
@@ -213,6 +215,13 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<(), Failure> {
         }
     };
     note_numbered(&genesis);
+    if genesis.parameters.clients == Clients::Open {
+        say(
+            "note: any key may submit transactions to this ledger, so anyone who can reach a \
+             member's API can write. To accept only listed keys, create the ledger with --client \
+             KEY. To protect a member's API, use `consortium token add`",
+        );
+    }
     let made = Created {
         chain: genesis.chain(),
         name: genesis.name.clone(),
@@ -356,6 +365,7 @@ struct Checked {
     #[serde(flatten)]
     info: MemberInfo,
     timing: CheckedTiming,
+    exposure: ExposureReport,
 }
 
 impl Checked {
@@ -368,12 +378,23 @@ impl Checked {
         node::overlay::prepare(dir, &info.config, &*overlay)?;
         folder_access::check_keys(dir)?;
         folder_access::check_data(dir, &info.config, Purpose::Run)?;
+        let exposure = Exposure::check(dir, &Settings::load(dir)?)?;
+        let exposure =
+            ExposureReport::new(exposure, info.genesis.parameters.clients == Clients::Open);
         let timing = CheckedTiming::measure(dir, &info)?;
-        Ok(Self { info, timing })
+        Ok(Self {
+            info,
+            timing,
+            exposure,
+        })
     }
 
     fn table(&self) -> String {
-        let Self { info, timing } = self;
+        let Self {
+            info,
+            timing,
+            exposure,
+        } = self;
         let verdict = match timing.verdict {
             Verdict::Calm => "calm",
             Verdict::Tight => "tight",
@@ -400,16 +421,20 @@ impl Checked {
             samples(&measured.round_trip),
             measured.with()
         );
-        pairs(&[
+        let mut rows = vec![
             ("member", info.member.to_string()),
             ("name", info.name.clone()),
             ("chain", info.chain.to_string()),
             ("p2p", info.p2p.clone()),
             ("api", info.api.clone()),
+        ];
+        rows.extend(exposure.rows());
+        rows.extend([
             ("progress_timeout_least_ms", timeout),
             ("sync", sync),
             ("round trip", round_trip),
-        ])
+        ]);
+        pairs(&rows)
     }
 }
 

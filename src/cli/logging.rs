@@ -29,10 +29,12 @@ const CLEAR_LINE: &[u8] = b"\r\x1b[2K";
 const TARGETS: &[(&str, &str)] = &[
     ("consortium_admin::orphans", "consortium::cli::process"),
     ("consortium_api", "consortium::api"),
+    ("consortium_api::server::access::audit", "consortium::api::access"),
     ("consortium_api::server::allowed_hosts", "consortium::api::allowed_hosts"),
     ("consortium_application", "consortium::application"),
     ("consortium_net", "consortium::net"),
     ("consortium_node", "consortium::node"),
+    ("consortium_node::access::watcher", "consortium::node::access"),
     ("consortium_node::http::group_proof", "consortium::node::binding"),
     ("consortium_node::http::host", "consortium::node::host"),
     ("consortium_node::http::metrics", "consortium::node::metrics"),

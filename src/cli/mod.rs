@@ -9,6 +9,7 @@
 //! - Text from other parties is escaped before it is printed (see `terminal`).
 //! - A closed standard output ends a command quietly and successfully.
 
+mod access;
 mod address;
 mod advice;
 mod archive;
@@ -100,6 +101,8 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Init(args) => keys::init(common, args),
         Command::Start(args) => start::run(common, args),
         Command::Config(args) => keys::config(common, args),
+        Command::Token(command) => access::token(common, command),
+        Command::Certificate(command) => access::certificate(common, command),
         Command::Archive(args) => archive::run(common, args),
         Command::Restore(args) => restore::run(common, args),
         Command::Rejoin(args) => member::rejoin::run(common, args),

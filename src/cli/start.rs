@@ -25,6 +25,7 @@ use super::failure::Failure;
 use super::next_step::{NextStep, next, on_member};
 use super::output::{Meter, say};
 use crate::bootstrap::Pin;
+use crate::node::access::Exposure;
 use crate::node::config::Settings;
 use crate::node::{self, Config, HttpServer, Launch, Node, NodeError, Options, member_dir};
 use crate::storage::Store;
@@ -127,9 +128,12 @@ impl Runner<'_> {
     /// Runs the member once, from opening its ports to its shutdown.
     fn run_once(&mut self, dir: &Path, mut options: Options) -> Result<Next, Failure> {
         options.config.pin = self.pin.or(options.config.pin);
+        let settings = Settings::load(dir)?;
+        let mut exposure = Exposure::check(dir, &settings)?;
         let listener = self.runtime.block_on(open(&mut options))?;
-        print_addresses(dir, &options.config)?;
-        let idle = Settings::load(dir)?.api_idle();
+        exposure.address = options.config.listen_api;
+        print_addresses(dir, &options.config, &exposure)?;
+        let idle = settings.api_idle();
         let launch = Launch::new(&options)?;
         let node = self.runtime.block_on(async {
             let server = HttpServer::spawn(listener, launch.entrance(), idle);
@@ -280,15 +284,16 @@ fn advice_for_address(setting: &str, error: &io::Error) -> NextStep {
 }
 
 /// Prints the chain id, which operators compare by hand, and the addresses.
-fn print_addresses(dir: &Path, config: &Config) -> Result<(), Failure> {
+fn print_addresses(dir: &Path, config: &Config, exposure: &Exposure) -> Result<(), Failure> {
     let genesis = crate::node::read_genesis(dir, config).map_err(NodeError::from)?;
     let (name, chain) = (&genesis.name, genesis.chain());
     say(format!("ledger '{name}', chain {chain}"));
     say(format!(
-        "http://{}  members at {}",
-        config.listen_api, config.listen_p2p
+        "{}  members at {}",
+        exposure.url(),
+        config.listen_p2p
     ));
-    if let Some(warning) = config.exposure() {
+    for warning in &exposure.warnings {
         // Printed directly, so that no log filter can hide it.
         say(format!("warning: {warning}"));
     }

@@ -22,7 +22,7 @@ use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
-pub use self::settings::Settings;
+pub use self::settings::{Settings, is_host_name};
 pub(crate) use self::text::explain;
 
 /// The name of the settings file in a member's directory.

@@ -176,7 +176,10 @@ fn write_files(
         ..config
     };
     write(&dir.join(GENESIS_FILE), &genesis.to_json())?;
-    write(&dir.join(CONFIG_FILE), &Settings::from(config).to_toml())
+    let mut settings = Settings::from(config);
+    // A test ledger has no certificates, so a caller that chose another address wants it open.
+    settings.api_open = Some(!listen_api.ip().is_loopback());
+    write(&dir.join(CONFIG_FILE), &settings.to_toml())
 }
 
 fn write(path: &Path, text: &str) -> Result<(), NodeError> {

@@ -14,7 +14,8 @@ use consortium_committee::MemberId;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::config::Settings;
+use super::access::{self, Exposure};
+use super::config::{ConfigError, Settings};
 use super::error::NodeError;
 use super::http::startup::StartingMember;
 use super::keys;
@@ -44,7 +45,8 @@ impl Launch {
     ///
     /// # Errors
     ///
-    /// Fails if the genesis file or the identity key cannot be read.
+    /// Fails if the genesis file or the identity key cannot be read, if the API's certificate or
+    /// tokens cannot be used, or if the setting `api_open` forbids the API's address.
     pub fn new(options: &Options) -> Result<Self, NodeError> {
         let genesis = read_genesis(&options.dir, &options.config)?;
         let id = MemberId::of(&keys::identity(&options.dir)?.public());
@@ -57,9 +59,11 @@ impl Launch {
             },
             progress: Arc::clone(&progress),
         };
-        let hosts = api::AllowedHosts::new(Settings::load_beside_config(&options.dir)?.api_hosts);
+        let settings = settings_of(options)?;
+        let gate = access::start(&options.dir, &settings)?;
+        let hosts = api::AllowedHosts::new(settings.api_hosts);
         Ok(Self {
-            host_switch: Arc::new(HostSwitch::for_hosts(Arc::new(starting_member), hosts)),
+            host_switch: Arc::new(HostSwitch::guarded(Arc::new(starting_member), hosts, gate)),
             progress,
         })
     }
@@ -149,10 +153,12 @@ pub async fn run(
         .await
         .map_err(named)?;
     let api_address = listener.local_addr().map_err(named)?;
-    let idle = Settings::load_beside_config(&options.dir)?.api_idle();
+    let settings = settings_of(&options)?;
+    let idle = settings.api_idle();
+    let exposure = Exposure::check(&options.dir, &settings).map_err(ConfigError::from)?;
     let launch = Launch::new(&options)?;
     outlive_hangups();
-    if let Some(warning) = options.config.exposure() {
+    for warning in exposure.warnings {
         tracing::warn!("{warning}");
     }
     let (close, closed) = oneshot::channel::<()>();
@@ -183,6 +189,13 @@ pub async fn run(
         return Err(NodeError::Failed { reason });
     }
     Ok(())
+}
+
+/// Returns the settings in the member's directory, with the caller's own `Config`.
+fn settings_of(options: &Options) -> Result<Settings, ConfigError> {
+    let mut settings = Settings::load_beside_config(&options.dir)?;
+    settings.config = options.config.clone();
+    Ok(settings)
 }
 
 /// Shuts a member down without blocking the runtime's threads.

@@ -13,13 +13,15 @@
 //! 5. Threads: `intake`, `overlay`, `forgettable`, `sync`, `replica`.
 //! 6. Opening a directory: `recovery`, `folder_access`, `member_files`, `member_dir`,
 //!    `single_member`.
-//! 7. Access to a running member: `handle`, `http`, `http_server`.
+//! 7. Access to a running member: `handle`, `http`, `http_server`, `access`.
 //! 8. Starting and stopping: `start`, `launch`, and then `compat` and `testing`.
 //!
 //! Invariants:
 //! - One thread owns the replica.
 //! - An output that follows a save is not executed until that save is durable (see `machine`).
 
+#[doc(hidden)]
+pub mod access;
 mod clock;
 mod compat;
 pub mod config;

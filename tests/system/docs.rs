@@ -67,6 +67,7 @@ pages! {
     use_overlays: "docs/use/choose-an-overlay.md",
     operate_install: "docs/operate/install.md",
     operate_configure: "docs/operate/configure.md",
+    operate_access: "docs/operate/access.md",
     operate_members: "docs/operate/members.md",
     operate_overlay: "docs/operate/overlay.md",
     operate_checkpoints: "docs/operate/checkpoints.md",

@@ -3,7 +3,7 @@
 //! A page can point its own domain name at 127.0.0.1 (DNS rebinding). The browser then treats the
 //! member as part of the page's site, but it still sends the page's domain in the `Host` header. So
 //! the server accepts only hosts that a stranger cannot register: IP addresses, names without a dot
-//! (such as `localhost`), and the names in the `api_hosts` setting.
+//! (such as `localhost`), the names in the `api_hosts` setting, and those in its own certificate.
 //!
 //! A page that does not use rebinding cannot read the member's responses, but it can still send a
 //! write. The server therefore also checks the `Origin` header of a write. If that header is
@@ -11,11 +11,12 @@
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, Ipv6Addr};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::http::header::{HOST, ORIGIN};
 use axum::http::{HeaderMap, HeaderValue, Method};
 
+use super::access::Gate;
 use crate::Problem;
 
 /// The maximum number of warnings that one process logs, so that callers cannot fill the log.
@@ -30,14 +31,23 @@ pub struct AllowedHosts {
     /// The host names from the `api_hosts` setting. If the setting is absent, a request with an
     /// unexpected `Host` or `Origin` header is logged but still served.
     names: Option<Vec<String>>,
+    /// The source of the member's certificate.
+    gate: Arc<Gate>,
     warned: Mutex<BTreeSet<String>>,
 }
 
 impl AllowedHosts {
     /// Creates the check for the given `api_hosts` setting.
     pub fn new(names: Option<Vec<String>>) -> Self {
-        let warned = Mutex::default();
-        Self { names, warned }
+        Self {
+            names,
+            ..Self::default()
+        }
+    }
+
+    /// Also accepts the names in the current certificate of `gate`.
+    pub(super) fn with_certificate_of(self, gate: Arc<Gate>) -> Self {
+        Self { gate, ..self }
     }
 
     /// Rejects a request that a foreign web page may have sent.
@@ -81,7 +91,10 @@ impl AllowedHosts {
     fn allows_host(&self, host: &HeaderValue) -> bool {
         host.to_str().is_ok_and(|authority| {
             let name = without_port(authority);
-            is_ip_address(name) || !name.contains('.') || self.lists(name)
+            is_ip_address(name)
+                || !name.contains('.')
+                || self.lists(name)
+                || self.gate.certifies(name.strip_suffix('.').unwrap_or(name))
         })
     }
 

@@ -1,11 +1,12 @@
 //! The errors that the server itself reports, and their conversion to HTTP responses.
 
 use axum::Json;
-use axum::http::header::RETRY_AFTER;
+use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
+use super::access::{Rejection, is_rejection};
 use crate::Problem;
 
 /// The advice for a submission whose outcome is unknown.
@@ -42,9 +43,8 @@ impl Problem {
     }
 
     pub(super) fn media_type() -> Self {
-        let help = "Send signed transactions as application/octet-stream. A member that signs for \
-                    its callers, as in `consortium dev`, also accepts an operation as \
-                    application/json.";
+        let help = "Send signed transactions as application/octet-stream. With a sign-as token, or \
+                    in `consortium dev`, you can also send an operation as application/json.";
         Self::new(415, "media_type", "unsupported content type", help)
     }
 
@@ -127,6 +127,14 @@ pub(super) fn respond<T: Serialize>(problem: &Problem, body: &T) -> Response {
         // The header is in whole seconds, and zero would make clients retry in a tight loop.
         let seconds = HeaderValue::from(ms.div_ceil(1_000).max(1));
         response.headers_mut().insert(RETRY_AFTER, seconds);
+    }
+    if is_rejection(problem) {
+        let rejection = Rejection(problem.message.clone());
+        response.extensions_mut().insert(rejection);
+        if status == StatusCode::UNAUTHORIZED {
+            let scheme = HeaderValue::from_static("Bearer");
+            response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
+        }
     }
     response
 }

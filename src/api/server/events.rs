@@ -23,10 +23,12 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use consortium_blocks::{Chance, WithChance};
 use consortium_crypto::Digest;
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, stream};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
+use super::access::{Pass, Rejection, is_rejection};
 use super::extract::Ask;
 use super::host::ChosenEvents;
 use super::slots::{Caller, Slot};
@@ -75,10 +77,11 @@ enum Format {
 pub(super) async fn events(
     State(state): State<Arc<AppState>>,
     Extension(caller): Extension<Caller>,
+    Extension(pass): Extension<Pass>,
     query: Result<Ask<EventsQuery>, Problem>,
     headers: HeaderMap,
 ) -> Response {
-    let opened = async { open(state.member()?, caller, &query?.0, &headers).await };
+    let opened = async { open(state.member()?, caller, pass, &query?.0, &headers).await };
     opened
         .await
         .unwrap_or_else(|problem| refuse(&headers, problem))
@@ -87,20 +90,33 @@ pub(super) async fn events(
 async fn open(
     member: Member,
     caller: Caller,
+    pass: Pass,
     query: &EventsQuery,
     headers: &HeaderMap,
 ) -> Result<Response, Problem> {
     let from = first_sequence(query, headers)?;
     let prefix = query.encoding.read(&query.prefix);
     let prefix = prefix.ok_or_else(|| Problem::malformed("the prefix is not valid hex"))?;
-    let filter = EventFilter::new(prefix, query.signer.clone());
+    let mut filter = EventFilter::new(prefix, query.signer.clone());
+    if let Some(scopes) = pass.limited() {
+        let needed = "the scope read, because the keys of this application's events are unknown";
+        pass.require_that(member.has_known_application(), needed)?;
+        // A filter that nothing readable can match is a mistake, so do not stream nothing for it.
+        let is_wider = |readable: &Vec<u8>| readable.starts_with(&filter.prefix);
+        if !scopes.prefixes.iter().any(is_wider) {
+            pass.require_key(&filter.prefix)?;
+        }
+        filter.scopes = Some(Arc::clone(scopes));
+    }
     let slot = member.state.readers.take(caller);
     let slot = slot.ok_or_else(|| Problem::too_many_readers(member.state.limits.readers_max))?;
     let events = member
         .state
         .read(member.host.chosen_events(from, filter))
         .await?;
+    let gate = Arc::clone(&member.state.switch.gate);
     let reader = OpenStream {
+        withdrawn: Box::pin(async move { gate.withdrawn(&pass).await }),
         chain: member.host.about().chain,
         member,
         events,
@@ -119,9 +135,10 @@ async fn open(
 /// A browser's `EventSource` reconnects when a 200 response ends, but gives up permanently after
 /// any other status. To make such a client retry after a temporary error, the server responds with
 /// status 200 and a short stream that contains the error.
-fn refuse(headers: &HeaderMap, problem: Problem) -> Response {
+pub(super) fn refuse(headers: &HeaderMap, problem: Problem) -> Response {
     if wants_stream(headers) && problem.passes() {
-        (HEADERS, retry_stream(&problem)).into_response()
+        let rejection = is_rejection(&problem).then(|| Rejection(problem.message.clone()));
+        (HEADERS, rejection.map(Extension), retry_stream(&problem)).into_response()
     } else {
         problem.into_response()
     }
@@ -173,6 +190,8 @@ struct OpenStream {
     sent_at: Option<Instant>,
     ended: bool,
     slot: Slot,
+    /// Completes when the caller's credential is revoked or expires.
+    withdrawn: BoxFuture<'static, Problem>,
 }
 
 impl OpenStream {
@@ -202,6 +221,7 @@ impl OpenStream {
             () = self.member.state.closed() => {
                 return self.end(Problem::closing());
             }
+            problem = &mut self.withdrawn => return self.end(problem),
             () = self.slot.revoked() => {
                 return self.end(Problem::too_many_readers(self.member.state.limits.readers_max));
             }

@@ -4,12 +4,13 @@
 //! value itself is uploaded separately and stays outside the blocks. An upload needs no signature,
 //! because a member accepts only bytes that match a digest in its state.
 
-use axum::Json;
 use axum::extract::Request;
+use axum::{Extension, Json};
 use bytes::Bytes;
 use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
+use super::access::Pass;
 use super::extract::{Ask, Media, read_body};
 use super::host::Answer;
 use super::state::Member;
@@ -68,6 +69,7 @@ pub(super) struct GetQuery {
 
 pub(super) async fn put(
     member: Member,
+    Extension(pass): Extension<Pass>,
     Ask(query): Ask<PutQuery>,
     request: Request,
 ) -> Result<Json<Stored>, Problem> {
@@ -90,14 +92,21 @@ pub(super) async fn put(
         .state
         .read(store.keep(key, salt, body.slice(32..)))
         .await?;
-    found(stored).map(|digest| Json(Stored { digest }))
+    let digest = found(stored)?;
+    if pass.has_credential() {
+        let what = format!("stored the forgettable value {digest}");
+        member.state.switch.gate.log_write(&pass, &what);
+    }
+    Ok(Json(Stored { digest }))
 }
 
 pub(super) async fn get(
     member: Member,
+    Extension(pass): Extension<Pass>,
     Ask(query): Ask<GetQuery>,
 ) -> Result<Json<ForgettableValue>, Problem> {
     let key = key(&query.key, query.encoding)?;
+    pass.require_key(&key)?;
     let store = store(&member)?;
     let digest = query.digest.parse();
     let digest = digest.map_err(|why| Problem::malformed(format!("digest: {why}")))?;

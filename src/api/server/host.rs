@@ -9,7 +9,7 @@ use bytes::Bytes;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Chance, Genesis, SignedGroup};
 use consortium_committee::{Height, ViewId};
-use consortium_crypto::PublicKey;
+use consortium_crypto::{PublicKey, SecretKey};
 use futures_util::{Stream, TryStreamExt};
 
 use super::deferred::DeferredAnswers;
@@ -91,6 +91,18 @@ pub trait Host: Send + Sync + 'static {
     ///
     /// The server calls this only if [`About::signs_operations`] is true.
     fn submit_operation(&self, operation: Operation, wait: Wait) -> Answer<'_, Answers>;
+
+    /// Signs `operation` with `key`, without submitting it. Returns `None` unless `key` is
+    /// currently registered as this member's client `name`.
+    #[doc(hidden)]
+    fn sign_as(
+        &self,
+        _name: &str,
+        _key: &SecretKey,
+        _operation: &Operation,
+    ) -> Result<Option<SignedGroup>, Refusal> {
+        Ok(None)
+    }
 
     /// Returns the member's current status. Must respond from memory.
     fn status(&self) -> Answer<'_, Status>;

@@ -6,12 +6,15 @@
 //! - After shutdown begins, no connection is accepted. Open requests get [`Limits::drain`] to
 //!   finish, and the remaining connections are then closed.
 
+#[doc(hidden)]
+pub mod access;
 mod allowed_hosts;
 mod deferred;
 mod errors;
 mod events;
 mod extract;
 mod forgettable;
+mod handshake;
 mod host;
 mod overlay;
 mod page;
@@ -29,6 +32,7 @@ mod write_timeout;
 #[cfg(test)]
 mod tests;
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,17 +43,18 @@ use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, warn};
 
+use self::access::Gate;
 #[doc(hidden)]
 pub use self::allowed_hosts::AllowedHosts;
 pub use self::deferred::DeferredAnswers;
 pub use self::forgettable::{ForgettableHost, Holding};
+use self::handshake::{raw_response, raw_response_of, respond_once};
 pub use self::host::{Answer, ChosenEvents, Events, Host, StartupHost};
 pub use self::read_timeout::IDLE;
 use self::read_timeout::ReadTimeout;
@@ -78,9 +83,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 ///
 /// Returns when every connection is closed, at most [`Limits::drain`] after `shutdown`.
 ///
-/// This function does not know the `api_hosts` setting. It therefore serves a request with an
-/// unexpected `Host` header, and only logs a warning. To reject such requests, call
-/// [`serve_from_start`] with the [`HostSwitch`] that was created when the member was launched.
+/// This function does not know the member's settings. It therefore uses no TLS, requires no
+/// credentials, and serves a request with an unexpected `Host` header with only a warning. To apply
+/// the settings, call [`serve_from_start`] with the [`HostSwitch`] that was created when the member
+/// was launched.
 pub async fn serve(
     listener: TcpListener,
     host: Arc<dyn Host>,
@@ -147,16 +153,16 @@ async fn run(
             }
             accepted = listener.accept() => accepted,
         };
-        let (stream, caller) = match accepted {
-            Ok((stream, address)) => (with_nodelay(stream), Caller::from(address.ip())),
+        let (stream, address) = match accepted {
+            Ok((stream, address)) => (with_nodelay(stream), address.ip()),
             Err(why) => {
                 warn!(%why, "cannot accept an HTTP connection");
                 sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
-        if let Some(slot) = slots.take(caller) {
-            let stream = WriteTimeout::new(stream, limits.write_stall);
+        let stream = WriteTimeout::new(stream, limits.write_stall);
+        if let Some(slot) = slots.take(Caller::from(address)) {
             let read_timeout = ReadTimeout {
                 idle,
                 header: limits.header_read,
@@ -165,9 +171,23 @@ async fn run(
                 slots_max: limits.connections_max,
             };
             let (router, state) = (router.clone(), Arc::clone(&state));
-            open.spawn(connection(stream, slot, read_timeout, router, state));
+            open.spawn(connection(
+                stream,
+                address,
+                slot,
+                read_timeout,
+                router,
+                state,
+            ));
         } else if let Ok(permit) = turned_away.clone().try_acquire_owned() {
-            open.spawn(turn_away(stream, permit, limits.connections_max));
+            let gate = Arc::clone(&state.switch.gate);
+            open.spawn(turn_away(
+                stream,
+                address,
+                gate,
+                permit,
+                limits.connections_max,
+            ));
         }
     }
     drop(listener);
@@ -176,6 +196,7 @@ async fn run(
     if timeout(limits.drain, all).await.is_err() {
         open.shutdown().await;
     }
+    state.switch.gate.flush_log();
 }
 
 fn with_nodelay(stream: TcpStream) -> TcpStream {
@@ -187,16 +208,29 @@ fn with_nodelay(stream: TcpStream) -> TcpStream {
 
 /// Serves one connection until it ends, fails or loses its slot, or the server shuts down.
 async fn connection(
-    stream: WriteTimeout<TcpStream>,
+    socket: WriteTimeout<TcpStream>,
+    address: IpAddr,
     mut slot: Slot,
     read_timeout: ReadTimeout,
     router: Router,
     state: Arc<AppState>,
 ) {
     let (idle, caller) = (read_timeout.idle, slot.caller());
+    let gate = &state.switch.gate;
+    let opened = tokio::select! {
+        biased;
+        opened = timeout(read_timeout.header, handshake::open(socket, address, gate)) => opened,
+        () = slot.revoked() => return,
+        () = state.closed() => return,
+    };
+    let Ok(Some((stream, peer))) = opened else {
+        return debug!("connection ended before its TLS handshake was complete");
+    };
+    let peer = Arc::new(peer);
     let router = TowerToHyperService::new(router);
-    let service = service_fn(move |mut request: Request<Incoming>| {
+    let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(caller);
+        request.extensions_mut().insert(Arc::clone(&peer));
         router.call(request)
     });
     let serving = http1::Builder::new()
@@ -208,6 +242,11 @@ async fn connection(
         .serve_connection(TokioIo::new(stream), service);
     tokio::pin!(serving);
     let ended = tokio::select! {
+        biased;
+        () = gate.distrusted(&peer) => {
+            let why = "its client certificate has expired or is no longer trusted";
+            return gate.log_rejection(None, address, "an open connection", why);
+        }
         ended = serving.as_mut() => ended,
         () = slot.revoked() => return debug!("connection closed to make room for another caller"),
         () = state.closed() => {
@@ -221,24 +260,20 @@ async fn connection(
 }
 
 /// Tells the client that there are too many connections, and closes the connection.
-async fn turn_away(mut stream: TcpStream, _permit: OwnedSemaphorePermit, limit: usize) {
+async fn turn_away(
+    socket: WriteTimeout<TcpStream>,
+    address: IpAddr,
+    gate: Arc<Gate>,
+    _permit: OwnedSemaphorePermit,
+    limit: usize,
+) {
     let problem = Problem::too_many_connections(limit);
     let respond = async {
-        // Read and discard the request before responding, for two reasons. A client ignores a
-        // response that arrives before it has sent its request. Also, closing a socket with unread
-        // data resets the connection, so the client might never see the response.
-        let mut dropped = [0; 4096];
-        let count = stream.read(&mut dropped).await?;
-        if count == 0 {
-            return Ok(());
-        }
-        let text = busy_response(&problem, &dropped[..count]);
-        stream.write_all(text.as_bytes()).await?;
-        stream.shutdown().await?;
-        while stream.read(&mut dropped).await? > 0 {}
-        Ok::<_, std::io::Error>(())
+        let (mut stream, _) = handshake::open(socket, address, &gate).await?;
+        let response = |request: &[u8]| busy_response(&problem, request);
+        respond_once(&mut stream, response).await.ok()
     };
-    if !matches!(timeout(TURN_AWAY, respond).await, Ok(Ok(()))) {
+    if !matches!(timeout(TURN_AWAY, respond).await, Ok(Some(()))) {
         debug!("could not tell a caller that the connection limit was reached");
     }
 }
@@ -246,18 +281,16 @@ async fn turn_away(mut stream: TcpStream, _permit: OwnedSemaphorePermit, limit: 
 /// Returns the raw HTTP response for a connection beyond the limit. `request` contains the first
 /// bytes that the client sent.
 fn busy_response(problem: &Problem, request: &[u8]) -> String {
-    let wants_stream = String::from_utf8_lossy(request).contains(events::MEDIA);
-    let (status, media, body) = if wants_stream {
+    let retry = "retry-after: 1\r\n";
+    if String::from_utf8_lossy(request).contains(events::MEDIA) {
         // An `EventSource` reconnects only after status 200.
-        ("200 OK", events::MEDIA, events::retry_stream(problem))
+        raw_response_of(
+            "200 OK",
+            retry,
+            events::MEDIA,
+            &events::retry_stream(problem),
+        )
     } else {
-        let body = serde_json::to_string(problem);
-        let body = body.expect("an error response should serialize to JSON");
-        ("503 Service Unavailable", "application/json", body)
-    };
-    format!(
-        "HTTP/1.1 {status}\r\ncontent-type: {media}\r\ncache-control: no-store\r\n\
-         retry-after: 1\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
-        body.len()
-    )
+        raw_response("503 Service Unavailable", retry, problem)
+    }
 }

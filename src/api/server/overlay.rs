@@ -1,9 +1,10 @@
 //! Handlers for `/v1/overlay` and `/v1/overlay/events`.
 
-use axum::Json;
 use axum::extract::Request;
+use axum::{Extension, Json};
 use serde::Deserialize;
 
+use super::access::Pass;
 use super::extract::{Ask, NoQuery, read_body};
 use super::state::Member;
 use crate::{OverlayStatus, Problem, UserEventOrder, UserEvents};
@@ -32,6 +33,7 @@ pub(super) async fn events(member: Member, Ask(query): Ask<EventsQuery>) -> Json
 
 pub(super) async fn send(
     member: Member,
+    Extension(pass): Extension<Pass>,
     _: Ask<NoQuery>,
     request: Request,
 ) -> Result<Json<UserEventOrder>, Problem> {
@@ -40,6 +42,11 @@ pub(super) async fn send(
         let order = serde_json::from_slice(&body);
         let order = order.map_err(|why| Problem::malformed(why.to_string()))?;
         member.host.send_user_event(&order)?;
+        member
+            .state
+            .switch
+            .gate
+            .log_write(&pass, "sent a user event");
         Ok(Json(order))
     };
     let help = "Nothing was sent. Use `consortium event send NAME TEXT --dir MEMBER_DIR`, which \

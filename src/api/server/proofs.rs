@@ -2,17 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
+use axum::{Extension, Json};
 use bytes::Bytes;
-use consortium_blocks::WithChance;
+use consortium_application::map::MapProof;
+use consortium_application::records::Query;
+use consortium_blocks::{SignedGroup, WithChance};
 use consortium_committee::Height;
+use consortium_crypto::{Digest, PublicKey, Signature};
 use serde::Deserialize;
 
+use super::access::{Need, Pass};
 use super::extract::{Ask, switch};
 use super::state::Member;
 use crate::{
     EventProof, PROOFS_KEYS_MAX, Problem, RECEIPTS_MAX, Records, RecordsQuery, StateProofs,
 };
+
+/// A proof of absence opens the entry at which the search for the key ends. It shows the unsalted
+/// digests of that entry's key and value, so a caller could collect those of the whole state.
+pub(super) const ABSENCE: &str = "a proof that this key is absent";
+pub(super) const OTHER_APPLICATION: &str = "a proof from this ledger's application";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -37,6 +46,7 @@ pub(super) struct Parameters {
 
 pub(super) async fn keys(
     member: Member,
+    Extension(pass): Extension<Pass>,
     Ask(query): Ask<KeysQuery>,
 ) -> Result<Json<WithChance<StateProofs>>, Problem> {
     let keys = query.keys.split(',');
@@ -47,11 +57,28 @@ pub(super) async fn keys(
         let message = format!("keys must be 1 to {PROOFS_KEYS_MAX} comma-separated keys in hex");
         Problem::malformed(message)
     })?;
-    member.read_with_chance(member.host.proofs(keys)).await
+    if pass.limited().is_none() {
+        return member.read_with_chance(member.host.proofs(keys)).await;
+    }
+    keys.iter().try_for_each(|key| pass.require_key(key))?;
+    if !member.has_known_application() {
+        return Err(Problem::proof_withheld(OTHER_APPLICATION));
+    }
+    let mut proofs = member.state.read(member.host.proofs(keys.clone())).await?;
+    let root = proofs.header.state.unwrap_or_default();
+    let is_present = |at: usize, map: &[u8]| {
+        let proof = MapProof::from_bytes(map);
+        proof.is_ok_and(|proof| matches!(proof.verify(&root, &keys[at]), Ok(Some(_))))
+    };
+    if proofs.keep_while(is_present) == 0 {
+        return Err(Problem::proof_withheld(ABSENCE));
+    }
+    Ok(Json(member.with_chance(proofs)))
 }
 
 pub(super) async fn receipts(
     member: Member,
+    Extension(pass): Extension<Pass>,
     Ask(query): Ask<SequencesQuery>,
 ) -> Result<Json<WithChance<EventProof>>, Problem> {
     let sequences = parse_sequences(&query.sequences).ok_or_else(|| {
@@ -59,16 +86,57 @@ pub(super) async fn receipts(
             "sequences must be 1 to {RECEIPTS_MAX} ascending numbers, for example 5-9,12"
         ))
     })?;
-    let proof = member.host.event_proof(sequences);
-    member.read_with_chance(proof).await
+    let proof = member
+        .state
+        .read(member.host.event_proof(sequences))
+        .await?;
+    if let Some(scopes) = pass.limited() {
+        let bounds = member.host.about().bounds;
+        let is_visible = |bytes: &Bytes| {
+            // Only the transactions are decoded, so the key and the signature do not matter.
+            let group = SignedGroup {
+                client: PublicKey(Digest::ZERO),
+                bytes: bytes.clone(),
+                signature: Signature([0; 64]),
+            };
+            let all = group.transactions(&bounds);
+            all.is_ok_and(|all| all.iter().all(|it| scopes.sees_operation(&it.operation)))
+        };
+        if !member.has_known_application() || !proof.groups.iter().all(|it| is_visible(&it.0)) {
+            return Err(Problem::proof_withheld("the proof of these events"));
+        }
+    }
+    Ok(Json(member.with_chance(proof)))
+}
+
+/// Checks that a caller that may not read everything may run the `records` query `name`.
+fn check_query(pass: &Pass, name: &str, parameters: &Parameters) -> Result<(), Problem> {
+    // The host uses the same parser, so both agree on the key whatever its encoding is.
+    match Query::from_parameters(name, parameters.others.clone()) {
+        Ok(Query::Get(key, _) | Query::History { key, .. }) => pass.require_key(&key)?,
+        Ok(Query::List(range, _) | Query::Diff(range, ..)) => pass.require_key(&range.prefix)?,
+        // The host leaves out the spaces that the caller may not see.
+        Ok(Query::Spaces(_)) => {}
+        Ok(_) => pass.require(Need::Read)?,
+        Err(why) => return Err(Problem::malformed(why.to_string())),
+    }
+    // The proof consists of whole pages of the B+ tree, with the neighbouring entries.
+    if parameters.certified {
+        return Err(Problem::proof_withheld("the proof of this query"));
+    }
+    Ok(())
 }
 
 /// Returns one page of the `records` query called `name`.
 pub(super) async fn records(
     name: &'static str,
     member: Member,
+    Extension(pass): Extension<Pass>,
     Ask(parameters): Ask<Parameters>,
 ) -> Result<Json<WithChance<Records>>, Problem> {
+    if pass.limited().is_some() {
+        check_query(&pass, name, &parameters)?;
+    }
     if !parameters.certified && parameters.state.is_none() {
         member.catch_up().await?;
     }
@@ -77,6 +145,7 @@ pub(super) async fn records(
         parameters: parameters.others,
         state: parameters.state.map(Height),
         is_certified: parameters.certified,
+        scopes: pass.limited().cloned(),
     });
     let help = "Check the application in GET /v1/genesis and the height in GET /v1/status.";
     let page = member.read_with_chance(page).await;

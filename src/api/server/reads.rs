@@ -2,16 +2,19 @@
 //!
 //! Each handler passes its request to the member, and responds with 504 if that takes too long.
 
-use axum::Json;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use bytes::Bytes;
 use consortium_blocks::WithChance;
+use consortium_blocks::proof::Proof;
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
 
+use super::access::{Need, Pass};
 use super::errors::respond;
 use super::extract::{Ask, Named, NoQuery, switch};
+use super::proofs::{ABSENCE, OTHER_APPLICATION};
 use super::state::Member;
 use crate::{
     Checkpoints, DetailedBlock, Encoding, Faults, Membership, PAGE_SEGMENTS_MAX,
@@ -84,24 +87,33 @@ struct Absent<'a> {
 
 pub(super) async fn block(
     member: Member,
+    Extension(pass): Extension<Pass>,
     Named(height): Named<u64>,
     Ask(query): Ask<PageQuery>,
 ) -> Result<Json<WithChance<DetailedBlock>>, Problem> {
     let page = query.page(PAGE_TRANSACTIONS_MAX)?;
+    // With `limit=0`, the response is only the header.
+    if page.limit > 0 {
+        pass.require(Need::Read)?;
+    }
     let block = member.host.detailed_block(Height(height), page);
     member.read_with_chance(block).await
 }
 
 pub(super) async fn transaction(
     member: Member,
+    Extension(pass): Extension<Pass>,
     Named((client, sequence)): Named<(String, u64)>,
     Ask(query): Ask<ProofQuery>,
 ) -> Result<Json<WithChance<Transaction>>, Problem> {
     let client: PublicKey = client
         .parse()
         .map_err(|why| Problem::malformed(format!("client: {why}")))?;
+    // Only the proof contains the operation, which decides whether a limited caller may see it.
+    let needs_operation = pass.limited().is_some() && !pass.has_submitted(client, sequence);
     let ask = || {
-        let found = member.host.transaction(client, sequence, query.proof);
+        let with_proof = query.proof || needs_operation;
+        let found = member.host.transaction(client, sequence, with_proof);
         member.state.read(found)
     };
     let was_behind = member.host.behind().is_some();
@@ -113,11 +125,36 @@ pub(super) async fn transaction(
         member.catch_up().await?;
         found = ask().await;
     }
-    Ok(Json(member.with_chance(found?)))
+    let mut found = found?;
+    if needs_operation || query.proof {
+        let needed = "the scope read, or read:PREFIX for all keys that were signed together with \
+                      this transaction";
+        pass.require_that(may_see_group(&member, &pass, found.proof.as_ref()), needed)?;
+    }
+    found.proof.take_if(|_| !query.proof);
+    Ok(Json(member.with_chance(found)))
+}
+
+/// Returns whether the caller has submitted or may read every transaction in `proof`.
+fn may_see_group(member: &Member, pass: &Pass, proof: Option<&Proof>) -> bool {
+    let Some(scopes) = pass.limited() else {
+        return true;
+    };
+    let Some(Proof::Transaction(proof)) = proof else {
+        return false;
+    };
+    let transactions = proof.group.transactions(&member.host.about().bounds);
+    transactions.is_ok_and(|all| {
+        all.iter().all(|it| {
+            (member.has_known_application() && scopes.sees_operation(&it.operation))
+                || pass.has_submitted(proof.group.client, it.sequence)
+        })
+    })
 }
 
 pub(super) async fn value_of_path(
     member: Member,
+    Extension(pass): Extension<Pass>,
     Named(key): Named<String>,
     Ask(query): Ask<ValueQuery>,
 ) -> Result<Response, Problem> {
@@ -125,25 +162,36 @@ pub(super) async fn value_of_path(
         Some(_) => Err(Problem::malformed(
             "give the key in the path or in the query, but not in both",
         )),
-        None => value(&member, &key, &query).await,
+        None => value(&member, &pass, &key, &query).await,
     }
 }
 
 pub(super) async fn value_of_query(
     member: Member,
+    Extension(pass): Extension<Pass>,
     Ask(query): Ask<ValueQuery>,
 ) -> Result<Response, Problem> {
     match &query.key {
-        Some(key) => value(&member, key, &query).await,
+        Some(key) => value(&member, &pass, key, &query).await,
         None => Err(Problem::malformed(
             "the key is missing; use /v1/kv/KEY or /v1/kv?key=KEY",
         )),
     }
 }
 
-async fn value(member: &Member, key: &str, query: &ValueQuery) -> Result<Response, Problem> {
+async fn value(
+    member: &Member,
+    pass: &Pass,
+    key: &str,
+    query: &ValueQuery,
+) -> Result<Response, Problem> {
     let key = query.encoding.read(key);
     let key = key.ok_or_else(|| Problem::malformed("the key is not valid hex"))?;
+    pass.require_key(&key)?;
+    let is_limited_proof = query.certified && pass.limited().is_some();
+    if is_limited_proof && !member.has_known_application() {
+        return Err(Problem::proof_withheld(OTHER_APPLICATION));
+    }
     if !query.certified {
         member.catch_up().await?;
     }
@@ -151,6 +199,9 @@ async fn value(member: &Member, key: &str, query: &ValueQuery) -> Result<Respons
     let value = member.state.read(value).await?;
     if value.value.is_some() {
         return Ok(Json(member.with_chance(value)).into_response());
+    }
+    if is_limited_proof {
+        return Err(Problem::proof_withheld(ABSENCE));
     }
     let help = "The key was never written, or it was deleted.";
     let problem = Problem::new(404, "absent", "this key is absent", help);

@@ -1,74 +1,88 @@
 //! The table of routes, and the middleware that every request passes through.
 //!
 //! The same router is used during and after the member's startup. It is built from a table of
-//! routes, which a test compares with `openapi.json` to keep the two consistent.
+//! routes, which a test compares with `openapi.json` to keep the two consistent. A row of the table
+//! cannot be written without the [`Need`] that is checked before its handler runs.
 
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::HeaderValue;
 use axum::http::header::CACHE_CONTROL;
 use axum::middleware::{Next, from_fn_with_state, map_response};
-use axum::response::Response;
-use axum::routing::{MethodRouter, get, post};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodRouter, get, post, put};
 use axum::{Extension, Router};
 
+use super::access::Need::{
+    self, Credential, Monitor, MonitorForDetails, Nothing, Read, SomeKeys, SomeKeysOrWrite, Submit,
+    Write,
+};
+use super::access::{Peer, Rejection};
 use super::slots::Caller;
 use super::state::{AppState, Member, Phase};
 use super::{events, forgettable, overlay, page, proofs, reads, status, submit};
 use crate::Problem;
 
-/// A path and its handlers.
+/// A path, the handler for one of its methods, and what a caller needs to reach that handler.
 pub(super) struct Route {
     pub(super) path: &'static str,
+    need: Need,
     handler: fn() -> MethodRouter<Arc<AppState>>,
 }
 
+#[rustfmt::skip]
 pub(super) const ROUTES: &[Route] = &[
-    route("/v1/transactions", || post(submit::submit)),
-    route("/v1/status", || get(status::status)),
-    route("/v1/blocks/{height}", || get(reads::block)),
-    route("/v1/transactions/{client}/{sequence}", || {
-        get(reads::transaction)
-    }),
-    route("/v1/kv", || get(reads::value_of_query)),
-    route("/v1/kv/{key}", || get(reads::value_of_path)),
-    route("/v1/proofs", || get(proofs::keys)),
-    route("/v1/record", || records("record")),
-    route("/v1/list", || records("list")),
-    route("/v1/history", || records("history")),
-    route("/v1/diff", || records("diff")),
-    route("/v1/spaces", || records("spaces")),
-    route("/v1/forgettable", || {
-        get(forgettable::get).put(forgettable::put)
-    }),
-    route("/v1/events", || get(events::events)),
-    route("/v1/receipts", || get(proofs::receipts)),
-    route("/v1/membership", || get(reads::membership)),
-    route("/v1/signers", || get(reads::signers)),
-    route("/v1/overlay", || get(overlay::status)),
-    route("/v1/overlay/events", || {
-        get(overlay::events).post(overlay::send)
-    }),
-    route("/v1/views", || get(reads::views)),
-    route("/v1/checkpoints", || get(reads::checkpoints)),
-    route("/v1/checkpoints/{height}", || get(reads::checkpoint)),
-    route("/v1/faults", || get(reads::faults)),
-    route("/v1/genesis", || get(page::genesis)),
-    route("/", || get(page::index)),
-    route("/page/{file}", || get(page::file)),
-    route("/v1/openapi.json", || get(page::openapi)),
-    route("/livez", || get(status::live)),
-    route("/readyz", || get(status::ready)),
-    route("/metrics", || get(status::metrics)),
+    route("/v1/transactions", Write, || post(submit::submit)),
+    route("/v1/status", Credential, || get(status::status)),
+    route("/v1/blocks/{height}", Credential, || get(reads::block)),
+    route("/v1/transactions/{client}/{sequence}", SomeKeysOrWrite, || get(reads::transaction)),
+    route("/v1/kv", SomeKeys, || get(reads::value_of_query)),
+    route("/v1/kv/{key}", SomeKeys, || get(reads::value_of_path)),
+    route("/v1/proofs", SomeKeys, || get(proofs::keys)),
+    route("/v1/record", SomeKeys, || records("record")),
+    route("/v1/list", SomeKeys, || records("list")),
+    route("/v1/history", SomeKeys, || records("history")),
+    route("/v1/diff", SomeKeys, || records("diff")),
+    route("/v1/spaces", SomeKeysOrWrite, || records("spaces")),
+    route("/v1/forgettable", SomeKeys, || get(forgettable::get)),
+    route("/v1/forgettable", Write, || put(forgettable::put)),
+    route("/v1/events", SomeKeys, || get(events::events)),
+    route("/v1/receipts", SomeKeys, || get(proofs::receipts)),
+    // Ballots and the evidence of faults can contain operations.
+    route("/v1/membership", Read, || get(reads::membership)),
+    route("/v1/faults", Read, || get(reads::faults)),
+    route("/v1/signers", Credential, || get(reads::signers)),
+    route("/v1/overlay", Monitor, || get(overlay::status)),
+    route("/v1/overlay/events", Read, || get(overlay::events)),
+    route("/v1/overlay/events", Submit, || post(overlay::send)),
+    route("/v1/views", Credential, || get(reads::views)),
+    route("/v1/checkpoints", Monitor, || get(reads::checkpoints)),
+    route("/v1/checkpoints/{height}", Monitor, || get(reads::checkpoint)),
+    route("/v1/genesis", Credential, || get(page::genesis)),
+    route("/", Nothing, || get(page::index)),
+    route("/page/{file}", Nothing, || get(page::file)),
+    route("/v1/openapi.json", Credential, || get(page::openapi)),
+    route("/livez", Nothing, || get(status::live)),
+    route("/readyz", MonitorForDetails, || get(status::ready)),
+    route("/metrics", Monitor, || get(status::metrics)),
 ];
 
-const fn route(path: &'static str, handler: fn() -> MethodRouter<Arc<AppState>>) -> Route {
-    Route { path, handler }
+const fn route(
+    path: &'static str,
+    need: Need,
+    handler: fn() -> MethodRouter<Arc<AppState>>,
+) -> Route {
+    Route {
+        path,
+        need,
+        handler,
+    }
 }
 
 fn records(name: &'static str) -> MethodRouter<Arc<AppState>> {
-    get(move |member, parameters| proofs::records(name, member, parameters))
+    get(move |member, pass, parameters| proofs::records(name, member, pass, parameters))
 }
 
 async fn unknown_path(_: Member, request: Request) -> Problem {
@@ -101,6 +115,40 @@ async fn guard(
     }
 }
 
+/// Runs the handler only if the caller's credential meets `need`, and gives the handler the
+/// caller's `Pass`. Logs a rejection, whether it happens here or in the handler. The log names the
+/// route and not the URL, in which a caller may have put a secret.
+async fn permit(
+    State((state, route, need)): State<(Arc<AppState>, &'static str, Need)>,
+    Extension(peer): Extension<Arc<Peer>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    if need == Nothing || (need == MonitorForDetails && request.uri().query().is_none()) {
+        return next.run(request).await;
+    }
+    let (gate, is_read) = (&state.switch.gate, request.method().is_safe());
+    let (pass, response) = match gate.identify(request.headers(), &peer) {
+        Err(problem) => (None, problem.into_response()),
+        Ok(pass) => {
+            let response = match pass.check(need) {
+                Ok(()) => {
+                    request.extensions_mut().insert(pass.clone());
+                    next.run(request).await
+                }
+                Err(problem) if route == "/v1/events" => events::refuse(request.headers(), problem),
+                Err(problem) => problem.into_response(),
+            };
+            (Some(pass), response)
+        }
+    };
+    if let Some(Rejection(why)) = response.extensions().get() {
+        let what = format!("a {} {route}", if is_read { "read of" } else { "write to" });
+        gate.log_rejection(pass.as_ref(), peer.address, &what, why);
+    }
+    response
+}
+
 /// Forbids caching, because a response describes the member's state at one moment.
 async fn uncached(mut response: Response) -> Response {
     let headers = response.headers_mut();
@@ -109,17 +157,19 @@ async fn uncached(mut response: Response) -> Response {
     response
 }
 
-/// Builds the router. Each request must have its [`Caller`] as an extension.
+/// Builds the router. Each request must have its [`Caller`] and its [`Peer`] as extensions.
 pub(super) fn router(state: Arc<AppState>) -> Router {
+    let permit = |route, need| from_fn_with_state((Arc::clone(&state), route, need), permit);
     ROUTES
         .iter()
         .fold(Router::new(), |router, route| {
             // A key may contain slashes, so it matches the whole rest of the path.
             let path = route.path.replace("{key}", "{*key}");
-            router.route(&path, (route.handler)())
+            let handler = (route.handler)().route_layer(permit(route.path, route.need));
+            router.route(&path, handler)
         })
-        .fallback(unknown_path)
-        .method_not_allowed_fallback(unknown_method)
+        .fallback(unknown_path.layer(permit("an unknown path", Credential)))
+        .method_not_allowed_fallback(unknown_method.layer(permit("an unknown route", Credential)))
         .layer(from_fn_with_state(Arc::clone(&state), guard))
         .layer(map_response(uncached))
         .with_state(state)

@@ -9,10 +9,12 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
+use consortium_application::{kv, records};
 use consortium_blocks::WithChance;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::access::Gate;
 use super::allowed_hosts::AllowedHosts;
 use super::host::{Answer, Host, StartupHost};
 use super::response_budget::ResponseBudget;
@@ -35,9 +37,9 @@ pub struct Limits {
     /// The maximum number of open event streams. They are shared fairly between IP addresses. At
     /// the limit, an address that already has its share gets a 429.
     pub readers_max: usize,
-    /// The time allowed from the first byte of a request to the end of its header. When more than
-    /// three quarters of the connection slots are in use, idle connections are also closed after
-    /// this time.
+    /// The time allowed for a TLS handshake, and from the first byte of a request to the end of its
+    /// header. When more than three quarters of the connection slots are in use, idle connections
+    /// are also closed after this time.
     pub header_read: Duration,
     /// The time allowed from the end of the header to the end of the body.
     pub body_read: Duration,
@@ -87,21 +89,28 @@ pub struct HostSwitch {
     initial: Phase,
     opened: OnceLock<Phase>,
     pub(super) allowed_hosts: AllowedHosts,
+    pub(super) gate: Arc<Gate>,
 }
 
 impl HostSwitch {
     /// Creates a switch that serves the startup progress until [`HostSwitch::open`] is called.
     pub fn new(startup: Arc<dyn StartupHost>) -> Self {
-        Self::for_hosts(startup, AllowedHosts::default())
+        Self::guarded(startup, AllowedHosts::default(), Arc::default())
     }
 
-    /// Like [`HostSwitch::new`], but checks each request's host name against `allowed_hosts`.
+    /// Like [`HostSwitch::new`], but checks each request's host name against `allowed_hosts`, and
+    /// takes the credentials and the TLS configuration from `gate`.
     #[doc(hidden)]
-    pub fn for_hosts(startup: Arc<dyn StartupHost>, allowed_hosts: AllowedHosts) -> Self {
+    pub fn guarded(
+        startup: Arc<dyn StartupHost>,
+        allowed_hosts: AllowedHosts,
+        gate: Arc<Gate>,
+    ) -> Self {
         Self {
             initial: Phase::Starting(startup),
             opened: OnceLock::new(),
-            allowed_hosts,
+            allowed_hosts: allowed_hosts.with_certificate_of(Arc::clone(&gate)),
+            gate,
         }
     }
 
@@ -110,6 +119,7 @@ impl HostSwitch {
             initial: Phase::Running(host),
             opened: OnceLock::new(),
             allowed_hosts: AllowedHosts::default(),
+            gate: Arc::default(),
         })
     }
 
@@ -183,6 +193,14 @@ impl FromRequestParts<Arc<AppState>> for Member {
 }
 
 impl Member {
+    /// Returns whether the ledger runs `kv` or `records`. Only for these does the server know what
+    /// operations and proofs reveal.
+    pub(super) fn has_known_application(&self) -> bool {
+        self.host.genesis().is_some_and(|genesis| {
+            [kv::PLUGIN.name, records::PLUGIN.name].contains(&&*genesis.parameters.application)
+        })
+    }
+
     /// Adds the error probability to a response, if the ledger's finality is probabilistic.
     pub(super) fn with_chance<T>(&self, answer: T) -> WithChance<T> {
         WithChance::new(answer, self.host.chance())

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use axum::Json;
 use axum::extract::State;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use consortium_blocks::WithChance;
 use serde::{Deserialize, Serialize};
 
+use super::access::{Need, Pass};
 use super::errors::respond;
 use super::extract::{Ask, NoQuery, switch};
 use super::state::{AppState, Phase};
@@ -49,15 +50,20 @@ struct Readiness<'a> {
 
 pub(super) async fn status(
     State(state): State<Arc<AppState>>,
+    Extension(pass): Extension<Pass>,
     _: Ask<NoQuery>,
 ) -> Result<Response, Problem> {
     Ok(match state.switch.phase() {
         Phase::Starting(startup) => Json(startup.starting()).into_response(),
         Phase::Running(host) => {
+            let mut warnings = Vec::new();
+            if pass.require(Need::Monitor).is_ok() {
+                warnings = [host.warnings(), state.switch.gate.warnings()].concat();
+            }
             let status = FullStatus {
                 status: state.read(host.status()).await?,
                 clocks: host.clocks(),
-                warnings: host.warnings(),
+                warnings,
             };
             Json(WithChance::new(status, host.chance())).into_response()
         }

@@ -1,20 +1,22 @@
 //! `POST /v1/transactions`: submits transactions and waits for their results.
 //!
 //! The body is normally a binary list of transactions under one client signature (a group), which
-//! is passed on without being copied. A development member also accepts one operation as JSON and
-//! signs it with its own client key.
+//! is passed on without being copied. The body may also be one operation as JSON. The member signs
+//! it as the client that the caller's credential names, or, in development, with its own client
+//! key.
 
 use std::time::Duration;
 
-use axum::Json;
 use axum::extract::Request;
 use axum::http::HeaderMap;
 use axum::http::header::ORIGIN;
 use axum::response::{IntoResponse, Response};
-use consortium_blocks::json;
+use axum::{Extension, Json};
+use consortium_blocks::{SignedGroup, json};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
+use super::access::{Need, Pass};
 use super::errors::respond;
 use super::extract::{Ask, GROUP_FRAME_BYTES, Media, read_body, read_group};
 use super::host::Answer;
@@ -44,21 +46,25 @@ struct AllRefused<'a> {
 
 pub(super) async fn submit(
     member: Member,
+    Extension(pass): Extension<Pass>,
     Ask(query): Ask<SubmitQuery>,
     request: Request,
 ) -> Result<Response, Problem> {
     let Member { host, state } = &member;
     let limit = wait_limit(&state.limits, query.timeout_ms)?;
     let media = Media::of(request.headers())?;
-    if media == Media::Json {
-        may_sign(&member, request.headers())?;
+    match media {
+        Media::Octets => pass.require(Need::Submit)?,
+        Media::Json => may_sign(&member, &pass, request.headers())?,
     }
     let bytes_max = host.about().bounds.group_bytes_max() + GROUP_FRAME_BYTES;
     let body = read_body(request, bytes_max, state.limits.body_read).await?;
     match media {
         Media::Octets => {
             let group = read_group(&body)?;
+            admit(&member, &pass, &group)?;
             let deferred = wait(state, limit, host.submit_deferred(group, query.wait)).await?;
+            pass.remember(&deferred.answers.transactions);
             if deferred.results.len() > 1 {
                 return Ok(deferred.stream(host.chance()));
             }
@@ -68,11 +74,47 @@ pub(super) async fn submit(
             let operation: Operation = json::parse(&body)
                 .map_err(|why| Problem::malformed(format!("not an operation: {why}")))?;
             check_id(&operation)?;
-            let answer = host.submit_operation(operation, query.wait);
-            let submitted = one(wait(state, limit, answer).await?.into())?;
+            let answer = if let Some((name, key)) = pass.signer()? {
+                let group = host.sign_as(name, key, &operation)?;
+                let group = group.ok_or_else(|| Problem::unregistered_signer(name))?;
+                admit(&member, &pass, &group)?;
+                host.submit(group, query.wait)
+            } else {
+                let what = "received an operation to sign with the member's client key";
+                state.switch.gate.log_write(&pass, what);
+                host.submit_operation(operation, query.wait)
+            };
+            let answers = wait(state, limit, answer).await?;
+            pass.remember(&answers.transactions);
+            let submitted = one(answers.into())?;
             Ok(Json(member.with_chance(submitted)).into_response())
         }
     }
+}
+
+/// Checks that the caller may learn the result of every transaction in `group`, counts them towards
+/// its rate limit, and logs them. It does not matter who signed the group, because the caller gets
+/// the results even if it only repeats what somebody else has submitted.
+fn admit(member: &Member, pass: &Pass, group: &SignedGroup) -> Result<(), Problem> {
+    if !pass.has_credential() {
+        return Ok(());
+    }
+    let transactions = group.transactions(&member.host.about().bounds);
+    let transactions = transactions.map_err(|why| Problem::malformed(why.to_string()))?;
+    if let Some(scopes) = pass.limited() {
+        let needed = "the scope read, because this application's results may reveal any key";
+        pass.require_that(member.has_known_application(), needed)?;
+        let mut all = transactions.iter();
+        let is_permitted = all.all(|it| scopes.may_learn_result(&it.operation));
+        let needed = "the scope read, or read:PREFIX for the keys that its operations read, \
+                      compare or manage";
+        pass.require_that(is_permitted, needed)?;
+    }
+    pass.charge(transactions.len())?;
+    let sequences = transactions.iter().map(|it| it.sequence);
+    let gate = &member.state.switch.gate;
+    gate.log_transactions(pass, group.client, sequences);
+    Ok(())
 }
 
 fn wait_limit(limits: &Limits, timeout_ms: Option<u64>) -> Result<Duration, Problem> {
@@ -86,8 +128,8 @@ fn wait_limit(limits: &Limits, timeout_ms: Option<u64>) -> Result<Duration, Prob
 }
 
 /// Checks that the member may sign an operation for this request.
-fn may_sign(member: &Member, headers: &HeaderMap) -> Result<(), Problem> {
-    if !member.host.about().signs_operations {
+fn may_sign(member: &Member, pass: &Pass, headers: &HeaderMap) -> Result<(), Problem> {
+    if pass.signer()?.is_none() && !member.host.about().signs_operations {
         let message =
             "this member does not sign operations for its callers, so the client must sign them";
         return Err(Problem::not_allowed(message));

@@ -34,6 +34,10 @@ impl<S> WriteTimeout<S> {
         }
     }
 
+    pub(super) fn inner(&self) -> &S {
+        &self.stream
+    }
+
     /// Returns a flag that is set whenever bytes are read from the peer.
     pub(super) fn has_input(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.has_input)

@@ -4,20 +4,24 @@
 //! are added to [`Settings`] instead.
 
 use std::net::Ipv6Addr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};
 
-use super::text::{Scope, explain, merged, refused};
-use super::{Config, ConfigError, text_in};
+use super::text::{Scope, explain, merged, refused, with_string};
+use super::{CONFIG_FILE, Config, ConfigError, text_in};
 
 /// The largest allowed idle timeout, which is one day.
 const IDLE_SECONDS_MAX: u64 = 86_400;
 /// The environment variable that overrides `api_hosts`. It contains names separated by commas.
 const API_HOSTS_VARIABLE: &str = "CONSORTIUM_API_HOSTS";
 /// The keys that [`Settings::to_toml`] writes only if they differ from their defaults.
-const RARELY_SET: [&str; 4] = [
+const RARELY_SET: [&str; 7] = [
+    "api_certificate",
+    "api_key",
+    "api_client_ca",
     "api_idle_seconds",
     "datagrams",
     "datagram_loss_percent",
@@ -28,6 +32,18 @@ const RARELY_SET: [&str; 4] = [
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Settings {
+    /// The PEM file with the API's certificate chain, relative to the member's directory. If it is
+    /// empty, the API uses plain HTTP.
+    pub api_certificate: PathBuf,
+    /// The PEM file with the certificate's private key.
+    pub api_key: PathBuf,
+    /// The PEM file with the CAs that issue client certificates, or empty if there are none.
+    pub api_client_ca: PathBuf,
+    /// Whether other machines may reach the API although it lacks TLS or credentials.
+    ///
+    /// New member directories get `false`. A file without the key was written by an earlier
+    /// release, so its member starts anyway and prints a warning.
+    pub api_open: Option<bool>,
     /// The host names under which clients may reach the member.
     ///
     /// Omitting the key is not the same as giving an empty list. New member directories get
@@ -57,6 +73,10 @@ impl Default for Settings {
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
         Self {
+            api_certificate: PathBuf::new(),
+            api_key: PathBuf::new(),
+            api_client_ca: PathBuf::new(),
+            api_open: Some(false),
             api_hosts: Some(Vec::new()),
             api_idle_seconds: consortium_api::IDLE.as_secs(),
             datagrams: true,
@@ -118,6 +138,20 @@ impl Settings {
             );
             return Err(refused(hosts_place, reason));
         }
+        let files = [
+            &settings.api_certificate,
+            &settings.api_key,
+            &settings.api_client_ca,
+        ];
+        let lacking = match files.map(|path| !path.as_os_str().is_empty()) {
+            [true, false, _] => Some("api_certificate is set, but api_key is not"),
+            [false, true, _] => Some("api_key is set, but api_certificate is not"),
+            [false, false, true] => Some("api_client_ca needs api_certificate and api_key"),
+            [true, true, _] | [false, false, false] => None,
+        };
+        if let Some(reason) = lacking {
+            return Err(refused(place, reason.into()));
+        }
         let seconds = settings.api_idle_seconds;
         if !(1..=IDLE_SECONDS_MAX).contains(&seconds) {
             let reason = format!(
@@ -131,6 +165,16 @@ impl Settings {
             return Err(refused(place, reason));
         }
         Ok(settings)
+    }
+
+    /// Saves settings whose values are strings in the file in `dir`, and changes no other line.
+    pub fn save_strings(dir: &Path, settings: &[(&str, &str)]) -> Result<(), ConfigError> {
+        let (_, mut text) = text_in(dir)?;
+        for (key, value) in settings.iter().rev() {
+            text = with_string(&text, key, value);
+        }
+        let path = dir.join(CONFIG_FILE);
+        replace_file(&path, text.as_bytes()).map_err(|source| ConfigError::Read { path, source })
     }
 
     /// Returns [`Settings::api_idle_seconds`] as a duration.
@@ -167,7 +211,8 @@ impl Settings {
     }
 }
 
-fn is_host_name(name: &str) -> bool {
+/// Returns whether `name` is a DNS name, an IPv4 address, or an IPv6 address in brackets.
+pub fn is_host_name(name: &str) -> bool {
     let is_letter = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     let is_label = |label: &str| !label.is_empty() && label.chars().all(is_letter);
     let bracketed = name.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
@@ -186,6 +231,10 @@ mod tests {
     #[test]
     fn written_settings_read_back() {
         let changed = Settings {
+            api_certificate: "api.crt".into(),
+            api_key: "api.key".into(),
+            api_client_ca: "clients.crt".into(),
+            api_open: None,
             api_hosts: None,
             api_idle_seconds: 620,
             datagrams: false,

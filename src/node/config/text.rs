@@ -9,7 +9,23 @@ use toml::{Table, Value};
 use super::{Config, ConfigError, Settings, VARIABLE_PREFIX};
 
 /// Explanations for the keys whose names are not self-explanatory.
-const MEANINGS: [(&str, &str); 7] = [
+const MEANINGS: [(&str, &str); 11] = [
+    (
+        "api_certificate",
+        "The PEM file with the API's TLS certificate. If it is empty, the API uses plain HTTP.",
+    ),
+    (
+        "api_key",
+        "The PEM file with the certificate's private key.",
+    ),
+    (
+        "api_client_ca",
+        "The PEM file with the CAs that issue client certificates, if you use any.",
+    ),
+    (
+        "api_open",
+        "Whether other machines may reach the API without both TLS and credentials.",
+    ),
     (
         "api_hosts",
         "Host names under which clients reach this member, such as that of a proxy.\n\
@@ -62,6 +78,8 @@ pub(super) fn merged(
 ) -> Result<Settings, ConfigError> {
     let given: Table = toml::from_str(text).map_err(|error| refused(place, at(text, &error)))?;
     let has_api_hosts = given.contains_key("api_hosts");
+    let has_api_open = given.contains_key("api_open")
+        || variable("CONSORTIUM_API_OPEN").is_some_and(|given| !given.is_empty());
     let mut table = defaults();
     for (key, value) in given {
         let Some(known) = table.get_mut(&key) else {
@@ -100,6 +118,7 @@ pub(super) fn merged(
     let read: Result<Settings, toml::de::Error> = table.clone().try_into();
     let mut settings = read.map_err(|error| refused(place, blamed(&table, &error)))?;
     settings.api_hosts.take_if(|_| !has_api_hosts);
+    settings.api_open.take_if(|_| !has_api_open);
     Ok(settings)
 }
 
@@ -173,17 +192,19 @@ fn blamed(table: &Table, error: &toml::de::Error) -> String {
 
 /// Returns `text` with its `pin` setting replaced, and all other lines unchanged.
 pub(super) fn with_pin(text: &str, pin: &Pin) -> String {
-    // Put the `pin` setting on the first line, because TOML would treat a key after a `[table]`
-    // header as part of that table.
-    let is_pin = |line: &&str| {
-        let key = line.split_once('=').map(|(key, _)| key.trim());
-        key == Some("pin")
-    };
-    let mut lines = vec![format!("pin = \"{pin}\"")];
+    with_string(text, "pin", &pin.to_string())
+}
+
+/// Returns `text` with the setting `key` replaced, and all other lines unchanged.
+pub(super) fn with_string(text: &str, key: &str, value: &str) -> String {
+    // Put the setting on the first line, because TOML would treat a key after a `[table]` header as
+    // part of that table.
+    let is_old = |line: &str| line.split_once('=').is_some_and(|(it, _)| it.trim() == key);
+    let mut lines = vec![format!("{key} = {}", Value::from(value))];
     let mut is_table = false;
     for line in text.lines() {
         is_table |= line.trim_start().starts_with('[');
-        if is_table || !is_pin(&line) {
+        if is_table || !is_old(line) {
             lines.push(line.into());
         }
     }

@@ -122,7 +122,9 @@ impl Cursor {
             let keys = operation_keys(operation, |bytes| parts.application.keys(bytes));
             let signer = register.signer_at(&kept.client, executed.height, executed.index);
             let signer = signer.name();
-            if !self.filter.takes(&keys, &kept.client, signer.as_deref()) {
+            let scopes = self.filter.scopes.as_ref();
+            let is_hidden = scopes.is_some_and(|scopes| !scopes.sees_operation(operation));
+            if is_hidden || !self.filter.takes(&keys, &kept.client, signer.as_deref()) {
                 let last = executed.sequence;
                 self.ready
                     .pop_back_if(|step| matches!(step, Chosen::Passed { .. }));

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use consortium_api::{self as api, Answer, Answers, ProvedAnswers, Refusal, Wait};
 use consortium_blocks::{Chance, Genesis, SignedGroup};
 use consortium_committee::{Height, ViewId};
-use consortium_crypto::PublicKey;
+use consortium_crypto::{PublicKey, SecretKey};
 use consortium_replica::Denied;
 use futures_util::TryStreamExt;
 use tokio::task::JoinError;
@@ -19,7 +19,7 @@ use tokio::task::JoinError;
 use super::answers::{answers, has_repeats, proved, transaction};
 use super::block_readers::{BlockReaders, EVENTS, PAGES, TRANSACTIONS};
 use super::readiness::{behind, ready, refuse_if_removed, status};
-use super::signed_operations::sign;
+use super::signed_operations::{sign, sign_as};
 use super::values::{certified_value, present_value, state_proofs};
 use super::{metrics, overlay, peer_warnings, records, responses, retention};
 use crate::handle::{Handle, Parts};
@@ -72,6 +72,15 @@ impl api::Host for Handle {
             let group = sign(&self.parts, &operation)?;
             api::Host::submit(self, group, wait).await
         })
+    }
+
+    fn sign_as(
+        &self,
+        name: &str,
+        key: &SecretKey,
+        operation: &api::Operation,
+    ) -> Result<Option<SignedGroup>, Refusal> {
+        sign_as(&self.parts, name, key, operation)
     }
 
     fn status(&self) -> Answer<'_, api::Status> {

@@ -6,9 +6,9 @@
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use consortium_api::{self as api, RecordsQuery, Refusal};
+use consortium_api::{self as api, RecordsQuery, Refusal, Scopes};
 use consortium_application::QueryError;
-use consortium_application::records::{self, Query, check_answer};
+use consortium_application::records::{self, Answer, LIMIT_MAX, Next, Query, Range, check_answer};
 use consortium_blocks::proof::Proof;
 use consortium_blocks::time;
 use consortium_committee::Height;
@@ -63,6 +63,7 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
     }
     let query = Query::from_parameters(asked.name, asked.parameters).map_err(unanswered)?;
     let (wanted, is_certified) = (asked.state, asked.is_certified);
+    let scopes = asked.scopes;
     let look = move |parts: &Parts| {
         let state = choose(parts, wanted)?;
         let height = state.certified.header.height;
@@ -71,7 +72,7 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
                 format!("height {named} is above this member's newest certified height, {height}");
             return Err(Refusal::Invalid { reason });
         }
-        let (page, has_next) = read(parts, &state, &query, is_certified)?;
+        let (page, has_next) = read(parts, &state, &query, is_certified, scopes.as_deref())?;
         Ok((page, has_next && parts.held_states.hold(state)))
     };
     let (page, is_newly_held) = certified(handle, look).await?;
@@ -81,19 +82,52 @@ pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Re
     Ok(page)
 }
 
-/// Reads one page from a state. Also returns whether another page follows.
-fn read(
-    parts: &Parts,
-    State { certified, reader }: &State,
-    query: &Query,
-    is_certified: bool,
-) -> Result<(api::Records, bool), Refusal> {
+/// Runs `query`, and returns its answer with its proof.
+fn run(state: &State, query: &Query) -> Result<(Answer, Bytes), Refusal> {
     let failed = |reason: String| Refusal::Failed { reason };
     let request = query.to_bytes().map_err(|why| failed(why.to_string()))?;
-    let proof = Bytes::from(reader.query(&request).map_err(unanswered)?);
-    let header = &certified.header;
-    let checked = check_answer(&header.state.unwrap_or_default(), &proof);
+    let proof = Bytes::from(state.reader.query(&request).map_err(unanswered)?);
+    let checked = check_answer(&state.certified.header.state.unwrap_or_default(), &proof);
     let (_, answer) = checked.map_err(|why| failed(why.to_string()))?;
+    Ok((answer, proof))
+}
+
+/// Returns one page of the spaces that `scopes` may see. It reads past the hidden ones, so that the
+/// start of the next page does not name one of them.
+fn visible_spaces(state: &State, range: &Range, scopes: &Scopes) -> Result<Answer, Refusal> {
+    let mut page = Answer::default();
+    let mut next = Some(Query::Spaces(range.clone()).limited(LIMIT_MAX));
+    while let Some(query) = next {
+        let (answer, _) = run(state, &query)?;
+        next = query.after(&answer);
+        for space in answer.spaces.into_iter().filter(|it| scopes.sees_space(it)) {
+            if page.spaces.len() == usize::from(range.limit) {
+                page.next = Some(Next::Key(space.prefix));
+                return Ok(page);
+            }
+            page.spaces.push(space);
+        }
+    }
+    Ok(page)
+}
+
+/// Reads one page from a state, for a caller with `scopes` if it may not read everything. Also
+/// returns whether another page follows.
+fn read(
+    parts: &Parts,
+    state: &State,
+    query: &Query,
+    is_certified: bool,
+    scopes: Option<&Scopes>,
+) -> Result<(api::Records, bool), Refusal> {
+    let (answer, proof) = match (query, scopes) {
+        (Query::Spaces(range), Some(scopes)) => {
+            (visible_spaces(state, range, scopes)?, Bytes::new())
+        }
+        _ => run(state, query)?,
+    };
+    let certified = &state.certified;
+    let header = &certified.header;
     let proof = is_certified.then(|| proofs::state(&parts.index, certified, &[], proof.to_vec()));
     let page = api::Records {
         height: header.height,

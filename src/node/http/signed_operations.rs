@@ -1,7 +1,7 @@
 //! Signs JSON operations on behalf of HTTP callers that have no key of their own.
 //!
 //! Invariants:
-//! - The transaction's sequence number is derived from the caller's `id` and the member's client
+//! - The transaction's sequence number is derived from the caller's `id` and the signing
 //!   key. If several members share that key, a caller can retry at any of them without executing
 //!   the operation twice.
 //! - A value that must stay erasable (a forgettable value) never gets into a block, because an
@@ -9,9 +9,9 @@
 
 use consortium_api::{self as api, Refusal};
 use consortium_application::records::wanted::{forgettable_space, plain_keys};
-use consortium_blocks::{SignedGroup, Transaction};
+use consortium_blocks::{SignedGroup, Signer, Transaction};
 use consortium_committee::Height;
-use consortium_crypto::{Domain, Hasher, PublicKey};
+use consortium_crypto::{Domain, Hasher, PublicKey, SecretKey};
 
 use crate::handle::Parts;
 use crate::keys;
@@ -29,6 +29,34 @@ pub(crate) fn sign(parts: &Parts, operation: &api::Operation) -> Result<SignedGr
             "this member does not sign operations for callers; submit a signed transaction instead"
                 .into(),
     })?;
+    sign_with(parts, secret, operation)
+}
+
+/// Signs `operation` with `secret`, unless that key is not this member's client `name` now. A key
+/// can have only one name, so this never signs with an identity key.
+pub(crate) fn sign_as(
+    parts: &Parts,
+    name: &str,
+    secret: &SecretKey,
+    operation: &api::Operation,
+) -> Result<Option<SignedGroup>, Refusal> {
+    let (height, register) = parts.shared_status.register();
+    let signer = |key: &SecretKey| register.signer(&key.public(), height.plus(1));
+    let me = signer(&parts.who.identity);
+    let is_registered = matches!(
+        signer(secret),
+        Signer::Client { member, name: known, .. }
+            if Some(&*member) == me.member() && *known == *name
+    );
+    let signed = is_registered.then(|| sign_with(parts, secret, operation));
+    signed.transpose()
+}
+
+fn sign_with(
+    parts: &Parts,
+    secret: &SecretKey,
+    operation: &api::Operation,
+) -> Result<SignedGroup, Refusal> {
     let application = &parts.application;
     let bytes = application.operation_from_json(&operation.operation);
     let bytes = bytes.map_err(|error| Refusal::Invalid {

@@ -228,12 +228,20 @@ pub fn identity(dir: &Path) -> Result<SecretKey, KeyError> {
 /// Reads the shared client key in `dir`, or returns `None` if there is none.
 pub(crate) fn client(dir: &Path) -> Result<Option<SecretKey>, KeyError> {
     check_folder(dir)?;
-    let path = dir.join(CLIENT_FILE);
-    match read_secret(&path) {
-        Ok(text) => Fields::of(&path, &text, CLIENT_HEAD)?.secret().map(Some),
+    match read_client(&dir.join(CLIENT_FILE)) {
         Err(KeyError::Missing { .. }) => Ok(None),
-        Err(other) => Err(other),
+        read => read.map(Some),
     }
+}
+
+/// Reads a client's key file.
+pub(crate) fn read_client(path: &Path) -> Result<SecretKey, KeyError> {
+    Fields::of(path, &read_secret(path)?, CLIENT_HEAD)?.secret()
+}
+
+/// Returns the text of a client's key file.
+pub(crate) fn client_text(secret: &SecretKey) -> Zeroizing<String> {
+    with_secret(&format!("{CLIENT_HEAD}\n"), secret)
 }
 
 /// Generates one client key, and writes it to each of the existing directories in `dirs`. Fails if
@@ -243,10 +251,7 @@ pub(crate) fn share_client(dirs: &[PathBuf]) -> Result<(), KeyError> {
         return Ok(());
     };
     let secret = fresh_secret(first)?;
-    let write = |dir: &PathBuf| {
-        let text = with_secret(&format!("{CLIENT_HEAD}\n"), &secret);
-        write_secret(&dir.join(CLIENT_FILE), text)
-    };
+    let write = |dir: &PathBuf| write_secret(&dir.join(CLIENT_FILE), client_text(&secret));
     dirs.iter().try_for_each(write)
 }
 
@@ -464,7 +469,7 @@ fn replace_secret(path: &Path, text: Zeroizing<String>) -> Result<(), KeyError> 
     write_then_rename(&draft, path, text.as_bytes(), FileMode::OwnerOnly).map_err(failed(path))
 }
 
-fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyError> {
+pub(crate) fn read_secret(path: &Path) -> Result<Zeroizing<String>, KeyError> {
     let mut file = File::open(path).map_err(missing_or_failed(path))?;
     check_private(path, 0o600, 0o600)?;
     // Reserve the full size, because a reallocation would leave a copy of the secret in memory.

@@ -132,6 +132,7 @@ pub fn prepare_to_join(dir: &Path, genesis: Option<&Path>) -> Result<(), DirErro
         config.observer = true;
         if !has_settings(dir) {
             settings.api_hosts.get_or_insert_default();
+            settings.api_open.get_or_insert(false);
         }
         write_file(&dir.join(CONFIG_FILE), settings.to_toml().as_bytes())?;
     }
@@ -222,7 +223,9 @@ pub struct MemberInfo {
 
 /// Identifies the member in `dir` from its files.
 pub fn identify(dir: &Path) -> Result<MemberInfo, DirError> {
-    let config = Config::load(dir)?;
+    let settings = Settings::load(dir)?;
+    let is_plain = settings.api_certificate.as_os_str().is_empty();
+    let (scheme, config) = (if is_plain { "http" } else { "https" }, settings.config);
     let member = keys::member(dir)?;
     let genesis = read_own_genesis(dir, &config)?;
     let dir = dir.to_owned();
@@ -237,7 +240,7 @@ pub fn identify(dir: &Path) -> Result<MemberInfo, DirError> {
         name,
         chain: genesis.chain(),
         p2p: config.listen_p2p.to_string(),
-        api: format!("http://{}", config.listen_api),
+        api: format!("{scheme}://{}", config.listen_api),
         config,
         genesis,
     })

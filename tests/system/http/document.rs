@@ -19,21 +19,24 @@ use super::*;
 
 const ADDRESS: &str = "https://door/openapi.json";
 
-/// What a healthy member with room never answers; `api::tests` brings these about.
-const BEYOND: [&str; 13] = [
+/// What a healthy member with room never answers; `api::tests` and `access` bring these about.
+const BEYOND: [&str; 16] = [
     "behind",
     "bootstrapping",
     "busy",
     "closing",
     "failed",
+    "forbidden",
     "not_listed",
     "not_ready",
     "pruned",
+    "rate_limited",
     "slow_body",
     "slow_reader",
     "timed_out",
     "too_many_connections",
     "too_many_readers",
+    "unauthenticated",
 ];
 
 /// A member forgets a transaction thousands of blocks after it expired.

@@ -1,0 +1,322 @@
+//! The scopes of a credential, and the rules for what they permit.
+//!
+//! A credential without the scope `read` must not learn other keys and values. That concerns more
+//! than the read routes, because the result of an operation can reveal a value too. This module
+//! therefore decodes the operations of `kv` and `records`. An operation that it cannot decode could
+//! reveal anything, so only a credential that may read everything can submit or see it.
+
+use std::fmt::{self, Write};
+use std::str::FromStr;
+
+use consortium_application::kv;
+use consortium_application::records::{self, Space};
+use consortium_membership::register::{Act, is_own};
+use serde::{Deserialize, Serialize};
+
+/// The maximum number of `read:PREFIX` scopes of one credential, which bounds the work per key.
+const PREFIXES_MAX: usize = 64;
+/// The maximum length of the name in `sign-as:NAME`, which is also that of a client's key file.
+const NAME_BYTES_MAX: usize = 64;
+
+/// What a credential permits. As text, it is a list such as `read:invoices/,submit`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Scopes {
+    pub(crate) monitor: bool,
+    pub(crate) read: bool,
+    pub(crate) prefixes: Vec<Vec<u8>>,
+    pub(crate) submit: bool,
+    pub(crate) sign_as: Option<String>,
+}
+
+/// The reason why a list of scopes is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ScopeError {
+    /// The list contains something that is not a scope.
+    #[error(
+        "{scope:?} is not a scope. The scopes are monitor, read, read:PREFIX, submit and \
+         sign-as:NAME, and a comma in a prefix is written as %2C"
+    )]
+    Unknown {
+        /// The item of the list.
+        scope: String,
+    },
+    /// A prefix is empty or has an invalid escape sequence.
+    #[error(
+        "{scope:?} has an invalid prefix. A prefix must not be empty, and a % in it must be \
+         followed by two hexadecimal digits (%25 is a percent sign)"
+    )]
+    Prefix {
+        /// The item of the list.
+        scope: String,
+    },
+    /// There are more prefixes than a credential may have.
+    #[error("a token can have at most {PREFIXES_MAX} prefixes")]
+    TooManyPrefixes,
+    /// The name in `sign-as:NAME` cannot be the name of a key file.
+    #[error(
+        "{scope:?} has an invalid client name. Give the name without the member, as in \
+         sign-as:billing, and use 1 to {NAME_BYTES_MAX} letters, digits or - _ . @"
+    )]
+    Name {
+        /// The item of the list.
+        scope: String,
+    },
+    /// There are two `sign-as` scopes, so it is unclear which key should sign.
+    #[error("a token can have only one sign-as scope")]
+    TwoSigners,
+}
+
+impl Scopes {
+    /// Returns the client name in the scope `sign-as:NAME`.
+    pub fn sign_as(&self) -> Option<&str> {
+        self.sign_as.as_deref()
+    }
+
+    /// Returns whether the credential may write in some way.
+    pub(crate) fn writes(&self) -> bool {
+        self.submit || self.sign_as.is_some()
+    }
+
+    /// Returns whether the credential may read `key`, and thus all keys that start with it.
+    pub fn reads(&self, key: &[u8]) -> bool {
+        self.read || self.prefixes.iter().any(|prefix| key.starts_with(prefix))
+    }
+
+    /// Returns whether the credential may see `space`. A writer sees every forgettable space,
+    /// because it would otherwise put values into blocks from which they can never be erased.
+    pub fn sees_space(&self, space: &Space) -> bool {
+        self.reads(&space.prefix)
+            || self.prefixes.iter().any(|it| it.starts_with(&space.prefix))
+            || (self.writes() && space.rules.is_forgettable)
+    }
+
+    /// Returns whether the credential may read every key that an operation of `kv` or `records`
+    /// names. An operation without keys is visible only with the scope `read`.
+    pub fn sees_operation(&self, operation: &[u8]) -> bool {
+        let mut count = 0;
+        self.read
+            || all_keys(operation, |key, _| {
+                count += 1;
+                self.reads(key)
+            }) && count > 0
+    }
+
+    /// Returns whether the result of an operation of `kv` or `records` reveals only what the
+    /// credential may read.
+    pub(crate) fn may_learn_result(&self, operation: &[u8]) -> bool {
+        self.read || all_keys(operation, |key, used| used == Use::Write || self.reads(key))
+    }
+}
+
+/// How an operation uses a key or a prefix.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Use {
+    /// It sets or deletes the key, whatever its value is.
+    Write,
+    /// Its result depends on what is stored there.
+    Read,
+}
+
+/// Returns whether `operation` is a known one, and `holds` is true for each of its keys.
+fn all_keys(operation: &[u8], holds: impl FnMut(&[u8], Use) -> bool) -> bool {
+    if !is_own(operation) {
+        return all_application_keys(operation, holds);
+    }
+    // The ledger's own operations name no keys, except for a vote on an application's operation.
+    if let Ok(Act::MoveApplication(moved)) = Act::from_bytes(operation) {
+        all_application_keys(&moved, holds)
+    } else {
+        true
+    }
+}
+
+fn all_application_keys(operation: &[u8], mut holds: impl FnMut(&[u8], Use) -> bool) -> bool {
+    use kv::Operation::{CompareAndSet, Delete, Get, Put, Raw};
+    use records::Operation::{ChangeSpace, CreateSpace, Forget, RemoveSpace, Transact};
+    match kv::Operation::from_bytes(operation) {
+        Ok(Put { key, .. } | Delete { key }) => holds(key, Use::Write),
+        Ok(Get { key } | CompareAndSet { key, .. }) => holds(key, Use::Read),
+        Ok(Raw { .. }) => true,
+        Err(_) => match records::Operation::from_bytes(operation) {
+            Ok(Transact(all)) => {
+                all.conditions.iter().all(|(key, _)| holds(key, Use::Read))
+                    && all.changes.iter().all(|(key, _)| holds(key, Use::Write))
+            }
+            // These report whether entries exist, so they could be used to search for keys.
+            Ok(CreateSpace(key, _) | ChangeSpace(key, _) | RemoveSpace(key) | Forget(key)) => {
+                holds(&key, Use::Read)
+            }
+            Ok(_) | Err(_) => false,
+        },
+    }
+}
+
+impl FromStr for Scopes {
+    type Err = ScopeError;
+    fn from_str(text: &str) -> Result<Self, ScopeError> {
+        let mut scopes = Self::default();
+        for item in text.split(',') {
+            let scope = item.to_owned();
+            match (item, item.split_once(':')) {
+                ("monitor", _) => scopes.monitor = true,
+                ("read", _) => scopes.read = true,
+                ("submit", _) => scopes.submit = true,
+                (_, Some(("read", prefix))) => {
+                    let prefix = unescape(prefix).filter(|prefix| !prefix.is_empty());
+                    let prefix = prefix.ok_or(ScopeError::Prefix { scope })?;
+                    scopes.prefixes.push(prefix);
+                }
+                (_, Some(("sign-as", name))) if !is_key_name(name) => {
+                    return Err(ScopeError::Name { scope });
+                }
+                (_, Some(("sign-as", name))) => {
+                    if scopes.sign_as.replace(name.into()).is_some() {
+                        return Err(ScopeError::TwoSigners);
+                    }
+                }
+                _ => return Err(ScopeError::Unknown { scope }),
+            }
+        }
+        if scopes.prefixes.len() > PREFIXES_MAX {
+            return Err(ScopeError::TooManyPrefixes);
+        }
+        Ok(scopes)
+    }
+}
+
+impl fmt::Display for Scopes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut items = Vec::new();
+        items.extend(self.monitor.then(|| "monitor".to_owned()));
+        items.extend(self.read.then(|| "read".to_owned()));
+        for prefix in &self.prefixes {
+            let mut item = String::from("read:");
+            for &byte in prefix {
+                if byte.is_ascii_graphic() && !matches!(byte, b',' | b'%') {
+                    item.push(byte.into());
+                } else {
+                    write!(item, "%{byte:02X}")?;
+                }
+            }
+            items.push(item);
+        }
+        items.extend(self.submit.then(|| "submit".to_owned()));
+        items.extend(self.sign_as.iter().map(|name| format!("sign-as:{name}")));
+        f.write_str(&items.join(","))
+    }
+}
+
+impl TryFrom<String> for Scopes {
+    type Error = ScopeError;
+    fn try_from(text: String) -> Result<Self, ScopeError> {
+        text.parse()
+    }
+}
+
+impl From<Scopes> for String {
+    fn from(scopes: Scopes) -> Self {
+        scopes.to_string()
+    }
+}
+
+/// Decodes `%XX` sequences. Unlike a URL decoder it rejects a stray `%`, so that a typing error
+/// cannot grant a different prefix.
+fn unescape(text: &str) -> Option<Vec<u8>> {
+    let mut pieces = text.split('%');
+    let mut bytes = pieces.next()?.as_bytes().to_vec();
+    for piece in pieces {
+        let (digits, rest) = piece.split_at_checked(2)?;
+        bytes.extend(hex::decode(digits).ok()?);
+        bytes.extend(rest.as_bytes());
+    }
+    Some(bytes)
+}
+
+fn is_key_name(name: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
+    (1..=NAME_BYTES_MAX).contains(&name.len())
+        && !name.starts_with('.')
+        && name.chars().all(is_allowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use consortium_application::records::{Condition, Transaction};
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    #[test]
+    fn an_invalid_scope_is_rejected_with_its_cause() {
+        for (text, cause) in [
+            ("", "\"\" is not a scope"),
+            ("write", "\"write\" is not a scope"),
+            ("read:a,b/", "\"b/\" is not a scope"),
+            ("read:", "must not be empty"),
+            ("read:100%", "two hexadecimal digits"),
+            ("read:%é", "two hexadecimal digits"),
+            ("sign-as:alice/billing", "without the member"),
+            ("sign-as:..", "invalid client name"),
+            ("sign-as:a,sign-as:b", "only one"),
+        ] {
+            let error = text.parse::<Scopes>().expect_err(text).to_string();
+            assert!(error.contains(cause), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn operations_that_reveal_a_key_need_the_right_to_read_it() {
+        let scopes: Scopes = "read:a%2C,submit".parse().expect("scopes");
+        let of_kv = |operation: kv::Operation<'_>| operation.to_bytes().expect("bytes");
+        let of_records = |operation: records::Operation| operation.to_bytes().expect("bytes");
+        let put = |key| of_kv(kv::Operation::Put { key, value: b"1" });
+        let get = |key| of_kv(kv::Operation::Get { key });
+        let (old, new) = (None, &b"1"[..]);
+        let cas = |key| of_kv(kv::Operation::CompareAndSet { key, old, new });
+        let transact = |condition: &'static str, change: &'static str| {
+            let all = Transaction::default().only_if(condition, Condition::Absent);
+            of_records(records::Operation::Transact(all.put(change, "1")))
+        };
+        let remove = of_records(records::Operation::RemoveSpace("a".into()));
+        let vote = Act::MoveApplication(get(b"b").into()).to_bytes();
+        for (name, operation, may_submit, is_visible) in [
+            ("put inside", put(b"a,1"), true, true),
+            ("put outside", put(b"a"), true, false),
+            ("get inside", get(b"a,1"), true, true),
+            ("get outside", get(b"b"), false, false),
+            ("cas outside", cas(b"b"), false, false),
+            ("all inside", transact("a,1", "a,2"), true, true),
+            ("change outside", transact("a,1", "b"), true, false),
+            ("condition outside", transact("b", "a,1"), false, false),
+            ("wider space", remove, false, false),
+            ("vote on a get", vote, false, false),
+            ("unknown", vec![0x7e, 1, 2], false, false),
+        ] {
+            assert_eq!(scopes.may_learn_result(&operation), may_submit, "{name}");
+            assert_eq!(scopes.sees_operation(&operation), is_visible, "{name}");
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(32),
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn any_prefix_reads_back(prefix in prop::collection::vec(any::<u8>(), 1..8)) {
+            let scopes = Scopes { prefixes: vec![prefix], submit: true, ..Scopes::default() };
+            prop_assert_eq!(scopes.to_string().parse(), Ok(scopes));
+        }
+
+        #[test]
+        fn text_is_rejected_or_reads_back(text in "(read:|sign-as:|submit|[,%2Cé ]){0,6}") {
+            if let Ok(scopes) = text.parse::<Scopes>() {
+                prop_assert_eq!(scopes.to_string().parse(), Ok(scopes));
+            }
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! The errors for callers who lack a credential or a right. None of them repeats a secret or a key.
+
+use std::time::{Duration, SystemTime};
+
+use super::grant::{Grant, Identity};
+use super::show_time;
+use crate::Problem;
+
+const UNAUTHENTICATED: &str = "unauthenticated";
+const FORBIDDEN: &str = "forbidden";
+const PROOF_WITHHELD: &str = "proof_withheld";
+const RATE_LIMITED: &str = "rate_limited";
+
+const ASK_FOR_TOKEN: &str = "Ask this member's operator for a token from `consortium token add`, \
+    and send it as `Authorization: Bearer SECRET`. A token is valid at one member only.";
+
+/// Marks a response as a rejection that must be logged, and gives the reason.
+#[derive(Clone)]
+pub(in crate::server) struct Rejection(pub(in crate::server) String);
+
+/// Returns whether `problem` rejects a credential or denies it something. A withheld proof does not
+/// count, because clients ask for one routinely before they write.
+pub(in crate::server) fn is_rejection(problem: &Problem) -> bool {
+    [UNAUTHENTICATED, FORBIDDEN, RATE_LIMITED].contains(&&*problem.code)
+}
+
+impl Problem {
+    fn unauthenticated(message: impl Into<String>) -> Self {
+        Self::new(401, UNAUTHENTICATED, message, ASK_FOR_TOKEN)
+    }
+
+    pub(super) fn no_credential() -> Self {
+        Self::unauthenticated("this member requires a token or a client certificate")
+    }
+
+    pub(super) fn not_bearer() -> Self {
+        Self::unauthenticated("the Authorization header does not contain a Bearer token")
+    }
+
+    pub(super) fn unknown_token() -> Self {
+        Self::unauthenticated("the token is unknown to this member")
+    }
+
+    pub(super) fn unknown_certificate(identities: &[Identity]) -> Self {
+        let name = match identities.first() {
+            Some(Identity::Certificate(name)) => name,
+            Some(Identity::Token(_)) | None => "",
+        };
+        let name: String = name.chars().take(80).collect();
+        let message = format!("the client certificate's name {name:?} is unknown to this member");
+        let help = "Ask this member's operator to run `consortium token add NAME --may SCOPES \
+                    --client-certificate CERTIFICATE_NAME`.";
+        Self::new(401, UNAUTHENTICATED, message, help)
+    }
+
+    pub(super) fn revoked_token(grant: &Grant) -> Self {
+        Self::unauthenticated(format!("the token '{}' was revoked", grant.name))
+    }
+
+    pub(super) fn expired_token(grant: &Grant, at: SystemTime) -> Self {
+        let (name, at) = (&grant.name, show_time(at));
+        Self::unauthenticated(format!("the token '{name}' expired at {at}"))
+    }
+
+    /// Ends a stream whose rights may have changed. The client can open it again.
+    pub(super) fn changed_token(grant: &Grant) -> Self {
+        let message = format!("the rights of the token '{}' have changed", grant.name);
+        let help =
+            "Reconnect with Last-Event-ID, or set ?from= to the next sequence that you need.";
+        Self::new(503, "closing", message, help).retry_after(1_000)
+    }
+
+    /// `needed` completes the sentence "this request needs …".
+    pub(super) fn forbidden(grant: &Grant, needed: &str) -> Self {
+        let (name, scopes) = (&grant.name, &grant.credential.scopes);
+        let message =
+            format!("this request needs {needed}, but the token '{name}' has only {scopes}");
+        let help = "Ask this member's operator for a token with that scope.";
+        Self::new(403, FORBIDDEN, message, help)
+    }
+
+    pub(super) fn no_signer(name: &str) -> Self {
+        let message = format!("this member cannot read the key for sign-as:{name}");
+        let help = "Ask this member's operator to check its log output.";
+        Self::new(403, FORBIDDEN, message, help)
+    }
+
+    pub(in crate::server) fn unregistered_signer(name: &str) -> Self {
+        let message = format!(
+            "the key for sign-as:{name} is not registered as this member's client '{name}'"
+        );
+        let help = "Ask this member's operator to run `consortium client add NAME`, and then to \
+                    create the token again.";
+        Self::new(403, FORBIDDEN, message, help)
+    }
+
+    /// `proof` names the proof, as the subject of a sentence.
+    pub(in crate::server) fn proof_withheld(proof: &str) -> Self {
+        let message = format!("{proof} would show other keys, so it needs the scope read");
+        let help = "Repeat the request without asking for a proof and compare the answers of \
+                    several members, or ask the operator for a token with the scope read.";
+        Self::new(403, PROOF_WITHHELD, message, help)
+    }
+
+    pub(super) fn rate_limited(grant: &Grant, wait: Duration) -> Self {
+        let (name, rate) = (&grant.name, grant.credential.rate.map_or(0, u32::from));
+        let message =
+            format!("the token '{name}' is limited to {rate} requests or transactions per second");
+        let help = "The request had no effect. Send it again after the time in Retry-After.";
+        let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
+        Self::new(429, RATE_LIMITED, message, help).retry_after(wait_ms.saturating_add(1))
+    }
+
+    pub(in crate::server) fn tls_required() -> Self {
+        let message = "this port expects HTTPS, but the request was plain HTTP";
+        let help = "Use an address that starts with https://. If the request contained a token, \
+                    that token was sent unencrypted.";
+        Self::new(400, "tls_required", message, help)
+    }
+}

@@ -1,0 +1,137 @@
+//! One credential, and the state that the server keeps for it.
+
+use std::collections::VecDeque;
+use std::num::NonZeroU32;
+use std::sync::{Arc, Mutex};
+use std::time::SystemTime;
+
+use consortium_crypto::{Digest, PublicKey, SecretKey};
+
+use super::audit;
+use super::lock;
+use super::rate::Rate;
+use crate::{Problem, Scopes};
+
+/// The number of its own transactions that a credential can look up without being able to read
+/// their keys. Clients fetch a proof right after they submit, so only recent ones are needed.
+const SUBMITTED_MAX: usize = 4096;
+
+/// The means by which a caller shows that it holds a credential.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Identity {
+    /// It sends the secret that has this [digest](super::token_digest).
+    Token(Digest),
+    /// It presents a trusted client certificate with this name, which is in lower case.
+    Certificate(String),
+}
+
+/// A token or a client certificate's name, with its rights.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Credential {
+    /// The name that appears in logs and errors.
+    pub name: String,
+    /// How a caller shows that it holds this credential.
+    pub identity: Identity,
+    /// What the caller may do.
+    pub scopes: Arc<Scopes>,
+    /// The time from which the credential is rejected.
+    pub expires: Option<SystemTime>,
+    /// The number of requests or transactions per second that the caller may send.
+    pub rate: Option<NonZeroU32>,
+    /// Whether the credential was revoked. It is kept so that a rejection can name it.
+    pub is_revoked: bool,
+    /// The client key for the scope `sign-as`.
+    pub signer: Option<SecretKey>,
+    /// Whether the caller may have operations signed under the setting `signs_operations`.
+    pub(super) is_operator: bool,
+}
+
+impl Credential {
+    /// Creates a credential that neither expires nor has a rate limit.
+    pub fn new(name: String, identity: Identity, scopes: Scopes) -> Self {
+        Self {
+            name,
+            identity,
+            scopes: Arc::new(scopes),
+            expires: None,
+            rate: None,
+            is_revoked: false,
+            signer: None,
+            is_operator: false,
+        }
+    }
+
+    /// Creates the credential of the member's operator, which has every right.
+    pub fn operator(name: String, digest: Digest) -> Self {
+        let scopes = Scopes {
+            read: true,
+            submit: true,
+            ..Scopes::default()
+        };
+        Self {
+            is_operator: true,
+            ..Self::new(name, Identity::Token(digest), scopes)
+        }
+    }
+
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        let signer = |it: &Self| it.signer.as_ref().map(SecretKey::public);
+        let flags = |it: &Self| (it.expires, it.rate, it.is_revoked, it.is_operator);
+        (&self.name, &self.identity, &self.scopes) == (&other.name, &other.identity, &other.scopes)
+            && flags(self) == flags(other)
+            && signer(self) == signer(other)
+    }
+}
+
+/// A credential that is in force.
+#[derive(Debug)]
+pub(super) struct Grant {
+    pub(super) credential: Credential,
+    pub(super) name: Arc<str>,
+    pub(super) rate: Option<Rate>,
+    /// Limits the log lines about this credential's rejected requests.
+    pub(super) rejections: Rate,
+    /// The client keys and sequence numbers of its newest executed transactions.
+    submitted: Mutex<VecDeque<(PublicKey, u64)>>,
+}
+
+impl Grant {
+    pub(super) fn new(credential: Credential) -> Self {
+        Self {
+            name: credential.name.as_str().into(),
+            rate: credential.rate.map(Rate::per_second),
+            rejections: audit::rejection_rate(),
+            submitted: Mutex::default(),
+            credential,
+        }
+    }
+
+    /// Fails if the credential was revoked or has expired.
+    pub(super) fn check_valid(&self) -> Result<(), Problem> {
+        if self.credential.is_revoked {
+            return Err(Problem::revoked_token(self));
+        }
+        match self.credential.expires {
+            Some(at) if at <= SystemTime::now() => Err(Problem::expired_token(self, at)),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    pub(super) fn remember(&self, transactions: impl Iterator<Item = (PublicKey, u64)>) {
+        let mut submitted = lock(&self.submitted);
+        for transaction in transactions {
+            if submitted.len() == SUBMITTED_MAX {
+                submitted.pop_front();
+            }
+            submitted.push_back(transaction);
+        }
+    }
+
+    pub(super) fn has_submitted(&self, client: PublicKey, sequence: u64) -> bool {
+        let submitted = lock(&self.submitted);
+        let mut newest_first = submitted.iter().rev();
+        newest_first.any(|it| it.1 == sequence && it.0 == client)
+    }
+}

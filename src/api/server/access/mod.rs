@@ -1,0 +1,241 @@
+//! Authenticates callers and decides what they may do.
+//!
+//! The [`Gate`] holds the current credentials and the TLS configuration. It never touches a file:
+//! the member loads both and replaces them when their files change. Each request presents its
+//! credential to the gate and gets a [`Pass`], which the handlers then consult.
+//!
+//! Invariants:
+//! - Once a gate requires credentials, it never stops requiring them.
+//! - Every request is checked against the current credentials, so a kept-alive connection gains
+//!   nothing from an earlier request.
+//! - Secrets are only hashed. They are never stored, compared or logged.
+
+mod audit;
+mod errors;
+mod grant;
+mod pass;
+mod rate;
+mod tls;
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use axum::http::HeaderMap;
+use axum::http::header::AUTHORIZATION;
+use consortium_crypto::{Digest, PublicKey, sha256};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use self::audit::Audit;
+pub(super) use self::errors::{Rejection, is_rejection};
+use self::grant::Grant;
+pub use self::grant::{Credential, Identity};
+pub(super) use self::pass::{Need, Pass};
+pub(super) use self::tls::ClientCertificate;
+pub use self::tls::{CertificateInfo, Tls, TlsError};
+use crate::Problem;
+
+/// The longest time for which a timer waits for an expiry. Timers do not follow changes of the wall
+/// clock, so a long wait could end much too late.
+const EXPIRY_CHECK_MAX: Duration = Duration::from_secs(60);
+
+/// Returns the digest under which a token's secret is stored. A secret has 256 random bits, so it
+/// needs neither a salt nor a slow hash.
+pub fn token_digest(secret: &[u8]) -> Digest {
+    sha256(&[secret])
+}
+
+/// The other end of a connection.
+#[derive(Debug)]
+pub(super) struct Peer {
+    pub(super) address: IpAddr,
+    /// The verified certificate that the client presented.
+    pub(super) certificate: Option<ClientCertificate>,
+}
+
+type Grants = HashMap<Identity, Arc<Grant>>;
+
+/// The credentials and the TLS configuration of a server. The default admits everybody over plain
+/// HTTP.
+#[derive(Default)]
+pub struct Gate {
+    /// `None` while no credentials are required.
+    grants: watch::Sender<Option<Grants>>,
+    tls: watch::Sender<Option<Arc<Tls>>>,
+    warnings: Mutex<Vec<String>>,
+    audit: Audit,
+}
+
+impl std::fmt::Debug for Gate {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Gate").finish_non_exhaustive()
+    }
+}
+
+impl Gate {
+    /// Requires one of `credentials` from now on. An unchanged credential keeps its open streams
+    /// and the state of its rate limit.
+    pub fn require(&self, credentials: Vec<Credential>) {
+        let old = self.grants.borrow().clone().unwrap_or_default();
+        let grants = credentials.into_iter().map(|credential| {
+            let same = old.get(&credential.identity);
+            let same = same.filter(|grant| grant.credential.is_same(&credential));
+            let identity = credential.identity.clone();
+            let new = || Arc::new(Grant::new(credential));
+            (identity, same.cloned().unwrap_or_else(new))
+        });
+        self.grants.send_replace(Some(grants.collect()));
+    }
+
+    /// Uses `tls` for all new connections.
+    pub fn set_tls(&self, tls: Tls) {
+        self.tls.send_replace(Some(Arc::new(tls)));
+    }
+
+    /// Sets the problems with certificates and tokens that `GET /v1/status` reports.
+    pub fn set_warnings(&self, warnings: Vec<String>) {
+        *lock(&self.warnings) = warnings;
+    }
+
+    /// Logs the writes since the previous call. Call it several times per second.
+    pub fn flush_log(&self) {
+        self.audit.flush();
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        lock(&self.warnings).clone()
+    }
+
+    pub(super) fn tls(&self) -> Option<Arc<Tls>> {
+        self.tls.borrow().clone()
+    }
+
+    /// Returns whether the member's certificate is valid for the host `name`.
+    pub(super) fn certifies(&self, name: &str) -> bool {
+        let tls = self.tls.borrow();
+        tls.as_ref().is_some_and(|tls| tls.info().covers(name))
+    }
+
+    /// Finds the credential of a request. It may be revoked or expired, which [`Pass::check`]
+    /// reports. A token takes precedence over a client certificate.
+    pub(super) fn identify(&self, headers: &HeaderMap, peer: &Peer) -> Result<Pass, Problem> {
+        let grants = self.grants.borrow();
+        let Some(grants) = &*grants else {
+            return Ok(Pass::new(None, peer.address));
+        };
+        let grant = match (headers.get(AUTHORIZATION), &peer.certificate) {
+            (Some(header), _) => {
+                let secret = bearer(header.as_bytes()).ok_or_else(Problem::not_bearer)?;
+                let grant = grants.get(&Identity::Token(token_digest(secret)));
+                grant.ok_or_else(Problem::unknown_token)?
+            }
+            (None, Some(certificate)) => {
+                let identities = certificate.identities();
+                let known = identities.iter().filter_map(|it| grants.get(it));
+                // Of several names, prefer one whose credential is still valid.
+                let grant = known.min_by_key(|grant| grant.check_valid().is_err());
+                grant.ok_or_else(|| Problem::unknown_certificate(identities))?
+            }
+            (None, None) => return Err(Problem::no_credential()),
+        };
+        Ok(Pass::new(Some(Arc::clone(grant)), peer.address))
+    }
+
+    /// Completes with the reason when `pass` is no longer valid.
+    pub(super) async fn withdrawn(&self, pass: &Pass) -> Problem {
+        let mut grants = self.grants.subscribe();
+        loop {
+            let checked = match (&*grants.borrow_and_update(), pass.grant()) {
+                (None, _) => Ok(()),
+                (Some(_), None) => Err(Problem::no_credential()),
+                (Some(all), Some(held)) => match all.get(&held.credential.identity) {
+                    Some(now) if Arc::ptr_eq(now, held) => now.check_valid(),
+                    Some(now) => now.check_valid().and(Err(Problem::changed_token(now))),
+                    None => Err(Problem::unknown_token()),
+                },
+            };
+            if let Err(problem) = checked {
+                self.log_rejection(
+                    Some(pass),
+                    pass.address(),
+                    "an open stream",
+                    &problem.message,
+                );
+                return problem;
+            }
+            let expires = pass.grant().and_then(|grant| grant.credential.expires);
+            timeout(time_until(expires), grants.changed()).await.ok();
+        }
+    }
+
+    /// Completes when the certificate of `peer` has expired or its CA is no longer trusted.
+    pub(super) async fn distrusted(&self, peer: &Peer) {
+        let Some(certificate) = &peer.certificate else {
+            return std::future::pending().await;
+        };
+        let mut tls = self.tls.subscribe();
+        loop {
+            let current = tls.borrow_and_update().clone();
+            if !current.is_some_and(|current| current.trusts(certificate)) {
+                return;
+            }
+            let wait = time_until(Some(certificate.expires()));
+            // Validity is checked in whole seconds, so do not check more often than that.
+            let wait = wait.max(Duration::from_secs(1));
+            timeout(wait, tls.changed()).await.ok();
+        }
+    }
+
+    /// Records that the caller with `pass` sent the transactions `sequences` of `client`.
+    pub(super) fn log_transactions(
+        &self,
+        pass: &Pass,
+        client: PublicKey,
+        sequences: impl Iterator<Item = u64>,
+    ) {
+        if let Some(grant) = pass.grant() {
+            let name = &grant.name;
+            self.audit
+                .submitted(name, pass.address(), client, sequences);
+        }
+    }
+
+    /// Logs a write that is not a transaction.
+    pub(super) fn log_write(&self, pass: &Pass, what: &str) {
+        if let Some(grant) = pass.grant() {
+            audit::wrote(&grant.name, pass.address(), what);
+        }
+    }
+
+    /// Logs that a request or a handshake was rejected. `pass` is the caller's, if it has one.
+    pub(super) fn log_rejection(&self, pass: Option<&Pass>, from: IpAddr, what: &str, why: &str) {
+        let grant = pass.and_then(Pass::grant).map(Arc::as_ref);
+        self.audit.rejected(grant, from, what, why);
+    }
+}
+
+/// Returns the secret in an `Authorization` header of the scheme `Bearer`.
+fn bearer(header: &[u8]) -> Option<&[u8]> {
+    let (scheme, secret) = header.split_at_checked("Bearer ".len())?;
+    let is_bearer = scheme.eq_ignore_ascii_case(b"Bearer ");
+    is_bearer.then_some(secret.trim_ascii())
+}
+
+/// Returns how long to wait before checking again whether the time `expires` has come.
+fn time_until(expires: Option<SystemTime>) -> Duration {
+    let left = expires.map(|at| at.duration_since(SystemTime::now()).unwrap_or_default());
+    left.map_or(EXPIRY_CHECK_MAX, |left| left.min(EXPIRY_CHECK_MAX))
+}
+
+/// Formats a time for a message, in whole seconds.
+pub fn show_time(time: SystemTime) -> String {
+    let since_epoch = time.duration_since(SystemTime::UNIX_EPOCH);
+    let seconds = since_epoch.unwrap_or_default().as_secs();
+    consortium_blocks::time::write(seconds.saturating_mul(1_000_000)).replace(".000000Z", "Z")
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,165 @@
+//! What a route requires of a caller, and the rights of one request.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use consortium_crypto::{PublicKey, SecretKey};
+
+use super::grant::Grant;
+use crate::{Problem, Scopes, Settled};
+
+/// The least that a caller needs to reach a route's handler.
+///
+/// If a route serves callers without the scope `read`, its handler must use the [`Pass`] to check
+/// each key that the response reveals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::server) enum Need {
+    /// Nothing, not even a credential.
+    Nothing,
+    /// Nothing if the request has no query string, and otherwise the same as `Monitor`.
+    MonitorForDetails,
+    /// Any valid credential.
+    Credential,
+    /// `monitor` or `read`.
+    Monitor,
+    /// `read`.
+    Read,
+    /// `read` or any `read:PREFIX`.
+    SomeKeys,
+    /// Any scope except `monitor`.
+    SomeKeysOrWrite,
+    /// `submit` or `sign-as:NAME`.
+    Write,
+    /// `submit`.
+    Submit,
+}
+
+impl Need {
+    /// Returns whether `scopes` suffice, and the description of those that do.
+    fn is_met(self, scopes: &Scopes) -> (bool, &'static str) {
+        let some_keys = scopes.read || !scopes.prefixes.is_empty();
+        match self {
+            Self::Nothing | Self::Credential => (true, "a credential"),
+            Self::Monitor | Self::MonitorForDetails => {
+                (scopes.monitor || scopes.read, "the scope monitor or read")
+            }
+            Self::Read => (scopes.read, "the scope read"),
+            Self::SomeKeys => (some_keys, "the scope read or read:PREFIX"),
+            Self::SomeKeysOrWrite => (some_keys || scopes.writes(), "a scope to read or write"),
+            Self::Write => (scopes.writes(), "the scope submit or sign-as:NAME"),
+            Self::Submit => (scopes.submit, "the scope submit"),
+        }
+    }
+}
+
+/// The rights of one request.
+#[derive(Clone, Debug)]
+pub(in crate::server) struct Pass {
+    /// `None` if the member requires no credentials, in which case everything is permitted.
+    grant: Option<Arc<Grant>>,
+    address: IpAddr,
+}
+
+impl Pass {
+    pub(super) fn new(grant: Option<Arc<Grant>>, address: IpAddr) -> Self {
+        Self { grant, address }
+    }
+
+    pub(super) fn grant(&self) -> Option<&Arc<Grant>> {
+        self.grant.as_ref()
+    }
+
+    pub(super) fn address(&self) -> IpAddr {
+        self.address
+    }
+
+    /// Checks that the credential is valid, meets `need`, and is within its rate limit.
+    pub(in crate::server) fn check(&self, need: Need) -> Result<(), Problem> {
+        let Some(grant) = &self.grant else {
+            return Ok(());
+        };
+        grant.check_valid()?;
+        self.require(need)?;
+        let taken = grant.rate.as_ref().map_or(Ok(()), |rate| rate.take());
+        taken.map_err(|wait| Problem::rate_limited(grant, wait))
+    }
+
+    /// Counts a request that carries `count` transactions as that many requests.
+    pub(in crate::server) fn charge(&self, count: usize) -> Result<(), Problem> {
+        match &self.grant {
+            Some(grant) if count > 1 => {
+                let rate = grant.rate.as_ref();
+                let taken = rate.map_or(Ok(()), |rate| rate.raise_to(count as u64));
+                taken.map_err(|wait| Problem::rate_limited(grant, wait))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Fails unless the scopes meet `need`.
+    pub(in crate::server) fn require(&self, need: Need) -> Result<(), Problem> {
+        let Some(grant) = &self.grant else {
+            return Ok(());
+        };
+        let (is_met, needed) = need.is_met(&grant.credential.scopes);
+        self.require_that(is_met, needed)
+    }
+
+    /// Fails unless the caller may read `key`, and thus all keys that start with it.
+    pub(in crate::server) fn require_key(&self, key: &[u8]) -> Result<(), Problem> {
+        let is_readable = self.limited().is_none_or(|scopes| scopes.reads(key));
+        let needed = "the scope read, or read:PREFIX for the keys that it asks for";
+        self.require_that(is_readable, needed)
+    }
+
+    /// Fails unless `holds`. `needed` completes the sentence "this request needs …".
+    pub(in crate::server) fn require_that(&self, holds: bool, needed: &str) -> Result<(), Problem> {
+        match &self.grant {
+            Some(grant) if !holds => Err(Problem::forbidden(grant, needed)),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Returns the caller's scopes, unless it may read everything.
+    pub(in crate::server) fn limited(&self) -> Option<&Arc<Scopes>> {
+        let scopes = &self.grant.as_ref()?.credential.scopes;
+        (!scopes.read).then_some(scopes)
+    }
+
+    /// Returns whether the caller has presented a credential.
+    pub(in crate::server) fn has_credential(&self) -> bool {
+        self.grant.is_some()
+    }
+
+    /// Returns the name and key of the client as which the caller writes. Returns `None` if the
+    /// caller may use the member's own client key instead.
+    pub(in crate::server) fn signer(&self) -> Result<Option<(&str, &SecretKey)>, Problem> {
+        let Some(grant) = self.grant.as_ref().filter(|it| !it.credential.is_operator) else {
+            return Ok(None);
+        };
+        let credential = &grant.credential;
+        let Some(name) = credential.scopes.sign_as() else {
+            let needed = "the scope sign-as:NAME, because its operation is not signed";
+            return Err(Problem::forbidden(grant, needed));
+        };
+        let key = credential.signer.as_ref();
+        Ok(Some((name, key.ok_or_else(|| Problem::no_signer(name))?)))
+    }
+
+    /// Remembers the executed ones among `transactions`, so that the caller can look them up.
+    pub(in crate::server) fn remember(&self, transactions: &[Settled]) {
+        let Some(grant) = self.grant.as_ref().filter(|_| self.limited().is_some()) else {
+            return;
+        };
+        grant.remember(transactions.iter().filter_map(|settled| match settled {
+            Settled::Done(it) => it.index.map(|_| (it.client, it.sequence)),
+            Settled::Refused(_) => None,
+        }));
+    }
+
+    /// Returns whether this transaction was recently submitted with the caller's credential.
+    pub(in crate::server) fn has_submitted(&self, client: PublicKey, sequence: u64) -> bool {
+        let grant = self.grant.as_ref();
+        grant.is_some_and(|grant| grant.has_submitted(client, sequence))
+    }
+}

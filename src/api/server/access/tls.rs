@@ -1,0 +1,242 @@
+//! The server's TLS configuration, and what it reads from certificates.
+//!
+//! TLS 1.2 and 1.3 are accepted. A client certificate is optional in the handshake, because the
+//! same port serves health checks and callers with tokens.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use rustls::crypto::ring;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::{InconsistentKeys, RootCertStore, ServerConfig};
+use tokio_rustls::TlsAcceptor;
+use x509_cert::Certificate;
+use x509_cert::der::asn1::ObjectIdentifier;
+use x509_cert::der::{Decode, Tag, Tagged};
+use x509_cert::ext::pkix::SubjectAltName;
+use x509_cert::ext::pkix::name::GeneralName;
+
+use super::grant::Identity;
+use super::show_time;
+
+const COMMON_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.4.3");
+
+/// The reason why a certificate, its key or the clients' CA cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum TlsError {
+    /// The certificate is missing from its file, or is malformed.
+    #[error("it does not contain a valid certificate in PEM format ({reason})")]
+    Certificate {
+        /// The parser's error.
+        reason: String,
+    },
+    /// The certificate has expired.
+    #[error("the certificate expired at {}", show_time(*at))]
+    Expired {
+        /// The end of its validity.
+        at: SystemTime,
+    },
+    /// The certificate is not valid yet.
+    #[error("the certificate is not valid before {}", show_time(*at))]
+    Early {
+        /// The start of its validity.
+        at: SystemTime,
+    },
+    /// The key is missing from its file, is encrypted, or is of an unsupported kind.
+    #[error("it does not contain an unencrypted RSA, ECDSA or Ed25519 private key in PEM format")]
+    Key,
+    /// The key belongs to another certificate.
+    #[error("the private key does not match the certificate")]
+    Mismatch,
+    /// The clients' CA is missing from its file, or is malformed.
+    #[error("it does not contain valid CA certificates in PEM format ({reason})")]
+    ClientCa {
+        /// The parser's error.
+        reason: String,
+    },
+}
+
+/// The names and the validity of a certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CertificateInfo {
+    /// Its DNS names, in lower case.
+    pub names: Vec<String>,
+    /// Its IP addresses.
+    pub addresses: Vec<IpAddr>,
+    /// The end of its validity.
+    pub expires: SystemTime,
+    starts: SystemTime,
+    /// The common name of its subject, in lower case.
+    common_name: Option<String>,
+}
+
+impl CertificateInfo {
+    fn parse(der: &[u8]) -> Result<Self, x509_cert::der::Error> {
+        let certificate = Certificate::from_der(der)?.tbs_certificate;
+        let (mut names, mut addresses) = (Vec::new(), Vec::new());
+        let alternatives = certificate.get::<SubjectAltName>()?;
+        for name in alternatives.into_iter().flat_map(|(_, names)| names.0) {
+            if let GeneralName::DnsName(name) = name {
+                names.push(name.as_str().to_ascii_lowercase());
+            } else if let GeneralName::IpAddress(address) = name {
+                let bytes = address.as_bytes();
+                addresses.extend(<[u8; 4]>::try_from(bytes).ok().map(IpAddr::from));
+                addresses.extend(<[u8; 16]>::try_from(bytes).ok().map(IpAddr::from));
+            }
+        }
+        let text_tags = [Tag::Utf8String, Tag::PrintableString, Tag::Ia5String];
+        let mut subject = certificate.subject.0.iter().flat_map(|it| it.0.iter());
+        let common =
+            subject.find(|it| it.oid == COMMON_NAME && text_tags.contains(&it.value.tag()));
+        let common = common.and_then(|it| str::from_utf8(it.value.value()).ok());
+        let validity = certificate.validity;
+        Ok(Self {
+            names,
+            addresses,
+            expires: SystemTime::UNIX_EPOCH + validity.not_after.to_unix_duration(),
+            starts: SystemTime::UNIX_EPOCH + validity.not_before.to_unix_duration(),
+            common_name: common.map(str::to_ascii_lowercase),
+        })
+    }
+
+    /// Returns whether one of the DNS names matches `host`. A wildcard stands for one label.
+    pub(super) fn covers(&self, host: &str) -> bool {
+        let parent = host.split_once('.').map(|(_, parent)| parent);
+        self.names.iter().any(|name| match name.strip_prefix("*.") {
+            Some(rest) => parent.is_some_and(|parent| parent.eq_ignore_ascii_case(rest)),
+            None => name.eq_ignore_ascii_case(host),
+        })
+    }
+}
+
+/// A certificate chain that a client presented in a successful handshake.
+#[derive(Debug)]
+pub(in crate::server) struct ClientCertificate {
+    chain: Vec<CertificateDer<'static>>,
+    identities: Vec<Identity>,
+    expires: SystemTime,
+}
+
+impl ClientCertificate {
+    /// Returns `None` if the chain is empty or its first certificate cannot be parsed.
+    pub(in crate::server) fn new(chain: &[CertificateDer<'static>]) -> Option<Self> {
+        let info = CertificateInfo::parse(chain.first()?).ok()?;
+        let names = info.names.into_iter().chain(info.common_name);
+        Some(Self {
+            chain: chain.to_vec(),
+            identities: names.map(Identity::Certificate).collect(),
+            expires: info.expires,
+        })
+    }
+
+    /// Returns its DNS names, followed by its common name.
+    pub(super) fn identities(&self) -> &[Identity] {
+        &self.identities
+    }
+
+    pub(super) fn expires(&self) -> SystemTime {
+        self.expires
+    }
+}
+
+/// A checked certificate with its key, and the CA that issues client certificates.
+pub struct Tls {
+    acceptor: TlsAcceptor,
+    clients: Arc<dyn ClientCertVerifier>,
+    info: CertificateInfo,
+}
+
+impl Tls {
+    /// Builds the configuration from the contents of PEM files. `chain` starts with the server's
+    /// own certificate.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file is malformed, the certificate is not valid now, or the key does not match.
+    pub fn from_pem(chain: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> Result<Self, TlsError> {
+        let malformed = |reason| TlsError::Certificate { reason };
+        let chain = certificates(chain).map_err(malformed)?;
+        let info = CertificateInfo::parse(&chain[0]).map_err(|why| malformed(why.to_string()))?;
+        let now = SystemTime::now();
+        if info.expires < now {
+            return Err(TlsError::Expired { at: info.expires });
+        }
+        if info.starts > now {
+            return Err(TlsError::Early { at: info.starts });
+        }
+        // The parser's error is dropped, because it may quote a line of the key.
+        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| TlsError::Key)?;
+        let provider = Arc::new(ring::default_provider());
+        let loaded = provider.key_provider.load_private_key(key.clone_key());
+        loaded.map_err(|_| TlsError::Key)?;
+        let clients = match client_ca {
+            Some(pem) => client_verifier(pem).map_err(|reason| TlsError::ClientCa { reason })?,
+            None => WebPkiClientVerifier::no_client_auth(),
+        };
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("ring supports TLS 1.2 and 1.3")
+            .with_client_cert_verifier(Arc::clone(&clients))
+            .with_single_cert(chain, key);
+        let mut config = config.map_err(|error| {
+            if error == InconsistentKeys::KeyMismatch.into() {
+                TlsError::Mismatch
+            } else {
+                malformed(error.to_string())
+            }
+        })?;
+        config.alpn_protocols = vec![b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        Ok(Self {
+            acceptor: Arc::new(config).into(),
+            clients,
+            info,
+        })
+    }
+
+    /// Returns the names and the validity of the server's certificate.
+    pub fn info(&self) -> &CertificateInfo {
+        &self.info
+    }
+
+    pub(in crate::server) fn acceptor(&self) -> &TlsAcceptor {
+        &self.acceptor
+    }
+
+    /// Returns whether `certificate` would be accepted in a handshake now.
+    pub(super) fn trusts(&self, certificate: &ClientCertificate) -> bool {
+        let Some((own, issuers)) = certificate.chain.split_first() else {
+            return false;
+        };
+        let verify = || {
+            self.clients
+                .verify_client_cert(own, issuers, UnixTime::now())
+        };
+        self.clients.offer_client_auth() && verify().is_ok()
+    }
+}
+
+/// Returns the certificates in `pem`, of which there is at least one.
+fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    match CertificateDer::pem_slice_iter(pem).collect::<Result<Vec<_>, _>>() {
+        Ok(all) if all.is_empty() => Err("there is no BEGIN CERTIFICATE line".into()),
+        Ok(all) => Ok(all),
+        Err(_) => Err("a section is damaged or incomplete".into()),
+    }
+}
+
+fn client_verifier(pem: &[u8]) -> Result<Arc<dyn ClientCertVerifier>, String> {
+    let mut roots = RootCertStore::empty();
+    for certificate in certificates(pem)? {
+        roots.add(certificate).map_err(|why| why.to_string())?;
+    }
+    let provider = Arc::new(ring::default_provider());
+    let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
+    let built = builder.allow_unauthenticated().build();
+    built.map_err(|why| why.to_string())
+}

@@ -1,0 +1,262 @@
+//! Loads the files that protect the HTTP API: the TLS certificate, the clients' CA and the tokens.
+//!
+//! `tokens` reads and changes the token file, `watcher` passes the files to the server whenever
+//! they change, and this module decides whether a member may listen where it is told to. The
+//! operator's view is in `docs/operate/access.md`.
+
+pub mod tokens;
+mod watcher;
+
+use std::fmt;
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use consortium_api::access::{CertificateInfo, Tls, TlsError, show_time};
+use zeroize::Zeroizing;
+
+use self::tokens::{OPERATOR_FILE, TOKENS_FILE, Token};
+pub(crate) use self::watcher::start;
+use crate::config::{CONFIG_FILE, ConfigError, Settings};
+use crate::shell_quoting::word;
+
+/// How long before a certificate expires the member starts to warn. It is shorter than the time
+/// at which automatic renewal usually begins, so a warning means that renewal has not happened.
+const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 86_400);
+
+/// A file that protects the API cannot be used or changed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}: {reason}", path.display())]
+#[non_exhaustive]
+pub struct AccessError {
+    /// The file.
+    pub path: PathBuf,
+    /// What is wrong with it.
+    pub reason: String,
+    /// What the operator should do.
+    pub help: String,
+}
+
+impl AccessError {
+    fn new(path: &Path, reason: impl fmt::Display, help: impl Into<String>) -> Self {
+        Self {
+            path: path.into(),
+            reason: reason.to_string(),
+            help: help.into(),
+        }
+    }
+
+    fn unreadable(path: &Path, error: impl fmt::Display) -> Self {
+        let help = "check that the file exists and that the member's user may read it";
+        Self::new(path, format!("the file cannot be read: {error}"), help)
+    }
+}
+
+impl From<AccessError> for ConfigError {
+    fn from(error: AccessError) -> Self {
+        Self::Refused {
+            place: error.path.display().to_string(),
+            reason: format!("{}; {}", error.reason, error.help),
+        }
+    }
+}
+
+/// The paths of the TLS files.
+#[derive(Clone, Debug)]
+struct TlsFiles {
+    certificate: PathBuf,
+    key: PathBuf,
+    client_ca: Option<PathBuf>,
+}
+
+impl TlsFiles {
+    /// Returns `None` if the member serves plain HTTP.
+    fn of(dir: &Path, settings: &Settings) -> Option<Self> {
+        let given = |path: &PathBuf| (!path.as_os_str().is_empty()).then(|| dir.join(path));
+        Some(Self {
+            certificate: given(&settings.api_certificate)?,
+            key: given(&settings.api_key)?,
+            client_ca: given(&settings.api_client_ca),
+        })
+    }
+
+    fn paths(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.certificate, &self.key]
+            .into_iter()
+            .chain(&self.client_ca)
+    }
+
+    fn load(&self) -> Result<Tls, AccessError> {
+        let read = |path: &Path| fs::read(path).map_err(|why| AccessError::unreadable(path, why));
+        let (chain, key) = (read(&self.certificate)?, Zeroizing::new(read(&self.key)?));
+        let client_ca = self.client_ca.as_deref().map(read).transpose()?;
+        Tls::from_pem(&chain, &key, client_ca.as_deref()).map_err(|error| {
+            let renew = "get a new certificate from your CA, or run `consortium certificate \
+                         create --replace` with the member's --dir and --host";
+            let (path, help) = match &error {
+                TlsError::Key => (&self.key, "set api_key to the certificate's key".into()),
+                TlsError::Mismatch => {
+                    let certificate = self.certificate.display();
+                    (&self.key, format!("use the key of {certificate}"))
+                }
+                TlsError::ClientCa { .. } => (
+                    self.client_ca.as_ref().unwrap_or(&self.certificate),
+                    "set api_client_ca to the certificate of the clients' CA".into(),
+                ),
+                TlsError::Early { .. } => (&self.certificate, "check this machine's clock".into()),
+                TlsError::Expired { .. } | TlsError::Certificate { .. } | _ => {
+                    (&self.certificate, renew.into())
+                }
+            };
+            AccessError::new(path, error, help)
+        })
+    }
+
+    /// Returns a warning if the certificate has expired or will soon.
+    fn expiry_warning(&self, expires: SystemTime) -> Option<String> {
+        let verb = match expires.duration_since(SystemTime::now()) {
+            Ok(left) if left > EXPIRY_NOTICE => return None,
+            Ok(_) => "expires",
+            Err(_) => "expired",
+        };
+        let (path, at) = (self.certificate.display(), show_time(expires));
+        Some(format!(
+            "the certificate in {path} {verb} at {at}. The member will load a new one"
+        ))
+    }
+}
+
+/// Returns whether the member in `dir` requires credentials.
+///
+/// The operator's token counts too. A member writes it as soon as it requires credentials, so
+/// losing the token file does not open the member, even after a restart.
+fn requires_credentials(dir: &Path, tls: Option<&TlsFiles>) -> bool {
+    // If it is unknown whether a file exists, assume that it does.
+    let is_absent = |name| {
+        let found = fs::symlink_metadata(dir.join(name));
+        found.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+    };
+    tls.is_some_and(|tls| tls.client_ca.is_some())
+        || !is_absent(TOKENS_FILE)
+        || !is_absent(OPERATOR_FILE)
+}
+
+/// Who can reach a member's API, and what protects it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Exposure {
+    /// The address of the API.
+    pub address: SocketAddr,
+    /// The certificate, if the API uses TLS.
+    pub certificate: Option<CertificateInfo>,
+    /// Whether callers may authenticate with client certificates.
+    pub accepts_client_certificates: bool,
+    /// Whether callers need a credential.
+    pub requires_credentials: bool,
+    /// The entries of the token file, including revoked and expired ones.
+    pub tokens: Vec<Token>,
+    /// What the operator should know about this configuration.
+    pub warnings: Vec<String>,
+}
+
+impl Exposure {
+    /// Checks the files of the member in `dir` as a start would, without changing them.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a file cannot be used, or if `api_open = false` and the API would be reachable from
+    /// other machines without both TLS and credentials.
+    pub fn check(dir: &Path, settings: &Settings) -> Result<Self, AccessError> {
+        let files = TlsFiles::of(dir, settings);
+        let tls = files.as_ref().map(TlsFiles::load).transpose()?;
+        let mut exposure = Self {
+            address: settings.config.listen_api,
+            certificate: tls.map(|tls| tls.info().clone()),
+            accepts_client_certificates: files.as_ref().is_some_and(|it| it.client_ca.is_some()),
+            requires_credentials: requires_credentials(dir, files.as_ref()),
+            tokens: tokens::list(dir)?,
+            warnings: Vec::new(),
+        };
+        let mut warnings = Vec::from_iter(exposure.check_protection(dir, settings.api_open)?);
+        if !exposure.requires_credentials {
+            warnings.extend(settings.config.exposure());
+        }
+        if let Some((files, info)) = files.zip(exposure.certificate.as_ref()) {
+            warnings.extend(files.expiry_warning(info.expires));
+        }
+        let keys = exposure.tokens.iter().map(|token| token.signer(dir));
+        warnings.extend(keys.filter_map(Result::err));
+        exposure.warnings = warnings;
+        Ok(exposure)
+    }
+
+    /// Returns whether only this machine can reach the API.
+    pub fn is_local(&self) -> bool {
+        self.address.ip().to_canonical().is_loopback()
+    }
+
+    /// Returns the API's address as a URL.
+    pub fn url(&self) -> String {
+        let scheme = self.certificate.as_ref().map_or("http", |_| "https");
+        format!("{scheme}://{}", self.address)
+    }
+
+    /// Applies the setting `api_open`. A directory from an earlier release, which lacks the
+    /// setting, gets a warning instead of an error.
+    fn check_protection(
+        &self,
+        dir: &Path,
+        api_open: Option<bool>,
+    ) -> Result<Option<String>, AccessError> {
+        let quoted = word(dir);
+        let certificate = format!("`consortium certificate create --dir {quoted} --host NAME`");
+        let token = format!("`consortium token add NAME --may SCOPES --dir {quoted}`");
+        let (lack, commands) = match (self.certificate.is_some(), self.requires_credentials) {
+            _ if self.is_local() || api_open == Some(true) => return Ok(None),
+            (true, true) => return Ok(None),
+            (true, false) => ("requires no credentials", token),
+            (false, true) => ("has no TLS", certificate),
+            (false, false) => (
+                "has no TLS and requires no credentials",
+                format!("{certificate} and {token}"),
+            ),
+        };
+        let reason = format!(
+            "other machines can reach the API at listen_api = \"{}\", but it {lack}",
+            self.address
+        );
+        let help = format!(
+            "run {commands}. If a proxy or a private network protects the API, set api_open = true"
+        );
+        match api_open {
+            None => Ok(Some(format!("{reason}. To protect it, {help}"))),
+            Some(_) => Err(AccessError::new(&dir.join(CONFIG_FILE), reason, help)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_directory_refuses_to_be_open_to_other_machines() {
+        let dir = tempfile::tempdir().expect("a directory");
+        for (address, api_open, warnings) in [
+            ("127.0.0.1:7200", Some(false), Some(0)),
+            ("[::ffff:127.0.0.1]:7200", Some(false), Some(0)),
+            ("0.0.0.0:7200", Some(false), None),
+            ("[::]:7200", Some(false), None),
+            ("0.0.0.0:7200", Some(true), Some(0)),
+            ("0.0.0.0:7200", None, Some(1)),
+        ] {
+            let mut settings = Settings::default();
+            settings.api_open = api_open;
+            settings.config.listen_api = address.parse().expect("an address");
+            let checked = Exposure::check(dir.path(), &settings);
+            let found = checked.ok().map(|exposure| exposure.warnings.len());
+            assert_eq!(found, warnings, "{address} with {api_open:?}");
+        }
+    }
+}

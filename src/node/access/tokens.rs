@@ -1,0 +1,477 @@
+//! The token file of a member, which lists its credentials but none of their secrets.
+//!
+//! A command changes the file by replacing it, and two advisory locks coordinate that:
+//!
+//! - Commands hold `tokens.lock` exclusively, so that they do not lose each other's changes.
+//! - A running member holds a shared lock on the version of the file that it has loaded, or on its
+//!   directory while there is no file. A command waits until the version that it replaced is
+//!   unlocked. When `token revoke` returns, the token is therefore already rejected.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, OpenOptions, TryLockError};
+use std::io::{self, Read, Write};
+use std::num::NonZeroU32;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
+
+use consortium_api::Scopes;
+use consortium_api::access::{Credential, Identity, show_time, token_digest};
+use consortium_blocks::{saved_text, time};
+use consortium_crypto::{Digest, SecretKey};
+use consortium_util::fs::{draft_path, sync_parent};
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use super::AccessError;
+use crate::keys;
+
+/// The name of the token file in a member's directory.
+pub const TOKENS_FILE: &str = "tokens.toml";
+/// The file that contains the secret with which commands on the member's machine authenticate.
+pub const OPERATOR_FILE: &str = "operator.token";
+/// The name of the operator's token in the log.
+const OPERATOR: &str = "operator";
+const LOCK_FILE: &str = "tokens.lock";
+/// The subdirectory that contains the client keys for the scope `sign-as`.
+const CLIENTS_DIR: &str = "clients";
+/// Every secret starts with this text, so that scanners can recognise a leaked one.
+const SECRET_PREFIX: &str = "consortium_";
+/// The minimum length of the operator's secret, which an operator may also write by hand.
+const SECRET_BYTES_MIN: usize = 32;
+const NAME_BYTES_MAX: usize = 64;
+/// The maximum number of entries. Revoked and expired ones are removed to make room.
+const TOKENS_MAX: usize = 4096;
+/// How long a command waits for a running member to load the new file, and how often it checks.
+const APPLY_WAIT_MAX: Duration = Duration::from_secs(10);
+const APPLY_PAUSE: Duration = Duration::from_millis(10);
+
+const HEADING: &str = "# The credentials that this member's API accepts. Change them with \
+                       `consortium token`.\n\n";
+
+/// One entry of the token file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Token {
+    /// The name that appears in the log.
+    pub name: String,
+    /// What its holder may do.
+    pub may: Scopes,
+    /// The SHA-256 digest of the secret, unless the entry is for a client certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sha256: Option<Digest>,
+    /// The name in the client certificates that the entry applies to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_certificate: Option<String>,
+    /// The time from which the token is rejected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<String>,
+    /// The limit on requests or transactions per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rate: Option<NonZeroU32>,
+    /// Whether the token was revoked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revoked: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TokenFile {
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    token: Vec<Token>,
+}
+
+/// Whether a token is accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum State {
+    /// It is accepted.
+    Valid,
+    /// Its time has run out.
+    Expired,
+    /// The operator revoked it.
+    Revoked,
+}
+
+impl Token {
+    /// Creates an entry that does not expire. It still needs a digest or a certificate's name.
+    pub fn new(name: String, may: Scopes) -> Self {
+        Self {
+            name,
+            may,
+            sha256: None,
+            client_certificate: None,
+            expires: None,
+            rate: None,
+            revoked: false,
+        }
+    }
+
+    /// Makes the token expire at the first whole second that is not before `at`.
+    pub fn expire_at(&mut self, at: SystemTime) {
+        self.expires = Some(show_time(at + Duration::from_nanos(999_999_999)));
+    }
+
+    /// Returns whether the token is accepted now.
+    pub fn state(&self) -> State {
+        if self.revoked {
+            State::Revoked
+        } else if self.expiry().is_some_and(|at| at <= SystemTime::now()) {
+            State::Expired
+        } else {
+            State::Valid
+        }
+    }
+
+    fn expiry(&self) -> Option<SystemTime> {
+        let at_us = time::read(self.expires.as_ref()?)?;
+        Some(SystemTime::UNIX_EPOCH + Duration::from_micros(at_us))
+    }
+
+    fn identity(&self) -> Option<Identity> {
+        match (self.sha256, &self.client_certificate) {
+            (Some(digest), None) => Some(Identity::Token(digest)),
+            (None, Some(name)) if !name.is_empty() => {
+                Some(Identity::Certificate(name.to_ascii_lowercase()))
+            }
+            _ => None,
+        }
+    }
+
+    /// Reads the client key of a valid token with the scope `sign-as`. The error is a warning.
+    pub(super) fn signer(&self, dir: &Path) -> Result<Option<SecretKey>, String> {
+        let name = self.may.sign_as().filter(|_| self.state() == State::Valid);
+        let key = name.map(|name| keys::read_client(&signer_path(dir, name)));
+        let warning = |error| format!("the token '{}' cannot sign operations: {error}", self.name);
+        key.transpose().map_err(warning)
+    }
+
+    /// Converts a checked entry to the form that the server uses.
+    pub(super) fn credential(&self, signer: Option<SecretKey>) -> Credential {
+        let identity = self.identity().expect("a checked entry has an identity");
+        let mut credential = Credential::new(self.name.clone(), identity, self.may.clone());
+        credential.expires = self.expiry();
+        credential.rate = self.rate;
+        credential.is_revoked = self.revoked;
+        credential.signer = signer;
+        credential
+    }
+}
+
+/// Returns whether a token may be called `name`. Names go into the log, so they are plain words.
+pub fn is_token_name(name: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
+    name.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && name.len() <= NAME_BYTES_MAX
+        && name.chars().all(is_allowed)
+        && name != OPERATOR
+}
+
+fn check(tokens: &[Token]) -> Result<(), String> {
+    if tokens.len() > TOKENS_MAX {
+        return Err(format!("a member can have at most {TOKENS_MAX} tokens"));
+    }
+    let (mut names, mut identities) = (BTreeSet::new(), std::collections::HashSet::new());
+    for (number, token) in (1..).zip(tokens) {
+        let name = &token.name;
+        if !is_token_name(name) {
+            return Err(format!("token number {number} has an invalid name"));
+        }
+        let fault = match token.identity() {
+            None => "must have either sha256 or client_certificate",
+            Some(_) if !names.insert(name) => "is listed twice",
+            Some(identity) if !identities.insert(identity.clone()) => {
+                "has the same secret or client certificate as another token"
+            }
+            Some(_) if token.expires.is_some() && token.expiry().is_none() => {
+                "has an invalid time in expires"
+            }
+            Some(_) => continue,
+        };
+        return Err(format!("the token '{name}' {fault}"));
+    }
+    Ok(())
+}
+
+/// One version of the token file.
+pub(super) struct Version {
+    /// The entries, or `None` if there is no file.
+    pub(super) tokens: Option<Vec<Token>>,
+    /// The open file, or the member's directory if there is no file.
+    pub(super) handle: File,
+}
+
+/// Reads and checks the token file in `dir`.
+pub(super) fn read(dir: &Path) -> Result<Version, AccessError> {
+    let path = dir.join(TOKENS_FILE);
+    let unreadable = |error| AccessError::unreadable(&path, error);
+    let mut handle = match File::open(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let (tokens, handle) = (None, File::open(dir).map_err(unreadable)?);
+            return Ok(Version { tokens, handle });
+        }
+        opened => opened.map_err(unreadable)?,
+    };
+    let mut bytes = Vec::new();
+    handle.read_to_end(&mut bytes).map_err(unreadable)?;
+    let text = saved_text(&bytes).map_err(|error| unreadable(error.into()))?;
+    let help = "correct the file, or restore it from a backup";
+    let invalid = |reason: String| AccessError::new(&path, reason, help);
+    let file: TokenFile = toml::from_str(&text).map_err(|error| {
+        // Do not quote the line, because somebody may have pasted a secret into it.
+        let before = text.get(..error.span().map_or(0, |span| span.start));
+        let line = before.unwrap_or_default().matches('\n').count() + 1;
+        invalid(format!("line {line}: {}", without_secret(error.message())))
+    })?;
+    check(&file.token).map_err(invalid)?;
+    let tokens = Some(file.token);
+    Ok(Version { tokens, handle })
+}
+
+/// Cuts a parser's message off where it starts to quote a secret.
+fn without_secret(message: &str) -> &str {
+    let secret = message.find(SECRET_PREFIX);
+    secret.map_or(message, |at| &message[..at + SECRET_PREFIX.len()])
+}
+
+/// Returns the entries of the token file in `dir`, or none if there is no such file.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read or is invalid.
+pub fn list(dir: &Path) -> Result<Vec<Token>, AccessError> {
+    Ok(read(dir)?.tokens.unwrap_or_default())
+}
+
+/// Whether a change of the token file is in force.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum Applied {
+    /// The member has loaded the change, or is not running.
+    Yes,
+    /// The file was changed, but the running member has not loaded it in time.
+    NotYet,
+}
+
+/// Adds `token`, and stores `signer` as the key of its `sign-as` scope. A revoked or expired entry
+/// with the same name or client certificate is replaced.
+///
+/// # Errors
+///
+/// Fails if a valid token has that name or client certificate, or a file cannot be used.
+pub fn add(dir: &Path, token: Token, signer: Option<&SecretKey>) -> Result<Applied, AccessError> {
+    change(dir, |tokens| {
+        let is_same = |it: &Token| it.name == token.name || it.identity() == token.identity();
+        let is_full = tokens.len() >= TOKENS_MAX;
+        tokens.retain(|it| it.state() == State::Valid || !(is_full || is_same(it)));
+        if let Some(Token { name, .. }) = tokens.iter().find(|it| is_same(it)) {
+            let reason = if *name == token.name {
+                format!("there is already a token called '{name}'")
+            } else {
+                format!("the token '{name}' already applies to that client certificate")
+            };
+            let help =
+                format!("choose another name, or first run `consortium token revoke {name}`");
+            return Err(AccessError::new(&dir.join(TOKENS_FILE), reason, help));
+        }
+        if let Some((name, key)) = token.may.sign_as().zip(signer) {
+            store_signer(dir, name, key)?;
+        }
+        tokens.push(token);
+        Ok(())
+    })
+}
+
+/// Revokes the token called `name`.
+///
+/// # Errors
+///
+/// Fails if there is no such token, or the file cannot be used.
+pub fn revoke(dir: &Path, name: &str) -> Result<Applied, AccessError> {
+    change(dir, |tokens| {
+        let Some(token) = tokens.iter_mut().find(|token| token.name == name) else {
+            let help = if name == OPERATOR {
+                "to replace the operator's secret, delete operator.token, and the member will \
+                 write a new one"
+            } else {
+                "`consortium token list` shows the names"
+            };
+            let reason = format!("there is no token called '{}'", without_secret(name));
+            return Err(AccessError::new(&dir.join(TOKENS_FILE), reason, help));
+        };
+        token.revoked = true;
+        Ok(())
+    })
+}
+
+fn change(
+    dir: &Path,
+    edit: impl FnOnce(&mut Vec<Token>) -> Result<(), AccessError>,
+) -> Result<Applied, AccessError> {
+    let (path, lock_path) = (dir.join(TOKENS_FILE), dir.join(LOCK_FILE));
+    let lock = create_private(dir, &lock_path).map_err(unwritable(&lock_path))?;
+    lock.lock().map_err(unwritable(&lock_path))?;
+    let old = read(dir)?;
+    let mut token = old.tokens.unwrap_or_default();
+    edit(&mut token)?;
+    let help = "revoke tokens that are no longer needed";
+    check(&token).map_err(|reason| AccessError::new(&path, reason, help))?;
+    let text = toml::to_string(&TokenFile { token }).expect("tokens must be serializable as TOML");
+    replace_private(dir, &path, &format!("{HEADING}{text}"))?;
+    let deadline = Instant::now() + APPLY_WAIT_MAX;
+    while matches!(old.handle.try_lock(), Err(TryLockError::WouldBlock)) {
+        if Instant::now() >= deadline {
+            return Ok(Applied::NotYet);
+        }
+        std::thread::sleep(APPLY_PAUSE);
+    }
+    Ok(Applied::Yes)
+}
+
+/// Returns a new secret and its digest.
+///
+/// # Errors
+///
+/// Fails if the operating system's random number generator does.
+pub fn new_secret() -> io::Result<(Zeroizing<String>, Digest)> {
+    let digits = Zeroizing::new(hex::encode(keys::entropy()?));
+    let secret = Zeroizing::new([SECRET_PREFIX, &digits].concat());
+    let digest = token_digest(secret.as_bytes());
+    Ok((secret, digest))
+}
+
+/// Returns the operator's credential, and first writes a new secret if there is none.
+pub(super) fn operator(dir: &Path) -> Result<Credential, AccessError> {
+    let path = dir.join(OPERATOR_FILE);
+    if !path.exists() {
+        let (secret, _) = new_secret().map_err(unwritable(&path))?;
+        replace_private(dir, &path, &Zeroizing::new([&secret, "\n"].concat()))?;
+    }
+    let help = "delete the file, and the member will write a new one";
+    let text = keys::read_secret(&path);
+    let text =
+        text.map_err(|why| AccessError::new(&path, format!("it is ignored: {why}"), help))?;
+    let secret = text.trim().as_bytes();
+    if secret.len() < SECRET_BYTES_MIN {
+        let reason = "it is ignored, because the secret is too short";
+        return Err(AccessError::new(&path, reason, help));
+    }
+    Ok(Credential::operator(OPERATOR.into(), token_digest(secret)))
+}
+
+/// Returns the file of the key with which the member in `dir` signs as its client `name`.
+pub fn signer_path(dir: &Path, name: &str) -> PathBuf {
+    dir.join(CLIENTS_DIR).join(format!("{name}.key"))
+}
+
+fn store_signer(dir: &Path, name: &str, key: &SecretKey) -> Result<(), AccessError> {
+    let clients = dir.join(CLIENTS_DIR);
+    let create = || {
+        let mut builder = fs::DirBuilder::new();
+        builder.recursive(true).mode(0o700).create(&clients)?;
+        give_to_member(dir, &File::open(&clients)?)
+    };
+    create().map_err(unwritable(&clients))?;
+    replace_private(dir, &signer_path(dir, name), &keys::client_text(key))
+}
+
+/// Durably creates or replaces a file that only the user of the member in `dir` can read.
+///
+/// # Errors
+///
+/// Fails if the file cannot be written.
+pub fn replace_private(dir: &Path, path: &Path, text: &str) -> Result<(), AccessError> {
+    let target = fs::canonicalize(path).unwrap_or_else(|_| path.into());
+    let draft = draft_path(&target);
+    let write = || {
+        fs::remove_file(&draft).ok(); // a crash may have left one
+        let mut file = create_private(dir, &draft)?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&draft, &target)?;
+        sync_parent(&target)
+    };
+    write().map_err(unwritable(path))
+}
+
+/// Opens `path` for writing. If it does not exist, it is created for the member's user alone.
+fn create_private(dir: &Path, path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    options.write(true).mode(0o600);
+    match options.clone().create_new(true).open(path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => options.open(path),
+        Err(error) => Err(error),
+        Ok(file) => give_to_member(dir, &file).map(|()| file),
+    }
+}
+
+/// If root has created `file`, passes it to the owner of `dir`. Otherwise a command run with `sudo`
+/// would leave a file that the member cannot read.
+fn give_to_member(dir: &Path, file: &File) -> io::Result<()> {
+    let owner = fs::metadata(dir)?;
+    if file.metadata()?.uid() == 0 && owner.uid() != 0 {
+        fchown(file, Some(owner.uid()), Some(owner.gid()))?;
+    }
+    Ok(())
+}
+
+fn unwritable(path: &Path) -> impl Fn(io::Error) -> AccessError {
+    move |error| {
+        let help = "run the command as the member's user, and check that the disk is writable";
+        AccessError::new(path, format!("the file cannot be written: {error}"), help)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invalid_file_is_rejected_with_its_cause_and_without_a_pasted_secret() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (secret, digest) = new_secret().expect("a secret");
+        let entry = |rest: &str| format!("[[token]]\nname = \"a\"\n{rest}\n");
+        let valid = format!("may = \"read\"\nsha256 = \"{digest}\"");
+        for (text, cause) in [
+            (entry("may = \"write\""), "line 3: \"write\" is not a scope"),
+            (
+                entry("may = \"read\""),
+                "either sha256 or client_certificate",
+            ),
+            (
+                entry(&format!("{valid}\nexpires = \"soon\"")),
+                "invalid time",
+            ),
+            (
+                entry(&format!("{valid}\nexpire = \"2030-01-01\"")),
+                "expire",
+            ),
+            (entry(&format!("{valid}\nrate = 0")), "line 5"),
+            (entry(&valid).repeat(2), "listed twice"),
+            (entry(&format!("sha256 = \"{}\"", *secret)), "line 3"),
+            (entry(&format!("may = \"{}\"", *secret)), "line 3"),
+        ] {
+            fs::write(dir.path().join(TOKENS_FILE), &text).expect("written");
+            let error = list(dir.path()).expect_err(&text).to_string();
+            assert!(error.contains(cause), "{error}");
+            assert!(!error.contains(&secret[..20]), "{error}");
+        }
+    }
+
+    #[test]
+    fn concurrent_commands_keep_each_others_tokens() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let add_one = |number: usize| {
+            let mut token = Token::new(format!("t{number}"), "read".parse().expect("a scope"));
+            token.sha256 = Some(new_secret().expect("a secret").1);
+            assert_eq!(add(dir.path(), token, None), Ok(Applied::Yes));
+        };
+        std::thread::scope(|scope| {
+            for number in 0..8 {
+                scope.spawn(move || add_one(number));
+            }
+        });
+        assert_eq!(list(dir.path()).expect("tokens").len(), 8);
+    }
+}

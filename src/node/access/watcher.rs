@@ -1,0 +1,180 @@
+//! Passes the certificate and the tokens to the server, at the start and whenever they change.
+//!
+//! A thread compares the files' metadata a few times per second. That works on every file system,
+//! and also if a file is replaced through a symbolic link, as certificate managers do.
+//!
+//! Invariants:
+//! - If a file cannot be loaded, what was loaded before stays in force.
+//! - A problem is logged when it appears, and not again while it lasts.
+
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, SystemTime};
+
+use consortium_api::access::{Gate, show_time};
+use tracing::{info, warn};
+
+use super::tokens::{self, OPERATOR_FILE, TOKENS_FILE, Token};
+use super::{AccessError, Exposure, TlsFiles, requires_credentials};
+use crate::config::{ConfigError, Settings};
+use crate::error::NodeError;
+use crate::spawner::no_thread;
+
+/// How often the files are checked and the writes are logged.
+const INTERVAL: Duration = Duration::from_millis(200);
+
+/// Checks the settings and files of the member in `dir`, and returns the gate for its server. The
+/// gate is kept up to date until it is dropped.
+pub(crate) fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeError> {
+    Exposure::check(dir, settings).map_err(ConfigError::from)?;
+    let gate = Arc::<Gate>::default();
+    let mut watcher = Watcher {
+        dir: dir.into(),
+        tls_files: TlsFiles::of(dir, settings),
+        tls_stamps: Vec::new(),
+        expires: None,
+        token_stamps: Vec::new(),
+        tokens: None,
+        loaded: None,
+        token_warnings: Vec::new(),
+        warnings: Vec::new(),
+    };
+    watcher.load_tls(&gate).map_err(ConfigError::from)?;
+    watcher.load_tokens(&gate).map_err(ConfigError::from)?;
+    let weak = Arc::downgrade(&gate);
+    let watch = move || {
+        while let Some(gate) = weak.upgrade() {
+            watcher.check(&gate);
+            gate.flush_log();
+            drop(gate);
+            thread::sleep(INTERVAL);
+        }
+    };
+    let builder = thread::Builder::new().name("access".into());
+    builder.spawn(watch).map_err(no_thread)?;
+    Ok(gate)
+}
+
+/// The inode, size and change time of a file, or `None` if they cannot be read.
+type Stamp = Option<(u64, u64, i64, i64)>;
+
+fn stamp(path: &Path) -> Stamp {
+    let found = fs::metadata(path).ok()?;
+    Some((found.ino(), found.len(), found.ctime(), found.ctime_nsec()))
+}
+
+struct Watcher {
+    dir: PathBuf,
+    tls_files: Option<TlsFiles>,
+    /// The TLS files as they were last loaded.
+    tls_stamps: Vec<Stamp>,
+    /// When the certificate in use expires.
+    expires: Option<SystemTime>,
+    /// The token files as they were last loaded.
+    token_stamps: Vec<Stamp>,
+    /// The entries in force, or `None` if there has never been a token file.
+    tokens: Option<Vec<Token>>,
+    /// The lock that tells commands which version of the token file is in force.
+    loaded: Option<File>,
+    /// The problems that did not prevent the tokens from being loaded.
+    token_warnings: Vec<String>,
+    /// All problems that have been logged and still exist.
+    warnings: Vec<String>,
+}
+
+impl Watcher {
+    fn check(&mut self, gate: &Gate) {
+        let failed = |kept: &str, result: Result<(), AccessError>| {
+            let warning = |it: AccessError| format!("{it}; {}. {kept} in force", it.help);
+            result.err().map(warning)
+        };
+        let mut warnings = Vec::new();
+        warnings.extend(failed(
+            "The previous certificate stays",
+            self.load_tls(gate),
+        ));
+        warnings.extend(failed("The previous tokens stay", self.load_tokens(gate)));
+        warnings.extend(self.token_warnings.iter().cloned());
+        if let Some((files, expires)) = self.tls_files.as_ref().zip(self.expires) {
+            warnings.extend(files.expiry_warning(expires));
+        }
+        if warnings != self.warnings {
+            for warning in warnings.iter().filter(|it| !self.warnings.contains(it)) {
+                warn!("{warning}");
+            }
+            gate.set_warnings(warnings.clone());
+            self.warnings = warnings;
+        }
+    }
+
+    /// Loads the TLS files, unless they are as they were when they were last loaded.
+    fn load_tls(&mut self, gate: &Gate) -> Result<(), AccessError> {
+        let Some(files) = &self.tls_files else {
+            return Ok(());
+        };
+        let stamps: Vec<Stamp> = files.paths().map(|path| stamp(path)).collect();
+        if stamps == self.tls_stamps {
+            return Ok(());
+        }
+        let tls = files.load()?;
+        let expires = tls.info().expires;
+        gate.set_tls(tls);
+        info!(expires = %show_time(expires), "loaded the API's certificate");
+        (self.tls_stamps, self.expires) = (stamps, Some(expires));
+        Ok(())
+    }
+
+    /// Loads the tokens, unless their files are as they were when they were last loaded.
+    fn load_tokens(&mut self, gate: &Gate) -> Result<(), AccessError> {
+        let stamps = [TOKENS_FILE, OPERATOR_FILE].map(|name| stamp(&self.dir.join(name)));
+        // The cause of a warning may be in another file, so keep trying while there is one.
+        if stamps[..] == self.token_stamps && self.token_warnings.is_empty() {
+            return Ok(());
+        }
+        let version = tokens::read(&self.dir)?;
+        // Without locks, commands only return earlier, so a file system may lack them.
+        version.handle.try_lock_shared().ok();
+        let is_missing = version.tokens.is_none();
+        if let Some(tokens) = version.tokens.filter(|it| self.tokens.as_ref() != Some(it)) {
+            info!(count = tokens.len(), "loaded the API's tokens");
+            self.tokens = Some(tokens);
+        }
+        if self.tokens.is_some() || requires_credentials(&self.dir, self.tls_files.as_ref()) {
+            self.require(gate, is_missing);
+        }
+        // Release the previous version only now that the new one is in force.
+        self.loaded = Some(version.handle);
+        self.token_stamps = stamps.into();
+        Ok(())
+    }
+
+    /// Passes the credentials to the gate. A problem with one of them does not hold back the
+    /// others, because that could delay a revocation.
+    fn require(&mut self, gate: &Gate, is_file_missing: bool) {
+        let (mut credentials, mut warnings) = (Vec::new(), Vec::new());
+        for token in self.tokens.iter().flatten() {
+            let signer = token.signer(&self.dir).map_err(|it| warnings.push(it));
+            credentials.push(token.credential(signer.unwrap_or_default()));
+        }
+        match tokens::operator(&self.dir) {
+            Ok(operator) => credentials.push(operator),
+            Err(error) => warnings.push(format!("{error}; {}", error.help)),
+        }
+        if is_file_missing {
+            let accepted = match self.tokens {
+                Some(_) => "The previous tokens stay in force until a restart",
+                None => "Only the operator's token is accepted",
+            };
+            let path = self.dir.join(TOKENS_FILE);
+            warnings.push(format!(
+                "{} is missing. {accepted}. Restore the file, or run `consortium token add`",
+                path.display()
+            ));
+        }
+        gate.require(credentials);
+        self.token_warnings = warnings;
+    }
+}
