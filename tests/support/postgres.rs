@@ -5,12 +5,13 @@
 //! as `postgres`. `TEST_POSTGRES` names another folder of programs than the newest of Debian's.
 //! Elsewhere: the ledger and the programs beside it (`tables.rs`).
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io::Write;
-use std::os::unix::fs::{MetadataExt, chown};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 /// How long something is waited for; far above what it takes on a busy machine.
@@ -67,17 +68,7 @@ impl Server {
             folder,
         };
         server.give(server.socket());
-        let words = [
-            "-D",
-            "data",
-            "-U",
-            "postgres",
-            "-E",
-            "UTF8",
-            "--no-locale",
-            "-N",
-        ];
-        run(server.as_server("initdb").args(words)).expect("initdb");
+        server.create_cluster();
         let socket = server.socket().display();
         server.add("postgresql.conf", &format!(
             "listen_addresses = ''\nunix_socket_directories = '{socket}'\nfsync = off\n{settings}"
@@ -87,6 +78,34 @@ impl Server {
             server.sql("postgres", &format!("CREATE DATABASE {database}"));
         }
         Some(server)
+    }
+
+    /// Creates the data directory. `initdb` takes longer than many tests, so only the first server
+    /// of a process runs it, and the others get the same files.
+    fn create_cluster(&self) {
+        static FILES: OnceLock<Vec<(PathBuf, Option<Vec<u8>>)>> = OnceLock::new();
+        let files = FILES.get_or_init(|| {
+            let words = ["-D", "data", "-U", "postgres", "-E", "UTF8", "--no-locale"];
+            let mut initdb = self.as_server("initdb");
+            run(initdb.args(words).arg("-N")).expect("initdb");
+            let (mut files, mut unread) = (Vec::new(), vec![PathBuf::from("data")]);
+            while let Some(name) = unread.pop() {
+                let path = self.socket().join(&name);
+                let entries = fs::read_dir(&path).into_iter().flatten().flatten();
+                unread.extend(entries.map(|entry| name.join(entry.file_name())));
+                files.push((name, fs::read(path).ok()));
+            }
+            files
+        });
+        for (name, contents) in files {
+            let path = self.socket().join(name);
+            let created = match contents {
+                Some(contents) => fs::write(&path, contents),
+                None => DirBuilder::new().recursive(true).mode(0o700).create(&path),
+            };
+            created.expect("the data directory can be written");
+            self.give(&path);
+        }
     }
 
     /// The folder of its socket.
