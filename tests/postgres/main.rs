@@ -26,9 +26,14 @@ mod source;
 #[expect(dead_code, reason = "campaigns use the rest")]
 #[path = "../support/tables.rs"]
 mod tables;
+mod upgrading;
+
+fn program() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_consortium"))
+}
 
 fn rig(init: &[&str]) -> Option<Rig> {
-    Rig::new(Path::new(env!("CARGO_BIN_EXE_consortium")), init)
+    Rig::new(program(), init)
 }
 
 /// The statements that a message gives to run: its lines that are set in furthest.

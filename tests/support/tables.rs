@@ -119,6 +119,19 @@ impl Rig {
         self.start("apply", &[&["apply", &url, "--dir", "bob"], more].concat());
     }
 
+    /// Returns arguments with which `apply` copies to `database` on bob's server, if alice is the
+    /// only member. With her directory as `--dir`, it would skip her tables.
+    pub(crate) fn apply_without_member(&self, database: &str) -> [String; 3] {
+        let settings = fs::read_to_string(self.path("alice/member.toml")).expect("a member");
+        let settings: toml::Table = settings.parse().expect("valid settings");
+        let address = settings["listen_api"].as_str().expect("an address");
+        [
+            self.bob.url(database),
+            format!("--api=http://{address}"),
+            "--genesis=genesis.json".into(),
+        ]
+    }
+
     /// Ends it as `kill -9` does, if it runs; gives its words.
     pub(crate) fn kill(&mut self, name: &str) -> Vec<String> {
         let Some((mut child, words)) = self.running.remove(name) else {
@@ -247,11 +260,17 @@ const BANK: &str = "
     CREATE TABLE account (id int PRIMARY KEY, balance bigint NOT NULL, note text);
     INSERT INTO account SELECT id, 0, repeat('x', 40) FROM generate_series(1, 3000) id;
     CREATE TABLE counter (id int PRIMARY KEY, count bigint); INSERT INTO counter VALUES (1, 0);
-    CREATE TABLE journal (number bigint PRIMARY KEY);";
+    CREATE TABLE journal (number bigint PRIMARY KEY);
+    CREATE TABLE permit AS SELECT 0::bigint AS count;";
+/// How many seconds of load are permitted at a time. Without a limit, the load could outrun the
+/// copy on a slow machine, so that each wait would take longer than the one before.
+const PERMITTED_SECONDS: u32 = 3;
 /// One of a hundred transactions is too large for one operation.
 const TRANSFER: &str = r"
     \set from random(1, 3000)
     \set to random(1, 3000)
+    SELECT counter.count < permit.count AS is_permitted FROM counter, permit \gset
+    \if :is_permitted
     BEGIN;
     UPDATE counter SET count = count + 1 RETURNING count \gset
     UPDATE account SET balance = balance - :count WHERE id = :from;
@@ -259,7 +278,8 @@ const TRANSFER: &str = r"
     DELETE FROM journal WHERE number = :count - 1000;
     UPDATE account SET balance = balance + 2 * id - 3001 WHERE :count % 100 = 0;
     UPDATE account SET balance = balance + :count WHERE id = :to;
-    COMMIT;";
+    COMMIT;
+    \endif";
 
 type Fault = fn(&mut Rig, &mut ChaCha8Rng);
 
@@ -312,6 +332,23 @@ impl Rig {
         Load(command.spawn().expect("it starts"))
     }
 
+    /// Lets the load run `more` transactions, and returns the number that it has run so far.
+    fn permit(&self, more: u32) -> u64 {
+        let update = format!("UPDATE permit SET count = c.count + {more} FROM counter c");
+        let count = self.alice.sql("alice", &(update + " RETURNING c.count"));
+        count.parse().expect("a number")
+    }
+
+    /// Waits until bob has `count` transactions, for as long as more of them keep arriving.
+    fn catch_up(&mut self, count: u64) {
+        let copied = "(SELECT count FROM alice.counter)";
+        let mut seen = 0;
+        while seen < count {
+            self.arrives(&format!("{copied} >= {}", count.min(seen + 50)));
+            seen = self.bob.sql("bob", copied).parse().expect("a number");
+        }
+    }
+
     /// Shares a bank under load, from the first copy on, and kills one thing after the other for
     /// as long as `goes_on` says, each kind first. Then the tables must be equal, and each
     /// transaction applied once. Gives the faults by kind, and the transactions.
@@ -324,19 +361,17 @@ impl Rig {
         let (mut load, mut counts) = (self.load(per_second), BTreeMap::new());
         self.share(&["--tables", "account,counter,journal"]);
         self.apply(&["--history"]);
-        let count = |rig: &Self| -> u64 {
-            let said = rig.alice.sql("alice", "SELECT count FROM counter");
-            said.parse().expect("a number")
-        };
+        let permitted = PERMITTED_SECONDS * per_second;
         for round in (0..).take_while(|round| goes_on(*round)) {
             // Two faults may follow each other before anything has recovered.
             if round % 2 == 0 || dice.random() {
-                let ahead = count(self) + dice.random_range(1..u64::from(per_second));
-                self.arrives(&format!("(SELECT count FROM alice.counter) >= {ahead}"));
+                let ahead = self.permit(permitted) + dice.random_range(1..u64::from(per_second));
+                self.catch_up(ahead);
                 let whole = "SELECT sum(balance), (SELECT count(*) FROM alice.journal) \
                     = (SELECT least(count, 1000) FROM alice.counter) FROM alice.account";
                 assert_eq!(self.bob.sql("bob", whole), "0|t", "whole transactions");
             }
+            self.permit(permitted);
             let any = FAULTS[dice.random_range(0..FAULTS.len())];
             let (name, fault) = FAULTS.get(round).copied().unwrap_or(any);
             fault(self, dice);
@@ -348,6 +383,8 @@ impl Rig {
         drop(load);
         let alone = "NOT EXISTS (SELECT FROM pg_stat_activity WHERE application_name = 'pgbench')";
         assert!(self.alice.comes_true("alice", alone, LIMIT.as_secs()));
+        let count = self.permit(0);
+        self.catch_up(count);
         for table in ["counter", "account", "journal"] {
             self.equal(table);
         }
@@ -356,6 +393,6 @@ impl Rig {
         let once = "SELECT count(DISTINCT (value ->> 'count')::int8 - version), \
             count(*) = max(version) FROM consortium.history WHERE name = 'counter'";
         assert_eq!(self.bob.sql("bob", once), "1|t", "each transaction once");
-        (counts, count(self))
+        (counts, count)
     }
 }

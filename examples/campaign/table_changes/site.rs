@@ -62,26 +62,12 @@ impl Site {
         self.rig.new_ledger(&["alice"], &[]);
     }
 
-    /// Returns the arguments of `apply` for one of `COPIES`. They do not name the directory of the
-    /// only member, because `apply` would then skip its tables.
-    pub(super) fn apply_arguments(&self, database: &str) -> [String; 4] {
-        let settings = fs::read_to_string(self.rig.path("alice/member.toml")).expect("a member");
-        let settings: toml::Table = settings.parse().expect("valid settings");
-        let address = settings["listen_api"].as_str().expect("an address");
-        [
-            "apply".into(),
-            self.rig.bob.url(database),
-            format!("--api=http://{address}"),
-            "--genesis=genesis.json".into(),
-        ]
-    }
-
     /// Starts `apply` for one of `COPIES`, under the name of that database.
     pub(super) fn start_apply(&mut self, database: &str) {
-        let arguments = self.apply_arguments(database);
-        let history = (database != "fill").then_some("--history");
-        let arguments = arguments.iter().map(String::as_str).chain(history);
-        self.rig.start(database, &Vec::from_iter(arguments));
+        let [url, api, genesis] = &self.rig.apply_without_member(database);
+        let mut arguments = vec!["apply", url, api, genesis];
+        arguments.extend((database != "fill").then_some("--history"));
+        self.rig.start(database, &arguments);
     }
 
     /// Stops everything. Returns a directory with the ledger, the logs and dumps of the databases.

@@ -141,8 +141,8 @@ pub(super) fn compare(site: &mut Site) -> Result<(), Failure> {
     }
     let source = site.rig.alice.url("alice");
     check(site, &["share", &source, "--dir", "alice", "--check"])?;
-    let [apply, copy, api, genesis] = &site.apply_arguments("bob");
-    check(site, &[apply, copy, api, genesis, "--check"])?;
+    let [copy, api, genesis] = &site.rig.apply_without_member("bob");
+    check(site, &["apply", copy, api, genesis, "--check"])?;
     check_running(site)
 }
 

@@ -1,0 +1,62 @@
+//! A ledger and two databases that the first release has written continue with this release.
+//!
+//! `tests/compatibility/shared-tables.tar.gz` was made by commit f9668fb and never changes. It has
+//! a ledger whose only member is alice, and dumps of her database and of bob's. After her first
+//! transactions, she widened two columns of the table `item`, renamed `note` to `material` and
+//! inserted a row. Bob's `apply --history` stopped there, because it needed an operator.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use super::postgres::run;
+use super::{Rig, program};
+
+const FIXTURE: &str = "tests/compatibility/shared-tables.tar.gz";
+
+#[test]
+fn copies_and_positions_of_the_first_release_continue() {
+    let Some(mut rig) = Rig::without_ledger(program()) else {
+        return;
+    };
+    // The archive replaces everything but the member's settings, which have free ports.
+    rig.done(&["init", "--members", "1", "--names", "alice", "--dir", "."]);
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join(FIXTURE);
+    let mut tar = Command::new("tar");
+    run(tar.arg("xzf").arg(archive).current_dir(rig.path(""))).expect("the archive is unpacked");
+    let dump = |name| fs::read_to_string(rig.path(name)).expect("a dump");
+    rig.alter(&dump("alice.sql"));
+    rig.local(&dump("bob.sql"));
+    rig.local("CREATE VIEW prices AS SELECT name, price FROM alice.item");
+    let old_height = rig.local("SELECT min(height) FROM consortium.history");
+    rig.start("alice", &["start", "--dir", "alice"]);
+
+    let [url, api, genesis] = &rig.apply_without_member("bob");
+    let check = ["apply", url, api, genesis, "--check"];
+    rig.until("a check before the upgrade", |rig| {
+        run(&mut rig.command(&check)).is_ok()
+    });
+    rig.start("apply", &["apply", url, api, genesis, "--history"]);
+    rig.copy_is(
+        "prices",
+        r#"("countersunk screw",0.125)(bolt,0.120)(nut,0.050)"#,
+    );
+    rig.equal("item");
+    rig.copy_is(
+        "(SELECT column_name, key, value FROM consortium.dropped_values)",
+        "(note,1,steel)(note,2,brass)",
+    );
+
+    // A dump does not contain the replication slot.
+    rig.share(&["--tables", "item", "--again"]);
+    rig.hear("share", "alice shares");
+    rig.alter("ALTER TABLE item RENAME name TO title; DELETE FROM item WHERE id = 2");
+    rig.equal("item");
+    rig.copy_is(
+        &format!("(SELECT title, price FROM consortium.as_of(null::alice.item, {old_height}))"),
+        "(bolt,0.100)(nut,0.050)(washer,0.010)",
+    );
+    rig.copy_is("consortium.gaps", "");
+    rig.done(&check);
+    assert!(!rig.said("apply").contains("paused"));
+}
