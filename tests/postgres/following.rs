@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::destination::{delete, put, schema};
-use super::{Rig, assert_says, rig};
+use super::{Rig, assert_says, program, rig};
 
 const CREATE: &str = "CREATE TABLE @ (id int PRIMARY KEY, a int, b varchar(9), c boolean);
     INSERT INTO @ VALUES (1, 10, 'one', true), (2, 20, '2', NULL);";
@@ -120,17 +120,22 @@ fn views_on_a_copy_survive_with_their_privileges_and_other_obstacles_are_named()
     let Some(mut rig) = rig(&[]) else { return };
     rig.alter(&CREATE.replace('@', "t"));
     rig.share(&["--tables", "t"]);
-    rig.apply(&[]);
+    rig.local("CREATE ROLE copier LOGIN; GRANT CREATE ON DATABASE bob TO copier");
+    let url = rig.bob.url("bob") + "&user=copier";
+    rig.start("apply", &["apply", &url, "--dir", "bob"]);
     rig.equal("t");
     rig.local(
-        "CREATE ROLE analyst; CREATE ROLE guest; GRANT SELECT ON alice.t TO analyst;
+        "CREATE ROLE analyst; CREATE ROLE guest; CREATE ROLE reporter ROLE copier;
+        GRANT CREATE ON SCHEMA public TO analyst, reporter;
+        GRANT SELECT ON alice.t TO analyst, reporter;
         CREATE VIEW inner_view WITH (security_barrier) AS SELECT id, a, b, c FROM alice.t;
         ALTER VIEW inner_view OWNER TO analyst; GRANT SELECT (id) ON inner_view TO guest;
         CREATE VIEW outer_view AS SELECT v.a, t.b FROM inner_view v JOIN alice.t USING (id);
+        ALTER VIEW outer_view OWNER TO reporter; GRANT SELECT ON inner_view TO reporter;
         GRANT SELECT ON outer_view TO guest WITH GRANT OPTION;
         COMMENT ON VIEW outer_view IS 'a view'; COMMENT ON COLUMN outer_view.a IS 'a column';
         CREATE INDEX ON alice.t (a);
-        ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC",
+        ALTER DEFAULT PRIVILEGES FOR ROLE copier GRANT SELECT ON TABLES TO PUBLIC",
     );
     let properties = "SELECT relname, attname, relowner, reloptions, attacl,
             ARRAY(SELECT unnest(coalesce(relacl, acldefault('r', relowner)))::text ORDER BY 1),
@@ -139,6 +144,8 @@ fn views_on_a_copy_survive_with_their_privileges_and_other_obstacles_are_named()
         WHERE relname IN ('inner_view', 'outer_view') ORDER BY 1, 2";
     let before = rig.local(properties);
     rig.alter("ALTER TABLE t ALTER a TYPE numeric(6,2), DROP c; ALTER TABLE t RENAME b TO name");
+    rig.pauses("alice", "must be a member of the role that owns the view");
+    rig.local("GRANT analyst TO copier");
     rig.copy_is("outer_view", "(10.00,one)(20.00,2)");
     assert_eq!(rig.local(properties), before);
     rig.hear("apply", "stays in the copy as \"c (dropped 4)\"");
@@ -146,7 +153,7 @@ fn views_on_a_copy_survive_with_their_privileges_and_other_obstacles_are_named()
 
     rig.local(
         "CREATE MATERIALIZED VIEW totals AS SELECT sum(a) FROM alice.t;
-        CREATE VIEW doubled AS SELECT a * 2 FROM alice.t",
+        CREATE VIEW doubled AS SELECT a * 2 FROM alice.t; ALTER VIEW doubled OWNER TO analyst",
     );
     rig.alter("ALTER TABLE t ALTER a TYPE text");
     rig.pauses("alice", "materialized view public.totals");
@@ -220,6 +227,27 @@ fn large_rows_and_tables_without_a_key_arrive_by_stream_and_by_reload() {
 }
 
 #[test]
+fn a_row_of_8_mib_reaches_the_copy() {
+    let Some(mut rig) = Rig::without_ledger(program()) else {
+        return;
+    };
+    rig.new_ledger(&["alice"], &[]);
+    rig.alter("CREATE TABLE scan (id int PRIMARY KEY, body bytea, note text)");
+    rig.share(&["--tables", "scan"]);
+    let [url, api, genesis] = &rig.apply_without_member("bob");
+    rig.start("apply", &["apply", url, api, genesis]);
+    rig.copy_becomes("alice.scan", "current");
+    let digest = rig.alter(
+        "INSERT INTO scan SELECT 1, string_agg(sha256(int4send(n)), ''),
+            string_agg(repeat(md5(n::text), 7), '') FROM generate_series(1, 1 << 15) n
+        RETURNING (length(body) + length(note), md5(scan::text))",
+    );
+    assert_says(&digest, &format!("({},", 8 << 20));
+    let copied = "(SELECT length(body) + length(note), md5(scan::text) FROM alice.scan)";
+    rig.copy_is(copied, &digest);
+}
+
+#[test]
 fn a_copy_keeps_its_old_values_until_all_have_been_converted() {
     let Some(mut rig) = rig(&[]) else { return };
     let with = |kind| schema(&[("id", "integer"), ("a", kind)]);
@@ -248,6 +276,14 @@ fn a_copy_keeps_its_old_values_until_all_have_been_converted() {
     rig.pauses("carol", "the value '20' in the column a of the row 2");
     rig.writes("carol", &[row("2", "20.00")]);
     rig.copy_is("carol.t", "(1,10.00)(2,20.00)");
+
+    // The last values of a dropped column are saved even if they never reached the copy.
+    let dropped = put("schema/t", schema(&[("id", "integer")]));
+    rig.writes("carol", &[row("2", "2.22"), row("3", "3.33"), dropped]);
+    rig.copy_is(
+        "(SELECT key, value FROM consortium.dropped_values)",
+        "(1,10.00)(2,2.22)(3,3.33)",
+    );
 }
 
 #[test]

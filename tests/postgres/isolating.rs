@@ -1,9 +1,11 @@
 //! One member's invalid data or name affects only the copies of that member's tables.
 
+use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
 
+use consortium::tables::{LargeRow, Row, Schema, TABLES_EVER_MAX};
 use serde_json::json;
 
 use super::destination::{delete, put, schema};
@@ -147,7 +149,72 @@ fn invalid_definitions_pause_only_their_owner_in_a_reload_and_in_the_stream() {
     rig.writes("carol", &[put("table/t/2", "[")]);
     rig.apply(&["--except", "carol"]);
     alice_continues(&mut rig, 100);
+    rig.copy_becomes("carol.t", "excluded");
     assert_eq!(rig.check().1, Some(0));
+}
+
+#[test]
+fn small_operations_of_a_member_cannot_fill_the_disk_or_prevent_a_check() {
+    let Some(mut rig) = two_members() else { return };
+    let totals = json!({"rows": 0, "bytes": 0, "held": 0});
+    let mut position = json!({"source": "s", "run": 1, "step": 1, "lsn": 1, "totals": totals});
+    position["copying"] = true.into();
+    rig.writes("carol", &[put("position", &position)]);
+    rig.apply(&[]);
+    alice_continues(&mut rig, 1);
+    let (checked, code) = rig.check();
+    let found = json!([checked[0]["rows"], checked[1]["paused"], code]);
+    assert_eq!(
+        found,
+        json!([1, "the last changes of carol are incomplete", 1])
+    );
+
+    // Values that are dropped again and again are saved once.
+    let wide = schema(&[("id", "integer"), ("a", "integer")]);
+    let narrow = put("schema/t", schema(&[("id", "integer")]));
+    let row = |a: &str| put("table/t/1", json!({"id": "1", "a": a}));
+    position["copying"] = false.into();
+    rig.writes(
+        "carol",
+        &[put("position", &position), row("7"), narrow.clone()],
+    );
+    for _ in 0..2 {
+        rig.writes("carol", &[put("schema/t", &wide)]);
+        rig.copy_is("carol.t", "(1,7)");
+        rig.writes("carol", std::slice::from_ref(&narrow));
+        rig.copy_is("carol.t", "(1)");
+    }
+    rig.copy_is("(SELECT value FROM consortium.dropped_values)", "(7)");
+
+    // A long invalid value is not written to the server's log.
+    rig.writes("carol", &[put("schema/t", &wide), row(&"x".repeat(50_000))]);
+    rig.pauses("carol", "in the column a of the row 1");
+    let log = fs::read_to_string(rig.bob.socket().join("log")).expect("the server has a log");
+    assert!(!log.contains(&"x".repeat(200)));
+
+    // Reloading a table stores a large row once, however many rows claim its pieces.
+    let mut keyless = schema(&[("a", "text")]);
+    (keyless["format"], keyless["key"]) = (json!(2), json!(""));
+    keyless["key_columns"] = json!([]);
+    let read = Schema::read(keyless.to_string().as_bytes()).expect("a valid schema");
+    let (head, pieces) = LargeRow::split(&Row::new(&read, [Some("long")]), 7, 99).expect("a row");
+    let head = String::from_utf8(head.to_json()).expect("JSON");
+    let piece = put("piece/7/0", str::from_utf8(&pieces[0]).expect("ASCII"));
+    let table = put("schema/u", keyless);
+    rig.writes("carol", &[row("7"), table, piece, put("table/u/1", &head)]);
+    rig.copy_is("carol.u", "(long)");
+    rig.local("DROP TABLE carol.u CASCADE");
+    rig.writes("carol", &[put("table/u/2", &head)]);
+    rig.pauses("carol", "its pieces belong to another row");
+
+    let tables = Vec::from_iter((0..TABLES_EVER_MAX).map(|n| put(&format!("schema/t{n}"), "")));
+    for tables in tables.chunks(256) {
+        rig.writes("carol", tables);
+    }
+    rig.pauses("carol", "more than 1024 tables");
+    let count = "SELECT count(*) FROM consortium.copies WHERE owner = 'carol'";
+    assert_eq!(rig.local(count), "1024");
+    alice_continues(&mut rig, 2);
 }
 
 #[test]

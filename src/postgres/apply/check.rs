@@ -3,7 +3,7 @@
 //! It reads one database snapshot and writes nothing, so `apply` can keep running. The list of
 //! tables, their columns and their rows all come from verified proofs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use tokio_postgres::{Client, SimpleQueryMessage};
 use super::super::Halt;
 use super::super::compare::State;
 use super::super::connect::{quoted, session};
+use super::super::halt::plain;
 use super::copy::TableCopy;
 use super::fault::FILL_AGAIN;
 use super::state::{self, Source, Stored};
@@ -65,12 +66,16 @@ pub struct Checked {
 /// `apply` stored in the database, and ignores those in `plan`.
 pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let client = session(&plan.address).await?;
-    let Aligned { stored, height } = aligned(&plan, &client).await?;
+    let Aligned {
+        stored,
+        height,
+        unaligned,
+    } = aligned(&plan, &client).await?;
     plan.excepted = stored.excepted;
     let shared = BTreeMap::from_iter(positions(&plan, height).await?);
     let is_copied = |owner: &String| {
         let source = stored.sources.get(owner);
-        source.is_some_and(|it| it.height > 0 || it.fault.is_some())
+        source.is_some_and(|it| it.height > 0 || it.fault.is_some() || it.waiting.is_some())
     };
     if let Some(owner) = shared.keys().find(|owner| !is_copied(owner)) {
         return Err(Halt::stop(
@@ -84,6 +89,7 @@ pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
     let mut checker = Checker {
         plan: &plan,
         client: &client,
+        unaligned,
         rows_done: 0,
     };
     let mut all = Vec::new();
@@ -100,6 +106,7 @@ pub async fn check(mut plan: Plan<'_>) -> Result<Vec<Checked>, Halt> {
 struct Checker<'a> {
     plan: &'a Plan<'a>,
     client: &'a Client,
+    unaligned: BTreeSet<String>,
     rows_done: u64,
 }
 
@@ -111,7 +118,12 @@ impl Checker<'_> {
         source: &Source,
         now: Option<&Position>,
     ) -> Result<Vec<Checked>, Halt> {
+        // A member can leave a transaction open for ever, which must not keep us from the others.
+        let is_incomplete =
+            self.unaligned.contains(owner) || source.height == 0 && source.waiting.is_some();
+        let incomplete = || plain(&format!("the last changes of {owner} are incomplete"));
         let paused = source.fault.as_ref().map(ToString::to_string);
+        let paused = paused.or_else(|| is_incomplete.then(incomplete));
         let shared_rows = now.map_or(0, |now| now.totals.rows);
         let result = |name: &str, condition| Checked {
             table: format!("{owner}.{name}"),
@@ -233,13 +245,15 @@ impl Checker<'_> {
 struct Aligned {
     stored: Stored,
     height: u64,
+    /// The members whose copies did not reach the end of a block in time.
+    unaligned: BTreeSet<String>,
 }
 
 /// Starts a database snapshot in which every member's replicated tables are exactly at the end of a
 /// ledger block. Only such a snapshot can be compared with a certified state.
 async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
-    let (start, is_set_up) = (Instant::now(), state::is_set_up(client).await?);
-    while is_set_up && start.elapsed() < ALIGNED_WITHIN {
+    let start = Instant::now();
+    while state::is_set_up(client).await? {
         let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY";
         client.batch_execute(begin).await?;
         if let Some(stored) = state::load(client).await? {
@@ -254,20 +268,32 @@ async fn aligned(plan: &Plan<'_>, client: &Client) -> Result<Aligned, Halt> {
                 .await?
                 .height
                 .0;
-            if are_certified(plan, &stored, State::Since(height)).await? {
-                return Ok(Aligned { stored, height });
+            let unaligned = unaligned(plan, &stored, State::Since(height)).await?;
+            if unaligned.is_empty() || start.elapsed() >= ALIGNED_WITHIN {
+                return Ok(Aligned {
+                    stored,
+                    height,
+                    unaligned,
+                });
             }
+        } else if start.elapsed() >= ALIGNED_WITHIN {
+            break;
         }
         client.batch_execute("ROLLBACK").await?;
         sleep(AGAIN).await;
     }
-    let what = "this database has no copies of shared tables, or apply is partway through a block";
+    let what = "this database has no copies of shared tables";
     let next = format!("let consortium apply catch up; if that does not help, {FILL_AGAIN}");
     Err(Halt::stop(what, next))
 }
 
-/// Returns whether the tables of every member that is not paused are at the end of a block.
-async fn are_certified(plan: &Plan<'_>, stored: &Stored, current: State) -> Result<bool, Halt> {
+/// Returns the members that are not paused, and whose tables are not at the end of a block.
+async fn unaligned(
+    plan: &Plan<'_>,
+    stored: &Stored,
+    current: State,
+) -> Result<BTreeSet<String>, Halt> {
+    let mut owners = BTreeSet::new();
     for (owner, source) in &stored.sources {
         if source.height == 0 || source.fault.is_some() || stored.excepted.contains(owner) {
             continue;
@@ -277,10 +303,10 @@ async fn are_certified(plan: &Plan<'_>, stored: &Stored, current: State) -> Resu
         // ledger".
         let now = plan.ledger.get(Place::Position.key(owner), current).await?;
         if now.is_some() && !is_at_end_of_block(plan, owner, source).await? {
-            return Ok(false);
+            owners.insert(owner.clone());
         }
     }
-    Ok(true)
+    Ok(owners)
 }
 
 async fn is_at_end_of_block(plan: &Plan<'_>, owner: &str, source: &Source) -> Result<bool, Halt> {

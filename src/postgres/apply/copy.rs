@@ -16,6 +16,9 @@ use super::super::connect::{qualified, quoted};
 
 /// The column that contains the ledger's key in the child table of a copy without a key.
 pub(super) const SERIAL: &str = "consortium/key";
+/// PostgreSQL quotes an invalid value in full, and would log it at every attempt. Longer values are
+/// therefore tested before they are cast.
+const QUOTED_BYTES_MAX: usize = 4096;
 
 /// The copy of `table`, whose columns are those of `schema`.
 #[derive(Clone, Copy)]
@@ -100,8 +103,11 @@ pub(super) fn exact_cast(text: &str, column: &Column, key: &str) -> String {
         _ => format!("{text}::{kind}"),
     };
     let (name, kind_name) = (escape_literal(&column.name), escape_literal(kind));
+    let reject = format!("consortium.reject({key}, {name}, {text}, {kind_name})::{kind}");
     format!(
-        "CASE WHEN num_nulls({text}) = 1 OR format('%s', {cast}) = {text} COLLATE \"C\" \
-         THEN {cast} ELSE consortium.reject({key}, {name}, {text}, {kind_name})::{kind} END"
+        "CASE WHEN octet_length({text}) > {QUOTED_BYTES_MAX} \
+            AND NOT consortium.is_valid({text}, {kind_name}) THEN {reject} \
+         WHEN num_nulls({text}) = 1 OR format('%s', {cast}) = {text} COLLATE \"C\" THEN {cast} \
+         ELSE {reject} END"
     )
 }

@@ -16,17 +16,21 @@ pub(super) const FILL_AGAIN: &str = "add --again to reload the copies from the c
 /// The advice for invalid data.
 pub(super) const ASK_OWNER: &str = "the member that shares the table must correct or delete this";
 const REMOVE_OBSTACLE: &str = "drop or change the object that is named";
+const DROP_COPY: &str = "drop the copy, so that it is loaded again from the ledger";
 
 /// The SQLSTATE prefixes of connection failures, a full disk, and a server that is stopping.
 const UNAVAILABLE: [&str; 3] = ["08", "53100", "57P"];
 /// The advice for a fault, by SQLSTATE prefix. The first match is used.
-const NEXT: [(&str, &str); 9] = [
+const NEXT: [(&str, &str); 11] = [
     ("22", ASK_OWNER),
     ("23505", FILL_AGAIN),
     ("23", "drop the constraint that is named from the copy"),
     ("0A", REMOVE_OBSTACLE),
     ("2B", REMOVE_OBSTACLE),
     ("42701", "if you added that column to the copy, rename it"),
+    ("42703", DROP_COPY),
+    // Dropped columns count towards the limit of 1,600 columns.
+    ("54011", DROP_COPY),
     ("42501", "grant the missing privilege to the role of apply"),
     (
         "55P03",

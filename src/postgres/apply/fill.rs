@@ -83,6 +83,9 @@ pub(super) async fn fill(plan: &Plan<'_>, writer: &mut Writer<'_>) -> Result<(),
         last.end(writer, &at).await?;
     }
     writer.drop_strays(&shared).await?;
+    // Other commits are repeated if the server loses them in a crash, but `--again` would not be.
+    let durably = "SET LOCAL synchronous_commit = local";
+    writer.begun().await?.batch_execute(durably).await?;
     writer.next = sequence;
     writer.commit().await
 }

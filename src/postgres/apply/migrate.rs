@@ -171,25 +171,33 @@ impl<'a> Migration<'a> {
         Ok(notes)
     }
 
+    /// Saves the values of a dropped column from the copy, and then the newer ones in the backlog.
     async fn save_values(&self, column: &Column) -> Result<(), Error> {
         if !self.saves_dropped_values {
             return Ok(());
         }
         let (key, table) = (self.old.key_text(), self.old.storage());
         let value = output_text(&column.name);
-        let insert = format!(
-            "INSERT INTO consortium.dropped_values SELECT $1, $2, $3, $4, {key}, {value}
-            FROM {table} WHERE {} IS NOT NULL ON CONFLICT DO NOTHING",
-            quoted(&column.name)
-        );
-        let height = self.height.cast_signed();
+        let in_copy = format!("SELECT {key}, {value} FROM {table}");
+        let in_backlog = "SELECT convert_from(key, 'UTF8'), value::jsonb ->> $5 \
+            FROM consortium.backlog WHERE owner = $1 AND name = $2";
+        let (height, field) = (self.height.cast_signed(), self.old.schema.field(column));
         let values = [
             (&self.old.owner as _, Type::TEXT),
             (&self.old.table as _, Type::TEXT),
             (&column.name as _, Type::TEXT),
             (&height as _, Type::INT8),
+            (&field as _, Type::TEXT),
         ];
-        self.old.client.execute_typed(&insert, &values).await?;
+        for rows in [&in_copy, in_backlog] {
+            let insert = format!(
+                "INSERT INTO consortium.dropped_values
+                SELECT $1, $2, $3, $4, key, value, $5 FROM ({rows}) found(key, value)
+                WHERE value IS NOT NULL ON CONFLICT (owner, name, field, key)
+                DO UPDATE SET (column_name, height, value) = ($3, $4, excluded.value)"
+            );
+            self.old.client.execute_typed(&insert, &values).await?;
+        }
         Ok(())
     }
 

@@ -13,15 +13,15 @@
 //! - A copy, overlaid with its backlog, equals the ledger after the last complete transaction.
 //! - A table that is not held has no backlog, unless all of the member's changes are deferred.
 
+use std::collections::BTreeSet;
 use std::mem;
-use std::time::Duration;
 
 use consortium_tables::{Change, LargeRow, Place, Position, Schema, Stamp, TABLES_EVER_MAX};
 use tokio::time::Instant;
 use tokio_postgres::Client;
 
 use super::super::Halt;
-use super::super::compare::State;
+use super::super::compare::{Ledger, State};
 use super::super::halt::plain;
 use super::backlog::{self, Backlog};
 use super::buffer::Buffer;
@@ -54,8 +54,6 @@ pub(super) struct Owner<'a> {
     source: &'a mut Source,
     /// What the operator is told if the attempt succeeds.
     notes: Vec<String>,
-    /// The time that the attempt has spent on altering or reloading existing copies.
-    migrating: Duration,
 }
 
 impl<'a> Owner<'a> {
@@ -71,17 +69,12 @@ impl<'a> Owner<'a> {
             name,
             source,
             notes: Vec::new(),
-            migrating: Duration::ZERO,
         }
     }
 
     /// Writes `transaction` to the copies if possible, and otherwise to the backlog.
     pub(super) async fn settle(mut self, transaction: &Transaction) -> Result<(), Halt> {
-        let migrates = |table: &Table| {
-            table.pending.is_some() && table.newest().is_some_and(|it| table.needs_migration(it))
-        };
-        let must_rest = self.source.retry.is_resting(Instant::now())
-            && self.source.tables.values().any(migrates);
+        let must_rest = self.source.retry.is_resting(Instant::now());
         if self.source.is_deferred || must_rest || self.attempt(Some(transaction)).await?.is_some()
         {
             self.source.is_deferred = true;
@@ -110,7 +103,7 @@ impl<'a> Owner<'a> {
     /// Applies `transaction`, or the backlog if there is none. If that fails because of this
     /// member's tables, undoes all changes and returns the reason.
     async fn attempt(&mut self, transaction: Option<&Transaction>) -> Result<Option<Fault>, Halt> {
-        let mut held = Vec::new();
+        let (start, mut held) = (Instant::now(), Vec::new());
         if transaction.is_none() {
             held = backlog::tables(self.client, self.name).await?;
         }
@@ -126,6 +119,7 @@ impl<'a> Owner<'a> {
         self.client.batch_execute("SAVEPOINT attempt").await?;
         let applied = self.apply(transaction, &held).await;
         self.plan.report.end();
+        self.source.retry.on_attempt(start, Instant::now());
         match applied {
             Ok(()) => self.client.batch_execute("RELEASE attempt").await?,
             Err(Trouble::Halt(halt)) => return Err(halt),
@@ -146,8 +140,6 @@ impl<'a> Owner<'a> {
             self.source.position = received.position;
             self.source.height = received.height;
         }
-        let took = self.migrating;
-        self.source.retry.on_migration(Instant::now(), took);
         for note in &self.notes {
             self.plan.report.note(&plain(note));
         }
@@ -214,7 +206,8 @@ impl<'a> Owner<'a> {
             return Ok(());
         }
         let schema = table.target()?;
-        if table.awaits_conversion(&schema) {
+        table.is_converting = table.awaits_conversion(&schema);
+        if table.is_converting {
             return Ok(());
         }
         table.is_held = false;
@@ -231,7 +224,6 @@ impl<'a> Owner<'a> {
     /// Gives the copy the definition `schema`. If the copy cannot keep its rows, they are loaded
     /// from the ledger into the backlog.
     async fn migrate(&mut self, name: &str, schema: Schema) -> Result<(), Trouble> {
-        let start = Instant::now();
         let mut table = self.source.tables[name].clone();
         let found = match &self.source.namespace {
             Some(namespace) => migrate::find(self.client, namespace, name).await?,
@@ -261,9 +253,6 @@ impl<'a> Owner<'a> {
         if needs_rows && !table.is_replaced {
             table.hidden_fields.clear();
             self.reload(name).await?;
-        }
-        if is_known && !table.is_replaced {
-            self.migrating += start.elapsed();
         }
         table.applied = Some(schema);
         table.pending = None;
@@ -324,11 +313,14 @@ impl<'a> Owner<'a> {
         let backlog = self.backlog(table);
         backlog.clear().await?;
         let mut listing = ledger.list(Place::Row(table, "").key(owner), state);
-        let (mut rows, mut bytes) = (Rows::new(), 0);
+        let (mut rows, mut bytes, mut fetched) = (Rows::new(), 0, BTreeSet::new());
         while let Some((key, stored)) = listing.next().await.map_err(of_ledger)? {
-            let whole = ledger.whole(owner, stored).await.map_err(of_ledger)?;
+            let whole = match LargeRow::of(&stored) {
+                Some(head) => self.fetch(&head, &mut fetched).await.map_err(of_ledger)?,
+                None => rows::sanitize(&stored),
+            };
             bytes += key.len() + whole.len();
-            let (existed, row) = (false, Some(rows::sanitize(&whole)));
+            let (existed, row) = (false, Some(whole));
             rows.insert(key, NetChange { existed, row });
             if bytes > BATCH_BYTES_MAX {
                 backlog.add(&mem::take(&mut rows)).await?;
@@ -336,6 +328,19 @@ impl<'a> Owner<'a> {
             }
         }
         Ok(backlog.add(&rows).await?)
+    }
+
+    /// Reads a large row from the ledger and sanitizes it. `fetched` has the rows that were read
+    /// before, so that many small heads cannot each make us store the same large row.
+    async fn fetch(&self, head: &LargeRow, fetched: &mut BTreeSet<u64>) -> Result<String, Halt> {
+        if !fetched.insert(head.id) {
+            return Ok(rows::invalid("its pieces belong to another row"));
+        }
+        let Ledger { members, rules } = &self.plan.ledger;
+        Ok(match head.fetch(self.name, members, rules).await? {
+            Some(row) => rows::sanitize(row.as_bytes()),
+            None => rows::invalid("its pieces are missing or invalid"),
+        })
     }
 
     /// Writes the rows of `transaction` in batches.
@@ -346,6 +351,7 @@ impl<'a> Owner<'a> {
             report.begin("write", buffered.rows);
         }
         let (mut batch, mut bytes, mut done) = (Vec::new(), 0, 0);
+        let mut fetched = BTreeSet::new();
         for number in 1..=buffered.parts + 1 {
             let changes = if number <= buffered.parts {
                 buffer.part(number).await?
@@ -355,9 +361,10 @@ impl<'a> Owner<'a> {
             done += changes.len() as u64;
             for mut change in changes {
                 if let Some(stored) = &change.row {
-                    change.row = Some(self.whole_row(stored, buffered).await?);
+                    change.row = Some(self.whole_row(stored, buffered, &mut fetched).await?);
                 }
                 bytes += change.bytes();
+                self.source.retry.on_new_rows(change.bytes());
                 batch.push(change);
                 if bytes > BATCH_BYTES_MAX {
                     self.write_batch(mem::take(&mut batch), &transaction.at)
@@ -372,7 +379,12 @@ impl<'a> Owner<'a> {
     }
 
     /// Returns the sanitized row, after joining its pieces if `stored` is the head of a large row.
-    async fn whole_row(&self, stored: &str, buffered: &Waiting) -> Result<String, Trouble> {
+    async fn whole_row(
+        &self,
+        stored: &str,
+        buffered: &Waiting,
+        fetched: &mut BTreeSet<u64>,
+    ) -> Result<String, Trouble> {
         let Some(head) = LargeRow::of(stored.as_bytes()) else {
             return Ok(rows::sanitize(stored.as_bytes()));
         };
@@ -381,13 +393,13 @@ impl<'a> Owner<'a> {
         Ok(match head.join(&pieces) {
             Ok(row) => rows::sanitize(row.as_bytes()),
             Err(_) if buffered.lacks_pieces => {
-                let ledger = &self.plan.ledger;
                 let whole = async {
                     let state = State::Since(self.source.newest().height);
-                    ledger.get(Place::Position.key(owner), state).await?;
-                    ledger.whole(owner, stored.to_owned().into()).await
+                    let position = Place::Position.key(owner);
+                    self.plan.ledger.get(position, state).await?;
+                    self.fetch(&head, fetched).await
                 };
-                rows::sanitize(&whole.await.map_err(Trouble::Halt)?)
+                whole.await.map_err(Trouble::Halt)?
             }
             Err(why) => rows::invalid(why),
         })

@@ -1,8 +1,11 @@
 //! Decides when `apply` next works on the backlog of a member.
 //!
-//! One database session serves all members. A failed attempt or a migration can take long although
-//! it costs its owner only one small operation, so each is followed by a rest for that owner.
+//! One database session serves all members. An attempt can take long although it costs its owner
+//! only one small operation, for example if it rewrites a table. A member that uses more than its
+//! share of the session must therefore rest. Its changes then go to the backlog, which takes little
+//! time, and its migrations are combined into one.
 
+use std::mem;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -14,17 +17,24 @@ const DELAY_MOST: Duration = Duration::from_secs(4);
 /// The rest after a failed attempt is this many times its duration, so that a paused member takes
 /// at most a fifth of the session's time.
 const FAILURE_REST_FACTOR: u32 = 4;
-/// A migration that takes longer than this is followed by a rest of the same length, up to
-/// `MIGRATION_REST_MOST`. Further migrations that arrive in the meantime are combined into one.
-const SLOW_MIGRATION: Duration = Duration::from_millis(250);
-const MIGRATION_REST_MOST: Duration = Duration::from_secs(10);
+/// The time that an attempt may take for each byte of new rows without counting as work. It is many
+/// times what ordinary rows need, so a member is not slowed down merely because it writes a lot.
+const ALLOWANCE_PER_BYTE: Duration = Duration::from_micros(1);
+/// Work must be balanced by an equally long time without work. A member rests if it owes more than
+/// `DEBT_MOST` of such time, but at most for `REST_MOST`.
+const DEBT_MOST: Duration = Duration::from_secs(2);
+const REST_MOST: Duration = Duration::from_secs(10);
 
-/// The times at which a member's backlog may be applied. The default is at once.
+/// The times at which a member's changes may be applied. The default is at once.
 #[derive(Debug, Default)]
 pub(super) struct Retry {
     rests_until: Option<Instant>,
     failed_at: Option<Instant>,
     delay: Duration,
+    /// The part of the next attempt that does not count as work.
+    allowance: Duration,
+    /// When the member's work so far will have been balanced.
+    balanced_at: Option<Instant>,
 }
 
 impl Retry {
@@ -45,10 +55,22 @@ impl Retry {
         self.delay = (self.delay * 2).clamp(DELAY_LEAST, DELAY_MOST);
     }
 
-    pub(super) fn on_migration(&mut self, now: Instant, took: Duration) {
-        if took > SLOW_MIGRATION {
-            self.rests_until = Some(now + took.min(MIGRATION_REST_MOST));
-        }
+    pub(super) fn allow(&mut self, time: Duration) {
+        self.allowance = self.allowance.saturating_add(time);
+    }
+
+    pub(super) fn on_new_rows(&mut self, bytes: usize) {
+        self.allow(ALLOWANCE_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX));
+    }
+
+    /// Accounts for an attempt that ran from `start` until `now`, whether or not it succeeded.
+    pub(super) fn on_attempt(&mut self, start: Instant, now: Instant) {
+        let work = (now - start).saturating_sub(mem::take(&mut self.allowance));
+        let earlier = self.balanced_at.filter(|at| *at > now - work);
+        let balanced_at = earlier.unwrap_or(now - work) + work * 2;
+        let debt = (balanced_at.saturating_duration_since(now)).min(DEBT_MOST + REST_MOST);
+        self.balanced_at = Some(now + debt);
+        self.rests_until = Some(now + debt.saturating_sub(DEBT_MOST));
     }
 
     /// Shortens the delay, because the member's new changes may have corrected the fault.
@@ -77,12 +99,26 @@ mod tests {
     }
 
     #[test]
-    fn only_a_slow_migration_is_followed_by_a_rest() {
-        let (mut retry, now) = (Retry::default(), Instant::now());
-        retry.on_migration(now, SLOW_MIGRATION);
-        assert!(!retry.is_resting(now));
-        retry.on_migration(now, Duration::from_secs(600));
-        assert!(retry.is_resting(now));
-        assert!(!retry.is_resting(now + MIGRATION_REST_MOST));
+    fn a_slow_attempt_is_followed_by_a_rest_unless_it_wrote_many_new_rows() {
+        let start = Instant::now();
+        for (seconds, bytes, rest) in [(2, 0, 0), (5, 0, 3), (600, 0, 10), (600, 600 << 20, 0)] {
+            let (mut retry, now) = (Retry::default(), start + Duration::from_secs(seconds));
+            retry.on_new_rows(bytes);
+            retry.on_attempt(start, now);
+            assert_eq!(retry.wait(now), Duration::from_secs(rest));
+            assert_eq!(retry.is_resting(now), rest > 0);
+        }
+    }
+
+    #[test]
+    fn many_quick_attempts_get_half_of_the_time() {
+        let (mut retry, first) = (Retry::default(), Instant::now());
+        let (mut now, each) = (first, Duration::from_millis(10));
+        for _ in 0..10_000 {
+            let start = now + retry.wait(now);
+            now = start + each;
+            retry.on_attempt(start, now);
+        }
+        assert_eq!(now + retry.wait(now) - first, each * 20_000 - DEBT_MOST);
     }
 }

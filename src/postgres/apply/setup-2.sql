@@ -17,7 +17,8 @@ CREATE TABLE consortium.copies (
 );
 CREATE VIEW consortium.tables AS
     SELECT owner, name, schema_name, height,
-        CASE WHEN paused IS NULL THEN c.state ELSE 'paused' END AS state,
+        CASE WHEN owner IN (SELECT unnest(excepted) FROM consortium.position) THEN 'excluded'
+            WHEN paused IS NOT NULL THEN 'paused' ELSE c.state END AS state,
         coalesce(paused, detail) AS detail, fields
     FROM consortium.sources LEFT JOIN consortium.copies c USING (owner)
     WHERE name IS NOT NULL OR paused IS NOT NULL;
@@ -42,15 +43,17 @@ CREATE TABLE consortium.pieces (
 );
 ALTER TABLE consortium.pieces ALTER bytes SET STORAGE EXTERNAL;
 
--- The last values of the columns that their owners have dropped.
+-- The last values of the columns that their owners have dropped. A column is identified by its
+-- field, so that an owner cannot fill this table by dropping the same values again and again.
 CREATE TABLE consortium.dropped_values (
     owner text COLLATE "C",
     name text COLLATE "C",
-    column_name text COLLATE "C",
-    height bigint,
+    column_name text COLLATE "C" NOT NULL,
+    height bigint NOT NULL,
     key text COLLATE "C",
     value text NOT NULL,
-    PRIMARY KEY (owner, name, column_name, height, key)
+    field text COLLATE "C",
+    PRIMARY KEY (owner, name, field, key)
 );
 
 CREATE FUNCTION consortium.reject(key text, column_name text, value text, kind text) RETURNS text

@@ -33,6 +33,10 @@ pub(super) struct Table {
     pub(super) buffered: Option<Definition>,
     /// Whether changes go to the backlog, although the owner's other tables may be written.
     pub(super) is_held: bool,
+    /// Whether the table is held until a new definition ends a conversion. This is remembered so
+    /// that the definitions need not be examined for each transaction.
+    #[serde(skip)]
+    pub(super) is_converting: bool,
     /// Whether the rows in the copy are obsolete, because the changes to be written contain all
     /// rows of the table.
     pub(super) is_replaced: bool,
@@ -100,6 +104,7 @@ impl Table {
 
     /// Makes the buffered definition the pending one, because its transaction is complete.
     pub(super) fn complete(&mut self) {
+        self.is_converting &= self.buffered.is_none();
         match self.buffered.take() {
             Some(Definition::Deleted) => {
                 self.pending = self.newest().cloned().map(|mut schema| {
@@ -114,10 +119,8 @@ impl Table {
 
     /// Returns whether the copy needs more than the next changed rows.
     pub(super) fn is_due(&self) -> bool {
-        let is_converting = self.newest().is_some_and(|it| !it.converting.is_empty());
         if self.is_held {
-            // Nothing can be done until another definition ends the conversion.
-            !is_converting || matches!(self.pending, Some(Definition::Unreadable(_)))
+            !self.is_converting
         } else {
             self.pending.is_some() || self.is_replaced
         }

@@ -26,7 +26,7 @@ use super::state::{self, Received, Source, Stored, Waiting};
 use super::strays::{self, Tables};
 use super::table::{Condition, Definition, Table};
 use super::watch::Applied;
-use super::{Plan, backlog, migrate, namespace};
+use super::{GATHER_MOST, Plan, backlog, migrate, namespace};
 
 /// Commits can be asynchronous, because the position is saved with the rows. If a crash loses a
 /// commit, its events are simply applied again.
@@ -283,7 +283,10 @@ impl<'a> Writer<'a> {
             && last.pieces.is_empty()
             && last.flaws.is_empty();
         if !has_only_rows {
-            self.flush().await?;
+            self.begun().await?;
+            if let Some(earlier) = self.gathered.remove(owner) {
+                self.owner(owner).settle(&earlier).await?;
+            }
             self.buffer_all_but_rows(owner, &mut last).await?;
         }
         let source = self.source(owner);
@@ -337,6 +340,11 @@ impl<'a> Writer<'a> {
         self.begun().await?;
         self.gathered_bytes = 0;
         for (owner, transaction) in mem::take(&mut self.gathered) {
+            // This happens once for each commit, so the member cannot make it more frequent.
+            let source = self.source(&owner);
+            if !source.is_deferred {
+                source.retry.allow(GATHER_MOST);
+            }
             self.owner(&owner).settle(&transaction).await?;
         }
         Ok(())
