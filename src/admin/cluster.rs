@@ -127,7 +127,7 @@ impl Cluster {
     }
 
     /// Creates a ledger in `dir` and returns its members.
-    pub(crate) fn create(dir: &Path, options: &LedgerOptions) -> Result<Self, AdminError> {
+    pub fn create(dir: &Path, options: &LedgerOptions) -> Result<Self, AdminError> {
         fs::create_dir_all(dir).map_err(FileError::at(dir))?;
         options.create(dir)?;
         Self::scan(dir)

@@ -7,6 +7,7 @@
 
 mod cluster;
 mod error;
+mod local_access;
 mod orphans;
 pub mod ports;
 mod processes;
@@ -20,8 +21,9 @@ use rand::rngs::SysRng;
 
 pub use self::cluster::{CLUSTER_FILE, Cluster, ClusterMember, LedgerOptions, MEMBERS_DEFAULT};
 pub use self::error::AdminError;
+pub use self::local_access::LocalAccess;
 pub use self::orphans::reap_orphans;
-pub use self::processes::{LOG_FILE, Processes};
+pub use self::processes::{LOG_FILE, Processes, require_tls_and_token};
 
 /// Returns bytes from the operating system's random number generator.
 pub fn random<const N: usize>() -> Result<[u8; N], AdminError> {

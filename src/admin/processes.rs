@@ -18,6 +18,7 @@ use consortium_client::Api;
 use consortium_committee::Sizes;
 use consortium_node::shell_quoting::word;
 
+use crate::local_access::{LocalAccess, without_scheme};
 use crate::{AdminError, Cluster, ClusterMember, FileError, LedgerOptions, MEMBERS_DEFAULT, ports};
 
 /// How long to wait for members to stop before killing them.
@@ -95,7 +96,7 @@ impl Processes {
             None => Cluster::create(dir, options)?,
         };
         for member in cluster.all() {
-            for address in [&member.p2p, member.api.trim_start_matches("http://")] {
+            for address in [&member.p2p, without_scheme(&member.api)] {
                 if address.parse().is_ok_and(|parsed| !ports::is_free(parsed)) {
                     return Err(AdminError::AddressInUse {
                         member: member.name.clone(),
@@ -132,7 +133,10 @@ impl Processes {
             sleep(HANDSHAKE_PAUSE * self.count()).await;
         }
         let start = Instant::now();
-        let apis = self.cluster.all().map(|member| Api::new(&member.api));
+        let apis = self.cluster.all().map(|member| {
+            let access = LocalAccess::new(&member.dir, &member.api);
+            Api::with_credentials(&access.url, &access.trust()?)
+        });
         let apis: Vec<Api> = apis.collect::<Result<_, _>>()?;
         let seats = self.cluster.members.len();
         let quorum = Sizes::of(seats.max(1)).q;
@@ -260,24 +264,14 @@ impl Process {
 }
 
 fn spawn(member: &ClusterMember, has_seat: bool) -> Result<Process, AdminError> {
-    let program = std::env::current_exe().map_err(AdminError::NoExecutable)?;
     let log = open_log(&member.dir)?;
-    let mut command = Command::new(program);
+    let mut command = this_program()?;
     command
         .args(["start", "--until-input-ends", "--dir"])
         .arg(&member.dir)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
-        .stderr(log)
-        .kill_on_drop(true);
-    // Do not pass on our `CONSORTIUM_*` variables, because they would override each member's
-    // settings.
-    for (name, _) in std::env::vars_os() {
-        let is_inherited = INHERITED.iter().any(|passed| name == *passed);
-        if name.to_string_lossy().starts_with("CONSORTIUM_") && !is_inherited {
-            command.env_remove(name);
-        }
-    }
+        .stderr(log);
     let mut child = command.spawn().map_err(|source| AdminError::Spawn {
         member: member.name.clone(),
         source,
@@ -291,6 +285,42 @@ fn spawn(member: &ClusterMember, has_seat: bool) -> Result<Process, AdminError> 
         has_seat,
         has_exited: false,
     })
+}
+
+/// Gives the member a self-signed certificate and a token that may read and submit, as an operator
+/// would. Returns the token.
+pub async fn require_tls_and_token(member: &ClusterMember) -> Result<String, AdminError> {
+    let run = async |arguments: &str| {
+        let failed = |source| AdminError::Spawn {
+            member: format!("`{arguments}` for {}", member.name),
+            source,
+        };
+        let mut command = this_program()?;
+        command.args(arguments.split(' ')).arg("--dir");
+        let output = command.arg(&member.dir).output().await.map_err(failed)?;
+        if !output.status.success() {
+            let said = String::from_utf8_lossy(&output.stderr);
+            return Err(failed(std::io::Error::other(said.trim().to_owned())));
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    };
+    run("certificate create --host 127.0.0.1").await?;
+    run("token add bench --may read,submit --for 1day").await
+}
+
+/// Returns a command that runs this program.
+fn this_program() -> Result<Command, AdminError> {
+    let mut command = Command::new(std::env::current_exe().map_err(AdminError::NoExecutable)?);
+    command.kill_on_drop(true);
+    // Do not pass on our `CONSORTIUM_*` variables, because they would override each member's
+    // settings.
+    for (name, _) in std::env::vars_os() {
+        let is_inherited = INHERITED.iter().any(|passed| name == *passed);
+        if name.to_string_lossy().starts_with("CONSORTIUM_") && !is_inherited {
+            command.env_remove(name);
+        }
+    }
+    Ok(command)
 }
 
 fn open_log(dir: &Path) -> Result<File, FileError> {

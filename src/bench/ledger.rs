@@ -9,9 +9,10 @@ use consortium_admin::ClusterMember;
 use consortium_api::{Chosen, Wait};
 use consortium_application::kv::Operation;
 use consortium_blocks::Genesis;
-use consortium_client::{Api, AskError, Client, Doors, Members, Options, Rules};
+use consortium_client::{Api, AskError, Client, ClientError, Doors, Members, Options, Rules};
 use consortium_crypto::{PublicKey, SecretKey};
 use futures_util::future::{LocalBoxFuture, join_all};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::load::{IN_FLIGHT_MAX, Records, Service, measure};
@@ -48,13 +49,18 @@ impl<'a> Ledger<'a> {
         Box::pin(async move {
             let first = self.executed().await?;
             let genesis = self.genesis.ok_or(BenchError::NoGenesis)?;
+            let (denials, mut denied) = mpsc::channel(1);
             let clients = Clients {
+                denials,
                 records: Records::new(load.size_bytes)?,
                 clients: clients(&load, &self.apis, genesis)?,
                 wait: load.wait,
             };
             let gauge = Gauge::of(&self);
-            let measured = measure(&clients, &load, &gauge, profile, progress).await?;
+            let measured = tokio::select! {
+                measured = measure(&clients, &load, &gauge, profile, progress) => measured?,
+                Some(error) = denied.recv() => return Err(error.into()),
+            };
             let counts = self
                 .read_back(first, &measured.outcome.committed, load.timeout)
                 .await?;
@@ -70,8 +76,17 @@ impl<'a> Ledger<'a> {
     /// Returns the highest count of executed transactions that any member reports.
     async fn executed(&self) -> Result<u64, BenchError> {
         let statuses = join_all(self.apis.iter().map(|api| api.status(STATUS_TIMEOUT))).await;
-        let sequences = statuses.into_iter().flatten().map(|it| it.tip.sequence);
-        sequences.max().ok_or(BenchError::NoMember)
+        if let Some(most) = statuses.iter().flatten().map(|it| it.tip.sequence).max() {
+            return Ok(most);
+        }
+        let error = AskError::of_all(statuses.into_iter().filter_map(Result::err));
+        let is_denied = error.is_access_denied();
+        if let AskError::Problem(problem) = error
+            && is_denied
+        {
+            return Err(ClientError::Refused { problem }.into());
+        }
+        Err(BenchError::NoMember)
     }
 
     /// Reads the ledger's events, starting at sequence number `first`, and returns how often each
@@ -109,6 +124,8 @@ struct Clients {
     clients: Vec<Client>,
     records: Records,
     wait: Wait,
+    /// Ends the measurement if the members reject the credentials.
+    denials: mpsc::Sender<ClientError>,
 }
 
 impl Service for Clients {
@@ -123,8 +140,15 @@ impl Service for Clients {
             value: &value,
         };
         let operation = Bytes::from(put.to_bytes().unwrap_or_default());
+        let denials = self.denials.clone();
         async move {
             let result = client.submit(operation, wait).await;
+            if let Err(error) = &result
+                && error.is_access_denied()
+            {
+                // The first denial is enough, so a full channel does not matter.
+                denials.try_send(error.clone()).ok();
+            }
             let id = result.map(|submitted| (submitted.client, submitted.sequence));
             id.map_err(|error| error.to_string())
         }

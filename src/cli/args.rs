@@ -70,6 +70,18 @@ pub(crate) struct Common {
     /// Additional CA certificates (PEM or DER) to trust for https:// addresses.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca: Option<PathBuf>,
+    /// JSON file with the address, token and certificates of each member.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) credentials: Option<PathBuf>,
+    /// File with the token for a single member (or set CONSORTIUM_TOKEN).
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// Client certificate (PEM) to present to https:// addresses.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) client_cert: Option<PathBuf>,
+    /// Private key (PEM) of the client certificate.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) client_key: Option<PathBuf>,
     /// Directory of one member, or of a ledger that `dev` created.
     #[arg(long, global = true)]
     pub(crate) dir: Option<PathBuf>,
@@ -88,6 +100,11 @@ pub(crate) struct Common {
 }
 
 impl Common {
+    /// Returns whether `--api` or `--credentials` selects the members, instead of `--dir`.
+    pub(crate) fn lists_members(&self) -> bool {
+        !self.api.is_empty() || self.credentials.is_some()
+    }
+
     /// Returns `--dir`, or a usage error with the message `what` and the advice `next`.
     pub(crate) fn need_dir(&self, what: &str, next: &str) -> Result<&Path, Failure> {
         self.dir

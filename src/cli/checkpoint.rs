@@ -97,7 +97,7 @@ pub(crate) fn run(common: &Common, command: &CheckpointCommand) -> Result<(), Fa
 /// Returns the member directory to verify, or `None` if running members are to be compared.
 fn folder(common: &Common) -> Result<Option<&Path>, Failure> {
     match &common.dir {
-        Some(dir) if common.api.is_empty() && Cluster::read(dir)?.is_none() => Ok(Some(dir)),
+        Some(dir) if !common.lists_members() && Cluster::read(dir)?.is_none() => Ok(Some(dir)),
         Some(_) | None => Ok(None),
     }
 }
@@ -151,8 +151,8 @@ async fn list(common: &Common) -> Result<(), Failure> {
     let answers = targets.every(held).await;
     let list = List::of(&targets, &answers);
     if list.members.iter().all(|member| !member.reachable) {
-        let mut errors = answers.into_iter().filter_map(Result::err);
-        return Err(targets.request_failed(&errors.next().unwrap_or(AskError::Silent)));
+        let errors = answers.into_iter().filter_map(Result::err);
+        return Err(targets.request_failed(&AskError::of_all(errors)));
     }
     Output::new(common).document(&list, List::table)
 }

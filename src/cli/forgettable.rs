@@ -25,8 +25,8 @@ use super::target::Targets;
 use crate::api::{Encoding, Value};
 use crate::application::kv;
 use crate::application::records::wanted::plain_keys;
-use crate::application::records::{Condition, Operation, Space, digest_in};
-use crate::client::{AskError, Client, Options, needs_salt};
+use crate::application::records::{Condition, Operation, digest_in};
+use crate::client::{AskError, Client, ForgettableSpace, Options, needs_salt};
 use crate::committee::Height;
 
 /// How long `submit -` caches the list of key prefixes with erasable values (forgettable spaces),
@@ -77,7 +77,10 @@ pub(crate) async fn forget(common: &Common, args: &ForgetArgs) -> Result<(), Fai
 
 /// Fetches the forgettable spaces (key prefixes with erasable values) that may apply to the values
 /// in `operation`.
-pub(super) async fn spaces_of(client: &Client, operation: &[u8]) -> Result<Vec<Space>, Failure> {
+pub(super) async fn spaces_of(
+    client: &Client,
+    operation: &[u8],
+) -> Result<Vec<ForgettableSpace>, Failure> {
     let shared = |one: Bytes, other: Bytes| {
         one.slice(..one.iter().zip(&other).take_while(|(a, b)| a == b).count())
     };
@@ -94,7 +97,7 @@ pub(super) struct KnownSpaces {
 }
 
 struct Cached {
-    spaces: Arc<[Space]>,
+    spaces: Arc<[ForgettableSpace]>,
     fetched: Instant,
     used: Instant,
 }
@@ -108,7 +111,7 @@ impl KnownSpaces {
         &mut self,
         client: &Client,
         operation: &[u8],
-    ) -> Result<(Arc<[Space]>, bool), Failure> {
+    ) -> Result<(Arc<[ForgettableSpace]>, bool), Failure> {
         if matches!(
             Operation::from_bytes(operation),
             Ok(Operation::CreateSpace(..))
@@ -147,7 +150,11 @@ impl Cached {
                         used: Instant::now(),
                     });
                 }
-                Err(_) if is_refresh && start.elapsed() < REFRESH_LIMIT => {
+                Err(error)
+                    if is_refresh
+                        && !error.is_access_denied()
+                        && start.elapsed() < REFRESH_LIMIT =>
+                {
                     tokio::time::sleep(REFRESH_PAUSE).await;
                 }
                 Err(error) => return Err(error.into()),

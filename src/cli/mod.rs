@@ -17,6 +17,7 @@ mod args;
 #[cfg(feature = "lab")]
 mod bench;
 mod checkpoint;
+mod connections;
 mod dev;
 mod documents;
 mod engines;

@@ -143,22 +143,30 @@ impl<T: Into<String>> From<T> for NextStep {
 
 /// Returns the command-line options that select the user's ledger, or `None` if none were given.
 fn ledger_options(common: &Common) -> Option<String> {
-    if common.api.is_empty() {
+    let mut options = Vec::new();
+    if !common.api.is_empty() {
+        let urls = common.api.join(",");
+        let may_have_password = urls.contains('@');
+        let urls = if may_have_password { "URL" } else { &urls };
+        options.push(format!("--api {}", word(Path::new(urls))));
+    } else if let Some(dir) = &common.dir {
         // If the directory belongs to one member of a test ledger, suggest the whole ledger's
         // directory. That member may be down, and could then not report on the others.
-        let dir = common.dir.as_deref()?;
-        return Some(format!("--dir {}", word(test_ledger(dir).unwrap_or(dir))));
+        let dir = test_ledger(dir).unwrap_or(dir);
+        options.push(format!("--dir {}", word(dir)));
     }
-    let urls = common.api.join(",");
-    let may_have_password = urls.contains('@');
-    let urls = if may_have_password { "URL" } else { &urls };
-    let mut options = format!("--api {}", word(Path::new(urls)));
-    for (option, file) in [("--ca", &common.ca), ("--genesis", &common.genesis)] {
-        if let Some(file) = file {
-            options += &format!(" {option} {}", word(file));
-        }
+    let files = [
+        ("--credentials", &common.credentials),
+        ("--token-file", &common.token_file),
+        ("--client-cert", &common.client_cert),
+        ("--client-key", &common.client_key),
+        ("--ca", &common.ca),
+        ("--genesis", &common.genesis),
+    ];
+    for (option, file) in files.iter().filter(|_| common.lists_members()) {
+        options.extend(file.as_ref().map(|it| format!("{option} {}", word(it))));
     }
-    Some(options)
+    (!options.is_empty()).then(|| options.join(" "))
 }
 
 /// Returns the option that tells `rejoin` where the other members are. The option is empty in a

@@ -26,7 +26,8 @@ use super::target::Targets;
 use crate::api::{DetailedBlock, DetailedTransaction, Encoding, Value};
 use crate::application::{QueryError, Registry};
 use crate::blocks::{Genesis, WithChance};
-use crate::client::{Api, Rules};
+use crate::client::{Api, AskError, Rules};
+use crate::committee::Sizes;
 use crate::crypto::Digest;
 
 /// The result of a `get` that received a valid response.
@@ -47,6 +48,12 @@ struct Printed {
     stale_seconds: Option<u64>,
 }
 
+impl GetArgs {
+    fn needs_proof(&self) -> bool {
+        self.certified || self.proof.is_some()
+    }
+}
+
 pub(crate) async fn get(common: &Common, args: &GetArgs) -> Result<(), Failure> {
     match look_up(common, args).await? {
         Lookup::Found => Ok(()),
@@ -61,7 +68,7 @@ pub(crate) async fn look_up(common: &Common, args: &GetArgs) -> Result<Lookup, F
     }
     let targets = Targets::find(common)?;
     let key = &records::key_of(&args.key, args.hex)?;
-    let needs_proof = args.certified || args.proof.is_some();
+    let needs_proof = args.needs_proof();
     let mut printed = if needs_proof {
         let genesis = targets.need_genesis()?;
         let progress = Progress::ask(&targets).await?;
@@ -150,7 +157,20 @@ async fn certified(
     args: &GetArgs,
 ) -> Result<Printed, Failure> {
     let read = async || targets.asks().certified(key, genesis).await;
-    let found = progress.read(targets, read).await?;
+    let mut found = progress.try_read(read).await;
+    // A token that may read only a prefix gets no proof that a key is absent.
+    if found.as_ref().is_err_and(AskError::is_proof_withheld) && !args.needs_proof() {
+        let faults = Sizes::of(genesis.founders.len().max(1)).f;
+        let absence = targets.asks().agreed_absence(key, faults, progress.height);
+        match absence.await.map_err(|it| proved::failure(targets, &it))? {
+            Some(absent) => {
+                say("note: the members agree that the key is absent, but this token gets no proof");
+                return Ok(unproved(key, absent));
+            }
+            None => found = progress.try_read(read).await,
+        }
+    }
+    let found = found.map_err(|error| proved::failure(targets, &error))?;
     proved::note_stale(targets, found.height, found.stale_for);
     if let Some(path) = &args.proof {
         error_probability::write_proof(path, &found.proof, targets)?;

@@ -25,9 +25,8 @@ use super::rejection::rejection;
 use super::submit::row;
 use super::submit_line::operation_of_line;
 use crate::api::{Outcome, Submitted, Wait};
-use crate::application::records::Space;
 use crate::blocks::{Chance, WithChance, saved_text};
-use crate::client::{Client, ClientError, Keystore};
+use crate::client::{Client, ClientError, ForgettableSpace, Keystore};
 
 /// The maximum number of lines in flight.
 const IN_FLIGHT_MAX: usize = 4_096;
@@ -64,7 +63,7 @@ struct Line {
     operation: Bytes,
     /// The forgettable spaces (key prefixes with erasable values) that may contain this line's
     /// keys.
-    spaces: Arc<[Space]>,
+    spaces: Arc<[ForgettableSpace]>,
 }
 
 /// Submits every line of standard input and prints one result per line.

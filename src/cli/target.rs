@@ -1,18 +1,18 @@
 //! Finds the members that a command contacts, and the genesis file that it verifies against.
 //!
-//! They come from `--api`, from a `dev` ledger's `cluster.json`, or from one member's settings. A
-//! port may since have been reused by a member of another ledger. If a genesis file is available,
-//! the command detects this and reports an error.
+//! They come from `--api`, from `--credentials`, from a `dev` ledger's `cluster.json`, or from one
+//! member's settings. A port may since have been reused by a member of another ledger. If a genesis
+//! file is available, the command detects this and reports an error.
 
-use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consortium_admin::{CLUSTER_FILE, Cluster, ClusterMember};
+use consortium_admin::{CLUSTER_FILE, Cluster, ClusterMember, LocalAccess};
 
 use super::args::Common;
+use super::connections::Connections;
 use super::failure::{Exit, Failure};
 use super::next_step::{NextStep, next, on_member};
 use super::terminal;
@@ -20,8 +20,7 @@ use crate::api::{MemberName, Standing};
 use crate::application::records;
 use crate::blocks::{Genesis, Parameters};
 use crate::client::{
-    Api, AskError, Client, ClientError, Doors, Members, OTHER_LEDGER_CODE, Options, Roots, Rules,
-    other_ledger,
+    Api, AskError, Client, Doors, Members, OTHER_LEDGER_CODE, Options, Rules, other_ledger,
 };
 use crate::crypto::SecretKey;
 use crate::node::member_dir::{has_settings, read_genesis};
@@ -39,7 +38,7 @@ pub(crate) struct Target {
 impl Target {
     /// Returns the member's directory, if it is known to be on this machine.
     pub(crate) fn dir<'a>(&'a self, common: &'a Common) -> Option<&'a Path> {
-        let given = common.dir.as_deref().filter(|_| common.api.is_empty());
+        let given = common.dir.as_deref().filter(|_| !common.lists_members());
         self.known
             .as_ref()
             .map(|known| known.dir.as_path())
@@ -66,47 +65,58 @@ impl Targets {
         genesis: Option<Genesis>,
         limit: Duration,
         if_down: NextStep,
-    ) -> Self {
+        connections: &Connections<'_>,
+    ) -> Result<Self, Failure> {
         // Remove duplicate addresses, so that one member is not counted twice when responses are
         // compared.
         let mut seen = BTreeSet::new();
         members.retain(|member| seen.insert(member.api.base().to_owned()));
+        connections.check_count(members.len())?;
         let apis = members.iter().map(|member| member.api.clone());
-        Self {
+        Ok(Self {
             asks: Members::new(apis, limit),
             members,
             genesis,
             limit,
             if_down,
-        }
+        })
     }
 
     /// Returns the members that the global options select.
     pub(crate) fn find(common: &Common) -> Result<Self, Failure> {
         let limit = seconds(common.timeout, "--timeout")?;
         let given = common.genesis.as_deref().map(read_genesis).transpose()?;
-        let addresses = Addresses::of(common);
-        if !common.api.is_empty() {
-            let members = common.api.iter().map(|url| addresses.target(url, None));
-            let members = members.collect::<Result<_, _>>()?;
-            let if_down = if common.api.iter().any(|url| url.starts_with("https://")) {
-                "check the address, and that the proxy there forwards to a running member"
+        let connections = Connections::of(common)?;
+        if common.lists_members() {
+            let (urls, dir) = (connections.listed(), common.dir.as_deref());
+            let locals = dir.map(local_members).unwrap_or_default();
+            let target = |url: &String| {
+                let local = locals.iter().find(|it| it.url == url.trim_end_matches('/'));
+                let api = connections.api(url, local);
+                api.map(|api| Target { known: None, api })
+            };
+            let members = urls.iter().map(target).collect::<Result<_, _>>()?;
+            let given = given.or_else(|| local_genesis(dir.filter(|_| common.api.is_empty())?));
+            let if_down = if urls.iter().any(|url| url.starts_with("https://")) {
+                "check the address, and that the member or its proxy is running"
             } else {
                 "check that the member is running, and that --api matches listen_api in its \
                  member.toml"
             };
-            return Ok(Self::new(members, given, limit, if_down.into()));
+            return Self::new(members, given, limit, if_down.into(), &connections);
         }
         let folder = common.dir.as_deref().unwrap_or(Path::new("."));
         if let Some(cluster) = Cluster::read(folder)? {
-            return Self::of_cluster(&cluster, folder, given, common);
+            return Self::of_cluster(&cluster, folder, given, common, &connections);
         }
         if has_settings(folder) {
             let config = Config::load(folder)?;
             let genesis = node::read_genesis(folder, &config).ok();
-            let members = vec![addresses.target(&format!("http://{}", config.listen_api), None)?];
+            let local = LocalAccess::new(folder, &config.listen_api.to_string());
+            let api = connections.api(&local.url, Some(&local))?;
+            let members = vec![Target { known: None, api }];
             let if_down = next!["start the member with ", on_member("start")].about(folder);
-            return Ok(Self::new(members, given.or(genesis), limit, if_down));
+            return Self::new(members, given.or(genesis), limit, if_down, &connections);
         }
         let place = folder.join(CLUSTER_FILE);
         Err(Failure::usage(
@@ -132,7 +142,7 @@ impl Targets {
         cluster
             .members
             .retain(|other| !member.ends_with(&other.dir));
-        Self::of_cluster(&cluster, folder, given, common)
+        Self::of_cluster(&cluster, folder, given, common, &Connections::of(common)?)
     }
 
     fn of_cluster(
@@ -140,12 +150,17 @@ impl Targets {
         folder: &Path,
         given: Option<Genesis>,
         common: &Common,
+        connections: &Connections<'_>,
     ) -> Result<Self, Failure> {
         let limit = seconds(common.timeout, "--timeout")?;
-        let addresses = Addresses::of(common);
-        let members = cluster
-            .all()
-            .map(|member| addresses.target(&member.api, Some(member.clone())));
+        let members = cluster.all().map(|member| {
+            let local = LocalAccess::new(&member.dir, &member.api);
+            let (known, api) = (
+                Some(member.clone()),
+                connections.api(&local.url, Some(&local)),
+            );
+            api.map(|api| Target { known, api })
+        });
         let genesis = match given {
             Some(genesis) => genesis,
             // The path in `cluster.json` is stale if the directory was moved.
@@ -157,7 +172,7 @@ impl Targets {
             "start the ledger with `consortium dev --dir {}`",
             word(folder)
         );
-        Ok(Self::new(members, Some(genesis), limit, if_down.into()))
+        Self::new(members, Some(genesis), limit, if_down.into(), connections)
     }
 
     /// Returns the name of the ledger's application. Without a genesis file it assumes `records`,
@@ -183,7 +198,7 @@ impl Targets {
         }
         let answers = self.every(async |api, _| api.status(QUICK).await).await;
         let mut chain = None;
-        let mut last_error = AskError::Silent;
+        let mut errors = Vec::new();
         for (member, asked) in self.members.iter().zip(answers) {
             match (asked, chain) {
                 (Ok(status), None) => chain = Some(status.member.chain),
@@ -195,12 +210,12 @@ impl Targets {
                     ));
                 }
                 (Ok(_), Some(_)) => {}
-                (Err(error), _) => last_error = error,
+                (Err(error), _) => errors.push(error),
             }
         }
         match chain {
             Some(chain) => Ok(Rules::unchecked(chain, self.members.len())),
-            None => Err(self.request_failed(&last_error)),
+            None => Err(self.request_failed(&AskError::of_all(errors))),
         }
     }
 
@@ -300,11 +315,9 @@ impl Targets {
         &self,
         errors: impl Iterator<Item = &'a AskError>,
     ) -> Failure {
-        // An error response says more about the cause than a failed connection does.
-        let cause = errors.min_by_key(|error| !matches!(error, AskError::Problem(_)));
         Failure {
             exit: Exit::Refused,
-            ..self.request_failed(cause.unwrap_or(&AskError::Silent))
+            ..self.request_failed(&AskError::of_all(errors.cloned()))
         }
     }
 
@@ -353,20 +366,11 @@ impl Targets {
         &self,
         answers: Vec<Result<T, AskError>>,
     ) -> Result<Vec<T>, Failure> {
-        let mut responses = Vec::new();
-        let mut why = AskError::Silent;
-        for answer in answers {
-            match answer {
-                Ok(answer) => responses.push(answer),
-                Err(error) if !matches!(why, AskError::Problem(_)) => why = error,
-                Err(_) => {}
-            }
+        if answers.iter().any(Result::is_ok) {
+            return Ok(answers.into_iter().flatten().collect());
         }
-        if responses.is_empty() {
-            Err(self.request_failed(&why))
-        } else {
-            Ok(responses)
-        }
+        let errors = answers.into_iter().filter_map(Result::err);
+        Err(self.request_failed(&AskError::of_all(errors)))
     }
 }
 
@@ -382,58 +386,23 @@ pub(crate) fn median<T: Ord>(reported: impl Iterator<Item = T>) -> Option<T> {
 /// The timeout for requests that a member serves from memory.
 pub(crate) const QUICK: Duration = Duration::from_secs(2);
 
-/// Creates HTTP clients for addresses. The TLS root certificates are loaded once, and only if
-/// needed.
-struct Addresses<'a> {
-    /// The value of `--ca`.
-    file: Option<&'a Path>,
-    roots: OnceCell<Roots>,
+/// Returns the members in the directory `dir`, which is a member's or a `dev` ledger's. A command
+/// that is given addresses also works with any other directory, so errors are ignored.
+fn local_members(dir: &Path) -> Vec<LocalAccess> {
+    if let Ok(Some(cluster)) = Cluster::read(dir) {
+        let members = cluster.all();
+        return members
+            .map(|it| LocalAccess::new(&it.dir, &it.api))
+            .collect();
+    }
+    let config = Config::load(dir).ok().filter(|_| has_settings(dir));
+    let own = config.map(|config| LocalAccess::new(dir, &config.listen_api.to_string()));
+    own.into_iter().collect()
 }
 
-impl<'a> Addresses<'a> {
-    fn of(common: &'a Common) -> Self {
-        Self {
-            file: common.ca.as_deref(),
-            roots: OnceCell::new(),
-        }
-    }
-
-    fn target(&self, url: &str, known: Option<ClusterMember>) -> Result<Target, Failure> {
-        let url = if url.contains("://") {
-            url.to_owned()
-        } else {
-            format!("http://{url}")
-        };
-        let api = if url.starts_with("https://") {
-            Api::trusting(&url, self.roots()?)
-        } else {
-            Api::new(&url)
-        };
-        let next = "use an address such as http://127.0.0.1:7200 or https://ledger.example/path";
-        let api = api.map_err(|error| {
-            // `Malformed` normally describes a response, but here only the address is wrong.
-            let what = if let ClientError::Malformed { place, reason } = &error {
-                format!("{place}: {reason}")
-            } else {
-                error.to_string()
-            };
-            Failure::usage(what, next)
-        })?;
-        Ok(Target { known, api })
-    }
-
-    fn roots(&self) -> Result<&Roots, Failure> {
-        if let Some(roots) = self.roots.get() {
-            return Ok(roots);
-        }
-        let mut roots = Roots::system();
-        if let Some(file) = self.file {
-            let next = "give --ca a PEM file, which starts with -----BEGIN CERTIFICATE-----";
-            let read = roots.and_file(file);
-            roots = read.map_err(|error| Failure::usage(error, next))?;
-        }
-        Ok(self.roots.get_or_init(|| roots))
-    }
+/// Returns the genesis file in the directory `dir`, which is a member's or a `dev` ledger's.
+fn local_genesis(dir: &Path) -> Option<Genesis> {
+    node::read_genesis(dir, &Config::load(dir).ok()?).ok()
 }
 
 fn name_of(standing: &Standing) -> &MemberName {

@@ -37,7 +37,7 @@ pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Repor
         finality: "certificate".into(),
         ..Report::default()
     };
-    let (mut silent, mut shown_count) = (AskError::Silent, 0);
+    let (mut errors, mut shown_count) = (Vec::new(), 0);
     let apis = Doors(targets.apis());
     // Probe all members in parallel first, so that unreachable ones do not each cost a timeout.
     let first = chain.newest().view.id().next();
@@ -56,12 +56,12 @@ pub(super) async fn walked(targets: &Targets, genesis: &Genesis) -> Result<Repor
                 what,
             }),
             Err(error @ (AskError::Broken(_) | AskError::Silent | AskError::Problem(_))) => {
-                silent = error;
+                errors.push(error);
             }
         }
     }
     if shown_count == 0 && report.faults.is_empty() {
-        return Err(targets.request_failed(&silent));
+        return Err(targets.request_failed(&AskError::of_all(errors)));
     }
     report.ok = report.faults.is_empty();
     report.seconds = start.elapsed().as_secs_f64();

@@ -157,11 +157,14 @@ impl Client {
     /// If that state is older than one that this client has seen, all members are asked. A write
     /// that [`Client::submit`] has just reported may still be missing for a moment.
     ///
+    /// A token that may read only a prefix gets no proof for an absent key, so this method then
+    /// fails with the code `proof_withheld`. Use [`Client::get_value`] with such a token.
+    ///
     /// # Errors
     ///
     /// Returns [`ClientError::Unproved`] if the client's [`Rules`](super::Rules) have no genesis
-    /// file or no proof is valid, [`ClientError::Refused`] if f + 1 members reject the request, and
-    /// otherwise [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
+    /// file or no proof is valid, [`ClientError::Refused`] if f + 1 members reject the request or
+    /// all deny access, and otherwise [`ClientError::TimedOut`] or [`ClientError::Unreachable`].
     pub async fn get(&self, key: &[u8]) -> Result<CertifiedValue, ClientError> {
         let Shared {
             transport, rules, ..
@@ -254,7 +257,8 @@ impl Client {
         for error in &errors {
             if let AskError::Problem(problem) = error {
                 let is_same = |it: &&AskError| it.is_rejection() && it.has_code(&problem.code);
-                if errors.iter().filter(is_same).count() > shared.rules.faults() {
+                let is_agreed = errors.iter().filter(is_same).count() > shared.rules.faults();
+                if is_agreed || error.is_access_denied() || error.is_proof_withheld() {
                     let problem = problem.clone();
                     return Err(ClientError::Refused { problem });
                 }

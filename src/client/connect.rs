@@ -2,7 +2,8 @@
 //!
 //! `HTTPS_PROXY` and `NO_PROXY` work as in curl, but only for `https` addresses. An `http` address
 //! is always reached directly, so that members on the loopback address stay reachable. A password
-//! in the URL is sent only to that URL's origin, and never appears in a message.
+//! in the URL is sent only to that URL's origin, and never appears in a message. A request with a
+//! token or a client certificate follows no redirect, because one host may serve several members.
 
 use std::error::Error;
 use std::io;
@@ -24,13 +25,12 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::proxy::Tunnel;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use rustls::{AlertDescription, CertificateError};
 use tokio::net::TcpStream;
 use tower_service::Service;
-use url::Url;
+use url::{Host, Url};
 
-use super::AskError;
-use super::roots::Roots;
+use super::credentials::Token;
+use super::{AskError, Credentials, Roots, denial};
 
 /// The timeout for connecting. It is short because another member can be tried instead.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -46,36 +46,54 @@ const REDIRECTIONS_MAX: usize = 10;
 pub(super) struct ConnectionPool {
     /// The address without credentials and without a trailing slash.
     base: String,
-    authorization: Option<HeaderValue>,
+    /// The header for the user name and password in the address.
+    password: Option<HeaderValue>,
+    token: Option<Arc<Token>>,
+    has_certificate: bool,
     client: Client<HttpsConnector<Connector>, Full<Bytes>>,
 }
 
 impl ConnectionPool {
-    /// Creates a pool for `address`, or returns the reason why the address is invalid. `roots` is
-    /// called only for an `https` address.
-    pub(super) fn new(address: &str, roots: impl FnOnce() -> Roots) -> Result<Self, String> {
-        let mut url = Url::parse(address).map_err(|error| error.to_string())?;
-        let is_tls = url.scheme() == "https";
-        if !(is_tls || url.scheme() == "http") || !url.has_host() {
-            return Err("expected http://HOST:PORT or https://HOST/PATH".into());
+    /// Creates a pool for `address`, or returns the reason why the address is invalid.
+    pub(super) fn new(address: &str, credentials: &Credentials) -> Result<Self, String> {
+        let (url, base) = parse_address(address)?;
+        let (is_tls, password) = (url.scheme() == "https", authorization(&url));
+        let is_private = is_tls || is_loopback(&url);
+        if credentials
+            .token
+            .as_deref()
+            .and_then(Token::header)
+            .is_some()
+        {
+            if !is_private {
+                let reason = "a token is sent over plain HTTP only to a loopback address, because \
+                              others could read it; use https://";
+                return Err(reason.into());
+            }
+            if password.is_some() {
+                return Err("a request cannot carry both a token and a password".into());
+            }
         }
-        if url.query().is_some() || url.fragment().is_some() {
-            return Err("an address must not contain ? or #".into());
-        }
-        let authorization = authorization(&url);
-        // Both calls fail only for a URL without a host.
-        let bare = url.set_username("").and_then(|()| url.set_password(None));
-        bare.map_err(|()| "this address cannot have a user and password".to_owned())?;
-        let roots = if is_tls { roots() } else { Roots::none() };
-        let https = HttpsConnectorBuilder::new().with_tls_config(roots.config());
+        let roots = if is_tls {
+            credentials.roots.clone().unwrap_or_else(Roots::system)
+        } else {
+            Roots::none()
+        };
+        let connector = Connector::new(!is_tls || roots.is_pinned());
+        let identity = credentials.identity.clone().filter(|_| is_tls);
+        let has_certificate = identity.is_some();
+        let https = HttpsConnectorBuilder::new().with_tls_config(roots.config(identity));
         let https = https.https_or_http().enable_http1();
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE)
-            .build(https.wrap_connector(Connector::new()));
+            .build(https.wrap_connector(connector));
         Ok(Self {
-            base: url.as_str().trim_end_matches('/').to_owned(),
-            authorization,
+            base,
+            password,
+            // An optional token file that appears later is subject to the same rule as above.
+            token: credentials.token.clone().filter(|_| is_private),
+            has_certificate,
             client,
         })
     }
@@ -84,16 +102,29 @@ impl ConnectionPool {
         &self.base
     }
 
+    /// Returns whether requests carry a token or a client certificate, whose scopes may be narrow.
+    pub(super) fn has_credentials(&self) -> bool {
+        self.has_certificate || self.token().and_then(Token::header).is_some()
+    }
+
+    pub(super) fn token(&self) -> Option<&Token> {
+        self.token.as_deref()
+    }
+
     /// Requests `path`, relative to the address, and follows redirects that stay on the same host.
+    /// `bearer` is the current header of [`ConnectionPool::token`].
     pub(super) async fn send(
         &self,
         method: &Method,
         path: &str,
         body: Bytes,
+        bearer: Option<&HeaderValue>,
     ) -> Result<Response<Incoming>, AskError> {
         let mut address = format!("{}{path}", self.base);
+        let mut authorization = bearer.or(self.password.as_ref());
         for _ in 0..=REDIRECTIONS_MAX {
-            let answer = self.send_once(method, &address, body.clone()).await?;
+            let answer = self.send_once(method, &address, body.clone(), authorization);
+            let answer = answer.await?;
             if !answer.status().is_redirection() {
                 return Ok(answer);
             }
@@ -101,7 +132,8 @@ impl ConnectionPool {
             let location = location
                 .and_then(|location| location.to_str().ok())
                 .unwrap_or_default();
-            address = match redirected(&address, location, method, answer.status()) {
+            let next = redirected(&address, location, method, answer.status());
+            address = match next.filter(|_| !self.has_credentials()) {
                 Some(next) => next,
                 None => {
                     let to = location.strip_suffix(path).unwrap_or(location);
@@ -111,6 +143,8 @@ impl ConnectionPool {
                     return Err(AskError::Broken(reason));
                 }
             };
+            let password = self.password.as_ref();
+            authorization = password.filter(|_| is_same_origin(&self.base, &address));
         }
         let reason = format!(
             "{} redirects too many times; the last redirect was to {address}",
@@ -124,6 +158,7 @@ impl ConnectionPool {
         method: &Method,
         address: &str,
         body: Bytes,
+        authorization: Option<&HeaderValue>,
     ) -> Result<Response<Incoming>, AskError> {
         let mut request = Request::builder().method(method).uri(address);
         if method != Method::GET {
@@ -133,14 +168,50 @@ impl ConnectionPool {
         let mut request = request.map_err(|error| AskError::Broken(error.to_string()))?;
         let headers = request.headers_mut();
         headers.insert(ACCEPT, HeaderValue::from_static("*/*"));
-        if let Some(authorization) = &self.authorization
-            && is_same_origin(&self.base, address)
-        {
+        if let Some(authorization) = authorization {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
         let answer = self.client.request(request).await;
-        answer.map_err(|error| broken(&error))
+        answer.map_err(|error| self.failed(&error))
     }
+
+    /// Converts the error of a request that got no response.
+    fn failed(&self, error: &(dyn Error + 'static)) -> AskError {
+        let is_plain = self.base.starts_with("http://");
+        let denied = causes(error).find_map(|cause| {
+            if is_plain && cause.downcast_ref().is_some_and(hyper::Error::is_parse) {
+                return Some(denial::not_plain_http(&self.base));
+            }
+            denial::of_tls(&self.base, cause.downcast_ref()?)
+        });
+        denied.map_or_else(|| broken(error), AskError::Problem)
+    }
+}
+
+/// Returns the URL of a member and its form for messages, which has no user name, password or
+/// trailing slash. Fails with the reason why `address` is invalid.
+pub(super) fn parse_address(address: &str) -> Result<(Url, String), String> {
+    let url = Url::parse(address).map_err(|error| error.to_string())?;
+    if !matches!(url.scheme(), "http" | "https") || !url.has_host() {
+        return Err("expected http://HOST:PORT or https://HOST/PATH".into());
+    }
+    if url.query().is_some() || url.fragment().is_some() {
+        return Err("an address must not contain ? or #".into());
+    }
+    let mut bare = url.clone();
+    // Both calls fail only for a URL without a host.
+    let removed = bare.set_username("").and_then(|()| bare.set_password(None));
+    removed.map_err(|()| "this address cannot have a user and password".to_owned())?;
+    Ok((url, bare.as_str().trim_end_matches('/').to_owned()))
+}
+
+/// Returns whether connections to `url` stay on this machine. Those to a wildcard address do.
+fn is_loopback(url: &Url) -> bool {
+    url.host().is_some_and(|host| match host {
+        Host::Domain(name) => name == "localhost",
+        Host::Ipv4(ip) => ip.is_loopback() || ip.is_unspecified(),
+        Host::Ipv6(ip) => ip.to_canonical().is_loopback() || ip.is_unspecified(),
+    })
 }
 
 /// Returns whether two URLs have the same scheme, host and port.
@@ -201,57 +272,41 @@ pub(super) fn broken(error: &(dyn Error + 'static)) -> AskError {
 
 /// Returns the message of the root cause. The outer errors only repeat the address.
 fn innermost(error: &(dyn Error + 'static)) -> String {
-    let mut cause = error;
-    loop {
-        if let Some(reason) = cause.downcast_ref().and_then(untrusted) {
-            return reason.into();
-        }
-        // `io::Error::source` skips the error that it wraps, so unwrap that explicitly.
-        let hidden = cause
-            .downcast_ref::<io::Error>()
-            .and_then(io::Error::get_ref);
-        cause = match (hidden, cause.source()) {
-            (Some(hidden), _) => hidden,
-            (None, Some(source)) => source,
-            (None, None) => return cause.to_string(),
-        };
-    }
+    causes(error).last().unwrap_or(error).to_string()
 }
 
-/// Returns an explanation with advice for the TLS errors that have a known remedy.
-fn untrusted(error: &rustls::Error) -> Option<&'static str> {
-    let unknown = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
-    let old = rustls::Error::AlertReceived(AlertDescription::ProtocolVersion);
-    if *error == unknown {
-        return Some("its TLS certificate has an unknown issuer; trust the issuer with --ca FILE");
-    }
-    (*error == old).then_some(
-        "the server does not support TLS 1.3; in nginx, set ssl_protocols TLSv1.2 TLSv1.3",
-    )
+/// Returns `error` and the errors that caused it, from the outside in.
+fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&cause| {
+        // `io::Error::source` skips the error that it wraps, so unwrap that explicitly.
+        match cause.downcast_ref().and_then(io::Error::get_ref) {
+            Some(hidden) => Some(hidden),
+            None => cause.source(),
+        }
+    })
 }
 
 /// Opens TCP connections. For an `https` address, it tunnels through the proxy in the environment.
 #[derive(Clone, Debug)]
 struct Connector {
     sockets: HttpConnector,
-    proxies: Arc<Matcher>,
+    proxies: Option<Arc<Matcher>>,
 }
 
 impl Connector {
-    fn new() -> Self {
+    fn new(is_direct: bool) -> Self {
         let mut sockets = HttpConnector::new();
         sockets.enforce_http(false);
         sockets.set_connect_timeout(Some(CONNECT_TIMEOUT));
         sockets.set_nodelay(true);
         Self {
             sockets,
-            proxies: Arc::new(Matcher::from_env()),
+            proxies: (!is_direct).then(|| Arc::new(Matcher::from_env())),
         }
     }
 
     fn proxy(&self, to: &Uri) -> Option<Intercept> {
-        let is_tls = to.scheme_str() == Some("https");
-        is_tls.then(|| self.proxies.intercept(to)).flatten()
+        self.proxies.as_ref()?.intercept(to)
     }
 }
 

@@ -1,6 +1,6 @@
 //! The errors of a whole operation, and of one request to one member.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use consortium_api::{Problem, Refusal};
@@ -26,7 +26,8 @@ pub enum ClientError {
         reason: String,
     },
     /// The request was rejected. Either the client's own validation failed, or so many members
-    /// rejected the request that at least one of them must be correct.
+    /// rejected the request that at least one of them must be correct, or every member denied
+    /// access (see [`ClientError::is_access_denied`]).
     #[error("refused: {}", problem.message)]
     Refused {
         /// The reason for the rejection.
@@ -73,7 +74,7 @@ pub enum ClientError {
         /// What is wrong with the address or the response.
         reason: String,
     },
-    /// A key, a saved id or a certificate file cannot be read or written. Nothing was sent.
+    /// A file with a key, a saved id or credentials cannot be read or written. Nothing was sent.
     #[error("{path}: {reason}", path = path.display())]
     Home {
         /// The file or directory.
@@ -98,6 +99,13 @@ pub(crate) fn invalid(reason: impl ToString) -> ClientError {
     ClientError::Refused { problem }
 }
 
+pub(crate) fn bad_file(path: &Path, reason: impl ToString) -> ClientError {
+    ClientError::Home {
+        path: path.to_owned(),
+        reason: reason.to_string(),
+    }
+}
+
 pub(crate) fn timed_out(after: Duration, last: impl ToString) -> ClientError {
     ClientError::TimedOut {
         after_ms: u64::try_from(after.as_millis()).unwrap_or(u64::MAX),
@@ -114,7 +122,7 @@ pub enum AskError {
     /// The member did not respond in time.
     #[error("no answer in time")]
     Silent,
-    /// The member responded with an error.
+    /// The member responded with an error, or TLS failed (see [`AskError::is_access_denied`]).
     #[error("{0}")]
     Problem(#[source] Problem),
     /// The response cannot be parsed, or it failed verification.
@@ -123,10 +131,11 @@ pub enum AskError {
 }
 
 impl AskError {
-    /// Returns whether this is a rejection, as opposed to a temporary failure. A lagging member may
-    /// wrongly reject a request for something that it does not have yet.
+    /// Returns whether this is a rejection, as opposed to a temporary failure or a denial of
+    /// access. A lagging member may wrongly reject a request for something that it does not have.
     pub(crate) fn is_rejection(&self) -> bool {
         matches!(self, Self::Problem(it) if it.status >= 400 && !it.passes())
+            && !self.is_access_denied()
     }
 
     /// Returns whether the member responded with the error `code`.

@@ -13,16 +13,18 @@
 //! none of them disagrees.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consortium_api::{Chosen, DetailedBlock, DetailedEvent, EventFilter};
+use consortium_api::{Chosen, DetailedBlock, DetailedEvent, EventFilter, Problem};
 use consortium_blocks::Header;
 use consortium_blocks::proof::Proof;
 use consortium_blocks::receipts::Receipt;
 use consortium_committee::Sizes;
 use consortium_crypto::PublicKey;
 
+use super::denial::{PROOF_WITHHELD, is_denial};
 use super::error::malformed;
 use super::event_check::{CheckedEvent, EventChecker, Fact};
 use super::hedge::Hedge;
@@ -52,6 +54,8 @@ pub(super) enum Rejected {
     False(String),
     /// No evidence for the events is available at the moment.
     Unsupported(String),
+    /// The client's credentials do not permit it to see the evidence.
+    Denied(Problem),
 }
 
 impl From<ClientError> for Rejected {
@@ -62,8 +66,10 @@ impl From<ClientError> for Rejected {
 
 impl From<Rejected> for AskError {
     fn from(rejected: Rejected) -> Self {
-        let (Rejected::False(reason) | Rejected::Unsupported(reason)) = rejected;
-        Self::Malformed(reason)
+        match rejected {
+            Rejected::False(reason) | Rejected::Unsupported(reason) => Self::Malformed(reason),
+            Rejected::Denied(problem) => Self::Problem(problem),
+        }
     }
 }
 
@@ -181,8 +187,15 @@ impl EventVerifier {
     }
 
     async fn batch_proof(&self, sequences: &[u64]) -> Result<Vec<Fact>, AskError> {
+        let withholders = &AtomicUsize::new(0);
         let prove = |member: usize, limit| async move {
-            let proof = self.apis[member].event_proof(sequences, limit).await?;
+            let proof = self.apis[member].event_proof(sequences, limit).await;
+            let withholds = |it: &AskError| it.is_proof_withheld() || it.is_access_denied();
+            withholders.fetch_add(
+                proof.as_ref().is_err_and(withholds).into(),
+                Ordering::Relaxed,
+            );
+            let proof = proof?;
             if self.rules.is_behind(proof.certificate.ballot.view) {
                 views::follow(&self.rules, &Doors(self.apis.to_vec()), member).await?;
             }
@@ -190,7 +203,15 @@ impl EventVerifier {
             self.note_events_count(proof.headers.last().map_or(0, |it| it.receipts.size));
             Ok(facts)
         };
-        Ok(self.hedge.first(EVIDENCE_LIMIT, prove).await?.1)
+        let proved = self.hedge.first(EVIDENCE_LIMIT, prove).await;
+        let are_few = withholders.load(Ordering::Relaxed) < self.apis.len().min(self.faults() + 1);
+        match proved {
+            // A withheld proof ends the stream, so faulty members alone must not decide that.
+            Err(error) if error.is_proof_withheld() && are_few => {
+                Err(AskError::Broken(error.to_string()))
+            }
+            proved => Ok(proved?.1),
+        }
     }
 
     /// Verifies the leading events in `claims` that belong to one block, by fetching that block
@@ -351,10 +372,17 @@ impl EventVerifier {
         };
         // A member that runs an earlier release may be unable to prove that the event exists,
         // because it serves no batch proofs and possibly no state proofs. We believe such a member
-        // unless another member lacks the event.
-        let is_undisputed = refusal.has_code(UNKNOWN_PATH) && tally.lag == 0;
+        // unless another member lacks the event. The same goes for an event that the token may not
+        // read.
+        let cannot_prove = refusal.has_code(UNKNOWN_PATH) || refusal.is_proof_withheld();
+        let is_undisputed = cannot_prove && tally.lag == 0;
         if is_undisputed || self.certified_events_count(member).await > Some(last) {
             return Ok(());
+        }
+        if let AskError::Problem(problem) = refusal
+            && is_denial(&problem)
+        {
+            return Err(denied(last, problem));
         }
         let reason = format!("a member skipped to event {last}, but no member proves it exists");
         Err(Rejected::Unsupported(reason))
@@ -488,12 +516,22 @@ fn unsupported(claim: &DetailedEvent, batch: AskError, offline: AskError) -> Rej
     let sequence = claim.event.sequence;
     match (batch, offline) {
         (_, AskError::Malformed(reason)) => Rejected::False(format!("event {sequence}: {reason}")),
+        (AskError::Problem(problem), _)
+            if is_denial(&problem) || problem.code == PROOF_WITHHELD =>
+        {
+            denied(sequence, problem)
+        }
         (batch, offline) if batch.has_code(UNKNOWN_PATH) => Rejected::Unsupported(format!(
             "event {sequence} cannot be verified ({offline}): the member runs an earlier release, \
              which proves only recent events, so list more members or upgrade it"
         )),
         (batch, _) => Rejected::Unsupported(format!("no member proves event {sequence}: {batch}")),
     }
+}
+
+fn denied(sequence: u64, problem: Problem) -> Rejected {
+    let message = format!("event {sequence} cannot be verified: {problem}");
+    Rejected::Denied(Problem { message, ..problem })
 }
 
 fn contradicted(height: u64) -> Rejected {

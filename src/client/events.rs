@@ -9,8 +9,8 @@ use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use tokio::time::Instant;
 
-use super::AskError;
 use super::error::malformed;
+use super::{AskError, denial};
 
 /// The maximum size of one stream message. It leaves room for the largest operation in hex and for
 /// the event's other fields.
@@ -28,6 +28,8 @@ pub struct EventStream {
     received_bytes: u64,
     /// Whether we asked the member to filter the stream. It may skip events only if we did.
     is_filtered: bool,
+    /// The member's address, if the request had credentials whose scopes may hide events.
+    scoped_by: Option<String>,
 }
 
 impl EventStream {
@@ -39,6 +41,7 @@ impl EventStream {
             last_input_at: Instant::now(),
             received_bytes: 0,
             is_filtered: false,
+            scoped_by: None,
         }
     }
 
@@ -46,6 +49,14 @@ impl EventStream {
     pub(super) fn filtered(self) -> Self {
         Self {
             is_filtered: true,
+            ..self
+        }
+    }
+
+    /// Reports a skipped event as a denial by the member at `base`, instead of as a fault.
+    pub(super) fn scoped_by(self, base: &str) -> Self {
+        Self {
+            scoped_by: Some(base.to_owned()),
             ..self
         }
     }
@@ -86,6 +97,9 @@ impl EventStream {
                     return Err(AskError::Malformed(reason));
                 }
                 if matches!(step, Chosen::Passed { .. }) && !self.is_filtered {
+                    if let Some(base) = &self.scoped_by {
+                        return Err(AskError::Problem(denial::skipped(base, self.next)));
+                    }
                     let reason = format!("the member skipped event {}", self.next);
                     return Err(AskError::Malformed(reason));
                 }

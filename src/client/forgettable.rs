@@ -16,7 +16,7 @@ use bytes::Bytes;
 use consortium_api::{ForgettableValue, Problem, Submitted, Wait};
 use consortium_application::kv;
 use consortium_application::records::{
-    self, LIMIT_MAX, Operation, Query, Range, Space, Version, digest_in, stand_in,
+    self, LIMIT_MAX, Mode, Operation, Query, Range, Version, digest_in, stand_in,
 };
 use consortium_blocks::Genesis;
 use consortium_committee::Height;
@@ -28,7 +28,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::error::{invalid, malformed, timed_out};
-use super::salting::Salted;
+use super::salting::{ForgettableSpace, Salted};
 use super::{Api, AskError, Client, ClientError, Keystore, Members, Rules};
 
 /// The maximum number of values that one client uploads at once. Further uploads wait.
@@ -99,7 +99,7 @@ impl Members {
         prefix: Bytes,
         known: Height,
         rules: &Rules,
-    ) -> Result<Vec<Space>, AskError> {
+    ) -> Result<Vec<ForgettableSpace>, AskError> {
         let is_other = |genesis: &Genesis| genesis.parameters.application != records::PLUGIN.name;
         if rules.genesis().is_some_and(is_other)
             || known == Height(0) && self.is_empty_ledger(rules).await
@@ -109,7 +109,7 @@ impl Members {
         let (limit, mut spaces) = (LIMIT_MAX, Vec::new());
         let query = Query::Spaces(Range {
             limit,
-            ..Range::of(prefix)
+            ..Range::of(prefix.clone())
         });
         let has_none = |problem: &Problem| ["invalid", "unknown_path"].contains(&&*problem.code);
         let mut next = match self.query_since(known, query, rules).await {
@@ -118,12 +118,18 @@ impl Members {
             Err(AskError::Problem(problem)) if rules.genesis().is_none() && has_none(&problem) => {
                 None
             }
+            Err(error) if error.is_proof_withheld() => {
+                return self.agreed_spaces(&prefix, rules.faults(), known).await;
+            }
             first => Some(first?),
         };
         while let Some(page) = next {
             next = self.next_page(&page, rules).await?;
             let all = page.answer.spaces.into_iter();
-            spaces.extend(all.filter(|space| space.rules.is_forgettable));
+            for space in all.filter(|space| space.rules.is_forgettable) {
+                let (prefix, is_once) = (space.prefix, space.rules.mode == Mode::Once);
+                spaces.push(ForgettableSpace { prefix, is_once });
+            }
         }
         Ok(spaces)
     }
@@ -230,7 +236,10 @@ impl Client {
     /// Returns the forgettable spaces (key prefixes whose values can be erased) that overlap
     /// `prefix`.
     #[doc(hidden)]
-    pub async fn forgettable_spaces(&self, prefix: Bytes) -> Result<Vec<Space>, ClientError> {
+    pub async fn forgettable_spaces(
+        &self,
+        prefix: Bytes,
+    ) -> Result<Vec<ForgettableSpace>, ClientError> {
         self.shared.refresh_height().await?;
         let (members, known) = (self.members()?, self.shared.known_height());
         // A write depends on this lookup. Writes survive a member's restart, so the lookup must be
@@ -394,8 +403,8 @@ impl Client {
 
 const NO_SPACE: &str = "the key is not in a forgettable space";
 
-/// Retries the upload to one member until it succeeds, `limit` has passed, or enough other members
-/// have the value.
+/// Retries the upload to one member until it succeeds, the member denies access, `limit` has
+/// passed, or enough other members have the value.
 async fn upload_until_stored(
     api: &Api,
     salted: &Salted,
@@ -408,6 +417,9 @@ async fn upload_until_stored(
     let uploads = async {
         while let Err(error) = api.upload(Method::PUT, &path, body.clone(), limit).await {
             last = error;
+            if last.is_access_denied() {
+                return false;
+            }
             if timeout(backoff.next_delay(), is_enough.changed())
                 .await
                 .is_ok()

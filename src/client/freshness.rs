@@ -20,6 +20,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
 use super::AskError;
+use super::denial::Denials;
 use super::hedge::{Hedge, others_until};
 
 /// How long a read keeps waiting after the first answer, if it still needs an answer from a correct
@@ -169,7 +170,7 @@ pub(super) enum State {
 /// case, the closure `is_in_contact` asks the answering member whether it can reach a quorum.
 ///
 /// If no member gives a valid proof, returns the members' errors. Invalid proofs are listed first,
-/// and rejections next.
+/// and rejections next. Denials of access are merged into the first error.
 pub(super) async fn read<T: Proved, F, C>(
     options: Read<'_>,
     prove: impl Fn(usize, Duration) -> F,
@@ -187,6 +188,17 @@ where
     let Gathered { member, mut errors } = gather(options, &mut freshest, prove).await;
     let is_confirmed = freshest.answers >= freshest.confirming();
     let could_be_confirmed = freshest.listed >= freshest.confirming();
+    let mut denials = Denials::default();
+    errors.retain(|error| !denials.note(error));
+    // Members withhold the proof that a key is absent from a narrow token. If enough do, that
+    // outweighs an unconfirmed proof, which may show the key before it was deleted.
+    let withheld: Vec<_> = errors.extract_if(.., |it| it.is_proof_withheld()).collect();
+    let serving = freshest.listed - denials.count();
+    if !is_confirmed && !withheld.is_empty() && withheld.len() >= serving.min(freshest.faults() + 1)
+    {
+        return Err(withheld);
+    }
+    errors.extend(withheld.iter().map(|it| AskError::Broken(it.to_string())));
     let Some(mut newest) = freshest.into_newest() else {
         errors.sort_by_key(|error| match error {
             AskError::Malformed(_) => 0,
@@ -195,7 +207,9 @@ where
             AskError::Silent => 3,
             AskError::Broken(_) => 4,
         });
-        return Err(errors);
+        let mut errors = errors.into_iter();
+        let first = denials.conclude(options.hedge.count(), errors.next());
+        return Err([first].into_iter().chain(errors).collect());
     };
     if !is_confirmed && (could_be_confirmed || !is_in_contact(member).await) {
         let made = Duration::from_micros(newest.header().timestamp_us);

@@ -6,6 +6,7 @@
 //!
 //! A rejection such as 404 is not final at once, because the member may only be lagging. All other
 //! members are then asked, and the rejection is returned only if none of them succeeds soon.
+//! A member that denies access is only skipped (see `denial`).
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard};
@@ -17,6 +18,7 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
 use super::AskError;
+use super::denial::Denials;
 use super::lock;
 
 /// The delay before a second member is asked, until a response time has been measured. The delay
@@ -95,12 +97,11 @@ impl Hedge {
                     Err(error) => round.on_error(error, start, asked.elapsed()),
                 },
                 () = sleep_until(round.next_at), if !round.waiting.is_empty() => {}
-                () = sleep_until(round.ends_at), if !asks.is_empty() => {
-                    return Err(round.best_error.unwrap_or(AskError::Silent));
-                }
-                else => return Err(round.best_error.unwrap_or(AskError::Silent)),
+                () = sleep_until(round.ends_at), if !asks.is_empty() => break,
+                else => break,
             }
         }
+        Err(round.denials.conclude(self.count, round.best_error))
     }
 
     /// Asks all members concurrently, and returns their responses in member order. Once one member
@@ -221,6 +222,7 @@ struct Round {
     ends_at: Instant,
     /// The most informative error so far.
     best_error: Option<AskError>,
+    denials: Denials,
 }
 
 impl Round {
@@ -232,13 +234,14 @@ impl Round {
             deadline,
             ends_at: deadline,
             best_error: None,
+            denials: Denials::default(),
         }
     }
 
     /// Returns the next member to ask, if it is time to ask another one.
     fn next(&mut self, now: Instant) -> Option<usize> {
-        let is_denied = self.best_error.as_ref().is_some_and(AskError::is_rejection);
-        if now < self.next_at && !is_denied {
+        let is_rejected = self.best_error.as_ref().is_some_and(AskError::is_rejection);
+        if now < self.next_at && !is_rejected {
             return None;
         }
         let member = self.waiting.pop_front()?;
@@ -250,6 +253,9 @@ impl Round {
     /// next member is then asked at once. After a rejection, all remaining members are asked.
     fn on_error(&mut self, error: AskError, start: Instant, took: Duration) {
         self.next_at = Instant::now();
+        if self.denials.note(&error) {
+            return;
+        }
         if error.is_rejection() && self.ends_at == self.deadline {
             self.ends_at = others_until(start, took).min(self.deadline);
         }

@@ -11,10 +11,12 @@ use consortium_api::Status;
 use consortium_committee::Height;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::AskError;
+use super::denial::Denials;
 use super::liveness::is_healthy;
+use super::member_api::RATE_LIMITED;
 use super::{ClientError, Shared, views};
 
 /// How long to wait for further responses while fewer than f + 1 members have responded.
@@ -28,6 +30,7 @@ struct Survey {
     /// The members that responded and can reach a quorum.
     responsive: Vec<usize>,
     last: Option<ClientError>,
+    denials: Denials,
 }
 
 impl Shared {
@@ -37,7 +40,7 @@ impl Shared {
         let (transport, start) = (&self.transport, Instant::now());
         let count = transport.members_count();
         let ask = async |member| {
-            let status = transport.status(member).await;
+            let status = self.status_within_rate(member, start).await;
             self.stats.liveness().note(member, start, &status);
             let status = status?;
             if self.rules.is_behind(status.order.view) {
@@ -53,6 +56,7 @@ impl Shared {
             heights: Vec::new(),
             responsive: Vec::new(),
             last: None,
+            denials: Denials::default(),
         };
         let enough = self.rules.faults().min(count.saturating_sub(1)) + 1;
         loop {
@@ -71,17 +75,37 @@ impl Shared {
         }
         self.stats.member_order().prefer_among(&survey.responsive);
         // The lowest of f + 1 heights is no higher than that of a correct member.
-        match survey.heights.into_iter().min() {
-            Some(height) => {
-                self.note_height(height);
-                Ok(())
+        if let Some(height) = survey.heights.into_iter().min() {
+            self.note_height(height);
+            return Ok(());
+        }
+        if let Some(problem) = survey.denials.of_all(count) {
+            return Err(ClientError::Refused { problem });
+        }
+        let reason = match survey.last {
+            Some(ClientError::Unreachable { reason }) => reason,
+            Some(error) => return Err(error),
+            None if count == 0 => "no member is listed".into(),
+            None => AskError::Silent.to_string(),
+        };
+        let reason = survey.denials.after(&reason);
+        Err(ClientError::Unreachable { reason })
+    }
+
+    /// Asks `member` for its status. The request has a short timeout of its own, so it is repeated
+    /// here if a rate limit lasts longer than that but ends within the client's timeout.
+    async fn status_within_rate(&self, member: usize, start: Instant) -> Result<Status, AskError> {
+        loop {
+            let status = self.transport.status(member).await;
+            if let Err(AskError::Problem(problem)) = &status
+                && problem.code == RATE_LIMITED
+                && let Some(pause) = problem.retry_after_ms.map(Duration::from_millis)
+                && pause < self.options.limit.saturating_sub(start.elapsed())
+            {
+                sleep(pause).await;
+            } else {
+                return status;
             }
-            None => Err(survey.last.unwrap_or_else(|| ClientError::Unreachable {
-                reason: match count {
-                    0 => "no member is listed".into(),
-                    _ => AskError::Silent.to_string(),
-                },
-            })),
         }
     }
 
@@ -91,6 +115,9 @@ impl Shared {
         enough: usize,
         survey: &mut Survey,
     ) {
+        if asked.as_ref().is_err_and(|it| survey.denials.note(it)) {
+            return;
+        }
         let status = asked.map_err(|error| ClientError::Unreachable {
             reason: error.to_string(),
         });

@@ -3,6 +3,7 @@
 //! - [`Client`] signs and submits operations with one key, and reads values with proofs.
 //! - [`Members`] reads from several members without a key, and follows events through a [`Tail`].
 //! - [`Api`] calls one member's HTTP API, without retries or verification.
+//! - [`Credentials`] and [`CredentialsFile`] hold the token and the certificates for each member.
 //! - [`Rules`] says what responses are verified against, which is normally the genesis file.
 //! - [`Keystore`] stores keys, and the transactions that have an idempotency key.
 //!
@@ -37,11 +38,14 @@
 //!
 //! `docs/use/write-a-client.md` is the full guide.
 
+mod agreement;
 mod block_pace;
 mod certified;
 mod checked;
 mod compat;
 mod connect;
+mod credentials;
+mod denial;
 mod error;
 #[doc(hidden)]
 pub mod event_check;
@@ -97,6 +101,7 @@ pub use {
 use self::block_pace::BlockPace;
 pub use self::certified::CertifiedValue;
 pub use self::compat::*;
+pub use self::credentials::{Credentials, CredentialsFile};
 pub use self::error::{AskError, ClientError};
 pub use self::events::EventStream;
 pub use self::forgettable::Forgettable;
@@ -115,7 +120,7 @@ pub use self::roots::Roots;
 use self::route::{MemberStats, Submission, route};
 pub use self::rules::{Rules, Shown, check_proof};
 #[doc(hidden)]
-pub use self::salting::needs_salt;
+pub use self::salting::{ForgettableSpace, needs_salt};
 use self::session::{Job, Session};
 pub use self::tail::Tail;
 #[doc(hidden)]
@@ -306,7 +311,9 @@ impl Client {
             });
         }
         let (chain, client) = (*shared.rules.chain(), self.public());
-        let kept = match keystore.kept(&chain, &client, id)? {
+        let earlier = keystore.kept(&chain, &client, id)?;
+        let is_repeated = earlier.is_some();
+        let kept = match earlier {
             Some(kept) => kept,
             None => {
                 let transaction = shared
@@ -324,7 +331,12 @@ impl Client {
         }
         let sequences = std::iter::once(kept.sequence);
         let mut results = shared.send(&kept.group, sequences, wait, start).await;
-        Ok(*results.pop().ok_or(ClientError::Closed)??)
+        match results.pop().ok_or(ClientError::Closed)? {
+            Err(ClientError::Refused { problem }) if is_repeated && denial::is_denial(&problem) => {
+                Err(route::denied_too_late(start.elapsed(), &problem))
+            }
+            result => Ok(*result?),
+        }
     }
 }
 

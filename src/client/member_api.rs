@@ -1,7 +1,8 @@
 //! Typed calls to one member's HTTP API.
 //!
 //! The routes are described in `src/api/openapi.json`. Every response except an event stream is
-//! limited in size and time. Nothing here retries a request or verifies a proof.
+//! limited in size and time. Nothing here verifies a proof. A request is repeated only if a rate
+//! limit asks for that, or if its token was rejected and the token's file has changed.
 
 use std::time::Duration;
 
@@ -17,14 +18,16 @@ use consortium_crypto::PublicKey;
 use futures_util::StreamExt;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use hyper::header::{HeaderValue, RETRY_AFTER};
 use hyper::{Method, Response};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::{DeserializeOwned, IgnoredAny};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::connect::{ConnectionPool, broken};
+use super::credentials::Token;
 use super::error::malformed;
-use super::{AskError, ClientError, EventStream, Roots};
+use super::{AskError, ClientError, Credentials, EventStream, Roots, denial};
 
 /// The maximum size of a response. It is large enough for one JSON page of the largest possible
 /// block.
@@ -33,6 +36,14 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 const PATH_BYTES_MAX: usize = 7_000;
 /// The extra time that a submission waits, so that the member's own timeout error can arrive.
 const GRACE: Duration = Duration::from_millis(500);
+/// The error code of a request that exceeds the rate limit of a token or of a proxy.
+pub(super) const RATE_LIMITED: &str = "rate_limited";
+/// The shortest pause after a rate limit, so that a member cannot make the client spin.
+const RATE_PAUSE_MIN: Duration = Duration::from_millis(10);
+/// The pause after a rate limit whose response does not give one.
+const RATE_PAUSE: Duration = Duration::from_secs(1);
+/// How long a rate limit may delay the opening of an event stream.
+const STREAM_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The status fields that are not in [`Status`]. Members of earlier releases omit them.
 #[derive(Clone, Debug, Default, serde::Deserialize)]
@@ -46,7 +57,7 @@ pub struct Surroundings {
 
 /// A client for one member's HTTP API.
 ///
-/// Each method sends a single request, with `limit` as its timeout, and does not verify the
+/// Each method makes one request, with `limit` as its timeout, and does not verify the
 /// response. Use [`Members`](super::Members) or [`Client`](super::Client) for failover and
 /// verification. Clones share a connection pool.
 #[derive(Clone, Debug)]
@@ -63,7 +74,7 @@ impl Api {
     ///
     /// [`ClientError::Malformed`] if `base` is not a valid HTTP or HTTPS URL.
     pub fn new(base: &str) -> Result<Self, ClientError> {
-        Self::with_roots(base, Roots::system)
+        Self::with_credentials(base, &Credentials::default())
     }
 
     /// Like [`Api::new`], but verifies an `https` address with `roots`.
@@ -72,14 +83,23 @@ impl Api {
     ///
     /// [`ClientError::Malformed`] if `base` is not a valid HTTP or HTTPS URL.
     pub fn trusting(base: &str, roots: &Roots) -> Result<Self, ClientError> {
-        Self::with_roots(base, || roots.clone())
+        Self::with_credentials(base, &Credentials::default().with_roots(roots.clone()))
     }
 
-    fn with_roots(base: &str, roots: impl FnOnce() -> Roots) -> Result<Self, ClientError> {
-        let pool = ConnectionPool::new(base, roots).map_err(|reason| ClientError::Malformed {
-            place: consortium_util::without_secrets(base),
-            reason,
-        })?;
+    /// Like [`Api::new`], for a member that requires a token or a client certificate, or that has a
+    /// private certificate authority. The credentials are sent to no other address, so redirects
+    /// are reported as errors.
+    ///
+    /// # Errors
+    ///
+    /// [`ClientError::Malformed`] if `base` is not a valid HTTP or HTTPS URL. With a token, it must
+    /// contain no password, and must use `https` unless it is a loopback address.
+    pub fn with_credentials(base: &str, credentials: &Credentials) -> Result<Self, ClientError> {
+        let pool =
+            ConnectionPool::new(base, credentials).map_err(|reason| ClientError::Malformed {
+                place: consortium_util::without_secrets(base),
+                reason,
+            })?;
         Ok(Self { pool })
     }
 
@@ -289,18 +309,20 @@ impl Api {
         if let Some(signer) = filter.signer.as_ref().map(ToString::to_string) {
             path += &format!("&signer={}", utf8_percent_encode(&signer, NON_ALPHANUMERIC));
         }
-        let response = self.pool.send(&Method::GET, &path, Bytes::new()).await?;
-        let status = response.status().as_u16();
-        if status != 200 {
-            return Err(problem(status, &read_body(response).await?));
-        }
+        let sent = self.send(&Method::GET, &path, Bytes::new(), STREAM_PATIENCE);
+        let response = match sent.await? {
+            Reply::Success(response) => response,
+            Reply::Failure(status, body) => return Err(problem(status, &body)),
+        };
         let pieces = response.into_body().into_data_stream();
         let pieces = pieces.map(|piece| piece.map_err(|error| broken(&error)));
         let stream = EventStream::new(from, pieces.boxed());
-        Ok(if filter.takes_all() {
-            stream
-        } else {
+        Ok(if !filter.takes_all() {
             stream.filtered()
+        } else if self.pool.has_credentials() {
+            stream.scoped_by(self.base())
+        } else {
+            stream
         })
     }
 
@@ -319,9 +341,9 @@ impl Api {
         };
         let ms = limit.as_millis().clamp(1, 120_000);
         let path = format!("/v1/transactions?wait={wait}&timeout_ms={ms}");
-        let (status, body) = self
-            .exchange(Method::POST, &path, group, limit + GRACE)
-            .await?;
+        // The caller handles a rate limit, because it can turn to another member at once.
+        let sent = self.exchange(Method::POST, &path, group, limit + GRACE, Duration::ZERO);
+        let (status, body) = sent.await?;
         if status != 200
             && let Ok(all) = serde_json::from_slice::<AllRefused>(&body)
         {
@@ -366,7 +388,7 @@ impl Api {
         body: Bytes,
         limit: Duration,
     ) -> Result<(), AskError> {
-        let (status, body) = self.exchange(method, path, body, limit).await?;
+        let (status, body) = self.exchange(method, path, body, limit, limit).await?;
         parse(status, &body).map(|IgnoredAny| ())
     }
 
@@ -380,7 +402,8 @@ impl Api {
     }
 
     async fn fetch(&self, path: &str, limit: Duration) -> Result<(u16, Vec<u8>), AskError> {
-        self.exchange(Method::GET, path, Bytes::new(), limit).await
+        self.exchange(Method::GET, path, Bytes::new(), limit, limit)
+            .await
     }
 
     /// Sends one request, and returns the status and the body of its response.
@@ -390,15 +413,91 @@ impl Api {
         path: &str,
         body: Bytes,
         limit: Duration,
+        patience: Duration,
     ) -> Result<(u16, Vec<u8>), AskError> {
         let exchange = async {
-            let response = self.pool.send(&method, path, body).await?;
-            Ok((response.status().as_u16(), read_body(response).await?))
+            match self.send(&method, path, body, patience).await? {
+                Reply::Success(response) => Ok((200, read_body(response).await?)),
+                Reply::Failure(status, body) => Ok((status, body)),
+            }
         };
         timeout(limit, exchange)
             .await
             .map_err(|_| AskError::Silent)?
     }
+
+    /// Sends a request with the current token. Fails if access is denied, or if a rate limit would
+    /// delay the request for longer than `patience`.
+    async fn send(
+        &self,
+        method: &Method,
+        path: &str,
+        body: Bytes,
+        patience: Duration,
+    ) -> Result<Reply, AskError> {
+        let (start, token) = (Instant::now(), self.pool.token());
+        loop {
+            let bearer = token.and_then(Token::header);
+            let response = self.pool.send(method, path, body.clone(), bearer.as_ref());
+            let response = response.await?;
+            let status = response.status().as_u16();
+            if status == 200 {
+                return Ok(Reply::Success(response));
+            }
+            let retry_after = response.headers().get(RETRY_AFTER).cloned();
+            let text = read_body(response).await?;
+            let said = serde_json::from_slice::<Problem>(&text).ok();
+            let secret = bearer.as_ref().and_then(|it| it.to_str().ok());
+            let secret = secret.and_then(|it| it.strip_prefix("Bearer "));
+            if let Some(mut denied) =
+                denial::of_response(self.base(), status, said.as_ref(), secret)
+            {
+                if let Err(error) = token.map_or(Ok(()), Token::reload) {
+                    denied.message += &format!(" ({error})");
+                }
+                if token.and_then(Token::header) == bearer {
+                    return Err(AskError::Problem(denied));
+                }
+            } else if status == 429 && said.as_ref().is_none_or(|it| it.code == RATE_LIMITED) {
+                let (pause, problem) = rate_limit(said, retry_after);
+                if pause >= patience.saturating_sub(start.elapsed()) {
+                    return Err(AskError::Problem(problem));
+                }
+                sleep(pause).await;
+            } else if let Some(said) = said.filter(|it| it.code == denial::PROOF_WITHHELD) {
+                // Otherwise any member could make a client do without proofs.
+                return Err(if self.pool.has_credentials() {
+                    AskError::Problem(denial::withheld(self.base(), &said, secret))
+                } else {
+                    malformed("the member withheld a proof from a client without credentials")
+                });
+            } else {
+                return Ok(Reply::Failure(status, text));
+            }
+        }
+    }
+}
+
+/// A response, with its status and body unless the status is 200.
+enum Reply {
+    Success(Response<Incoming>),
+    Failure(u16, Vec<u8>),
+}
+
+/// Returns how long to wait after a 429 response, and its problem. `said` is its JSON error, which
+/// is more precise than the `Retry-After` header but which a proxy does not send.
+fn rate_limit(said: Option<Problem>, retry_after: Option<HeaderValue>) -> (Duration, Problem) {
+    let mut problem = said.unwrap_or_else(|| {
+        let message = "the proxy in front of the member limits the rate of requests (HTTP 429)";
+        Problem::new(429, RATE_LIMITED, message, "send fewer requests")
+    });
+    let seconds = retry_after.and_then(|it| it.to_str().ok()?.parse().ok());
+    let asked = problem.retry_after_ms.map(Duration::from_millis);
+    let pause = asked.or(seconds.map(Duration::from_secs));
+    let pause = pause.unwrap_or(RATE_PAUSE).max(RATE_PAUSE_MIN);
+    problem.status = 429;
+    problem.retry_after_ms = Some(u64::try_from(pause.as_millis()).unwrap_or(u64::MAX));
+    (pause, problem)
 }
 
 /// The error response to a submission in which every transaction was rejected.
@@ -434,12 +533,6 @@ fn problem(status: u16, body: &[u8]) -> AskError {
         // The response comes from a reverse proxy that cannot reach the member.
         Err(_) if matches!(status, 502..=504) => AskError::Broken(format!(
             "the proxy in front of the member responded with {status}"
-        )),
-        Err(_) if status == 401 => AskError::Problem(Problem::new(
-            status,
-            "proxy_unauthorized",
-            "the proxy in front of the member requires a valid user name and password (HTTP 401)",
-            "give them in the address, as in https://NAME:PASSWORD@HOST",
         )),
         Err(_) => AskError::Malformed(format!("status {status} without a JSON error")),
     }

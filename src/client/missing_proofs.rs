@@ -81,7 +81,7 @@ impl Source<'_> {
         while let Some(sequence) = sequences.get(found.len()) {
             match self.transaction(*sequence).await {
                 Ok(transaction) => found.push(transaction),
-                Err(AskError::Problem(_)) if tries < TRIES => {
+                Err(error @ AskError::Problem(_)) if tries < TRIES && !error.is_access_denied() => {
                     tries += 1;
                     sleep(PAUSE).await;
                 }

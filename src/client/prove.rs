@@ -13,6 +13,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
+use super::denial::Denials;
 use super::error::{timed_out, unproved};
 use super::rules::{Shown, check_proof};
 use super::{Client, ClientError};
@@ -28,7 +29,8 @@ impl Client {
     /// # Errors
     ///
     /// Retries until `limit` has passed. It then fails with [`ClientError::Unproved`] if the last
-    /// response was an invalid proof, and with [`ClientError::TimedOut`] otherwise.
+    /// response was an invalid proof, and with [`ClientError::TimedOut`] otherwise. If every member
+    /// denies access, it fails at once with [`ClientError::Refused`].
     pub async fn prove(
         &self,
         submitted: &Submitted,
@@ -40,12 +42,21 @@ impl Client {
         let (mut busy, mut last) = (Vec::new(), timed_out(limit, "no response"));
         let mut next = Instant::now();
         let mut backoff = Backoff::new(HEDGE_DELAY, Duration::MAX);
+        let (mut denials, listed) = (Denials::default(), shared.transport.members_count());
         let mut asks = FuturesUnordered::new();
         loop {
             tokio::select! {
                 biased;
                 Some((member, response)) = asks.next(), if !asks.is_empty() => {
-                    busy.retain(|other| *other != member);
+                    // A member that denies access stays in `busy`, so that it is not asked again.
+                    if !matches!(&response, Err(error) if denials.note(error)) {
+                        busy.retain(|other| *other != member);
+                    }
+                    if let Some(mut problem) = denials.of_all(listed) {
+                        let lead = "the transaction was accepted, but its proof was denied: ";
+                        problem.message.insert_str(0, lead);
+                        return Err(ClientError::Refused { problem });
+                    }
                     match response {
                         Ok(Transaction { proof: Some(proof), .. }) => {
                             match check(&proof, genesis, submitted) {

@@ -116,6 +116,12 @@ impl<'a> ResultQuorum<'a> {
         }
     }
 
+    /// Stops counting on one member, because it denies access. The client then behaves as if it did
+    /// not know that member's address.
+    pub(crate) fn exclude_member(&mut self) {
+        self.members_count = self.members_count.saturating_sub(1);
+    }
+
     /// Returns the number of members that must reject a transaction.
     fn refusals_needed(&self) -> usize {
         self.faults_and_one().min(self.members_count.max(1))

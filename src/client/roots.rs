@@ -4,16 +4,23 @@
 //! file alone (see `rules`).
 
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use consortium_blocks::saved_text;
-use rustls::crypto::ring;
-use rustls::pki_types::CertificateDer;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
 use rustls::pki_types::pem::{self, PemObject};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
 
 use super::ClientError;
+use super::error::bad_file;
 
 /// The first bytes of a DER certificate: an ASN.1 sequence with a two-byte length.
 const DER: &[u8] = &[0x30, 0x82];
@@ -22,6 +29,10 @@ const DER: &[u8] = &[0x30, 0x82];
 #[derive(Clone)]
 pub struct Roots {
     trusted: RootCertStore,
+    /// The certificates that came from the user's files, which a server may present as its own.
+    listed: Vec<CertificateDer<'static>>,
+    /// The certificate file of a member on this machine, see [`Roots::pinned`].
+    pinned: Option<PathBuf>,
 }
 
 impl Roots {
@@ -33,10 +44,36 @@ impl Roots {
         roots
     }
 
+    /// Returns only the certificates in a file, such as a member's self-signed certificate.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Roots::and_file`].
+    pub fn from_file(path: impl AsRef<Path>) -> Result<Self, ClientError> {
+        Self::none().and_file(path.as_ref())
+    }
+
+    /// Trusts exactly the first certificate in the file of a member on this machine, whatever its
+    /// names and dates. The file is read again if the member presents another certificate, because
+    /// a renewal must not stop a command that runs for months.
+    #[doc(hidden)]
+    pub fn pinned(path: &Path) -> Result<Self, ClientError> {
+        let mut listed = read_certificates(path)?;
+        listed.truncate(1);
+        Ok(Self {
+            listed,
+            pinned: Some(path.to_owned()),
+            ..Self::none()
+        })
+    }
+
     /// Returns an empty set, for addresses without TLS.
     pub(super) fn none() -> Self {
-        let trusted = RootCertStore::empty();
-        Self { trusted }
+        Self {
+            trusted: RootCertStore::empty(),
+            listed: Vec::new(),
+            pinned: None,
+        }
     }
 
     /// Adds the certificates in a file, for example those of a private certificate authority. The
@@ -46,37 +83,108 @@ impl Roots {
     ///
     /// [`ClientError::Home`] if the file cannot be read or contains no valid certificate.
     pub fn and_file(mut self, path: &Path) -> Result<Self, ClientError> {
-        let bad = |reason: String| ClientError::Home {
-            path: path.into(),
-            reason,
-        };
-        let bytes = std::fs::read(path).map_err(|error| bad(error.to_string()))?;
-        let found = if bytes.starts_with(DER) {
-            vec![CertificateDer::from(bytes)]
-        } else {
-            // The text between the certificates may be in any encoding.
-            let text = saved_text(&bytes).map_or(bytes, String::into_bytes);
-            let found = CertificateDer::pem_slice_iter(&text);
-            let found: Result<Vec<_>, pem::Error> = found.collect();
-            found.map_err(|error| bad(error.to_string()))?
-        };
-        if found.is_empty() {
-            return Err(bad("the file contains no certificate in PEM format".into()));
-        }
-        for certificate in found {
-            let added = self.trusted.add(certificate);
-            added.map_err(|error| bad(error.to_string()))?;
+        for certificate in read_certificates(path)? {
+            let added = self.trusted.add(certificate.clone());
+            added.map_err(|error| bad_file(path, error))?;
+            self.listed.push(certificate);
         }
         Ok(self)
     }
 
-    /// Returns a TLS configuration that trusts these roots.
-    pub(super) fn config(&self) -> ClientConfig {
-        ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    /// Returns whether these roots are for a member on this machine.
+    pub(super) fn is_pinned(&self) -> bool {
+        self.pinned.is_some()
+    }
+
+    /// Returns a TLS configuration that trusts these roots, and presents `identity` on request.
+    pub(super) fn config(self, identity: Option<Arc<CertifiedKey>>) -> ClientConfig {
+        let provider = ring::default_provider();
+        let verifier = Verifier {
+            roots: self,
+            algorithms: provider.signature_verification_algorithms,
+        };
+        let config = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
-            .expect("the ring crypto provider should support TLS 1.3")
-            .with_root_certificates(self.trusted.clone())
-            .with_no_client_auth()
+            .expect("the ring crypto provider should support TLS 1.2 and 1.3")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        match identity {
+            Some(it) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(it))),
+            None => config.with_no_client_auth(),
+        }
+    }
+}
+
+/// Returns the certificates in a file, of which there is at least one.
+pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ClientError> {
+    let bytes = std::fs::read(path).map_err(|error| bad_file(path, error))?;
+    if bytes.starts_with(DER) {
+        return Ok(vec![CertificateDer::from(bytes)]);
+    }
+    // The text between the certificates may be in any encoding.
+    let text = saved_text(&bytes).map_or(bytes, String::into_bytes);
+    let found: Result<Vec<_>, pem::Error> = CertificateDer::pem_slice_iter(&text).collect();
+    // The parser's errors can quote the file, which may also contain a private key.
+    let found = found.ok().filter(|found| !found.is_empty());
+    found.ok_or_else(|| bad_file(path, "the file contains no certificate in PEM format"))
+}
+
+/// The checks of rustls, with two additions: a pinned certificate, and a trusted certificate that
+/// the server presents as its own.
+#[derive(Debug)]
+struct Verifier {
+    roots: Roots,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let is_listed = self.roots.listed.iter().any(|listed| listed == leaf);
+        if let Some(path) = &self.roots.pinned {
+            if is_listed || read_certificates(path).is_ok_and(|renewed| renewed[0] == *leaf) {
+                return Ok(ServerCertVerified::assertion());
+            }
+            return Err(CertificateError::ApplicationVerificationFailure.into());
+        }
+        let (leaf, trusted) = (ParsedCertificate::try_from(leaf)?, &self.roots.trusted);
+        let all = self.algorithms.all;
+        match verify_server_cert_signed_by_trust_anchor(&leaf, trusted, intermediates, now, all) {
+            // `openssl req -x509` marks a self-signed certificate as an authority. rustls rejects
+            // that for a server, after it has checked the dates, but our other clients accept it.
+            Err(rustls::Error::InvalidCertificate(CertificateError::Other(_))) if is_listed => {}
+            verified => verified?,
+        }
+        verify_server_name(&leaf, name)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls13_signature(message, certificate, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
     }
 }
 

@@ -8,18 +8,21 @@
 //! Invariants:
 //! - Every member gets the same bytes, so no transaction executes twice.
 //! - At most f + 1 requests are in flight, not counting those that we have stopped waiting for.
+//! - A member that denies access is not asked again, and the denial is reported as a rejection only
+//!   if no member can have accepted the transactions before.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
-use consortium_api::Wait;
+use consortium_api::{Problem, Wait};
 use consortium_blocks::{Bounds, SignedGroup};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep_until};
 
 use super::ClientError;
+use super::denial::Denials;
 use super::error::timed_out;
 use super::liveness::Liveness;
 use super::lock;
@@ -118,7 +121,7 @@ pub(crate) async fn route(
             biased;
             Some((member, asked, result)) = asks.next(), if !asks.is_empty() => {
                 routing.on_response(member, asked, result);
-                if routing.result_quorum.is_settled() {
+                if routing.result_quorum.is_settled() || routing.has_too_few_members() {
                     break;
                 }
                 retry_at = routing.next_round_at();
@@ -140,8 +143,15 @@ pub(crate) async fn route(
         }
     }
     drop(asks);
-    let fallback_error = routing.fallback_error(submission.limit);
+    let fallback_error = routing.fallback_error(start.elapsed().min(submission.limit));
     routing.result_quorum.into_results(&fallback_error)
+}
+
+/// Returns the error for transactions that a member may have accepted before all denied access.
+pub(crate) fn denied_too_late(waited: Duration, denial: &Problem) -> ClientError {
+    let Problem { message, help, .. } = denial;
+    let last = format!("{message}; {help}. An earlier attempt may have been accepted");
+    timed_out(waited, last)
 }
 
 async fn ask(
@@ -187,6 +197,13 @@ struct Routing<'a> {
     counted: Vec<usize>,
     /// The members that still have the request, but that we no longer wait for.
     abandoned: Vec<usize>,
+    /// The members that denied access, and their reasons.
+    denied: Vec<usize>,
+    denials: Denials,
+    /// The members whose last connection failed.
+    unreachable: Vec<usize>,
+    /// Whether a request has ended in a way that leaves open whether the member accepted it.
+    may_be_accepted: bool,
     /// The member that was asked first.
     first: Option<usize>,
     timeouts: u32,
@@ -203,6 +220,10 @@ impl<'a> Routing<'a> {
             failed: Vec::new(),
             counted: Vec::new(),
             abandoned: Vec::new(),
+            denied: Vec::new(),
+            denials: Denials::default(),
+            unreachable: Vec::new(),
+            may_be_accepted: false,
             first: None,
             timeouts: 0,
             last: None,
@@ -220,7 +241,13 @@ impl<'a> Routing<'a> {
         if self.busy.len() >= self.in_flight_max() || asked >= self.allowed {
             return None;
         }
-        let others = [&self.busy, &self.failed, &self.counted, &self.abandoned];
+        let others = [
+            &self.busy,
+            &self.failed,
+            &self.counted,
+            &self.abandoned,
+            &self.denied,
+        ];
         let others: Vec<usize> = others.into_iter().flatten().copied().collect();
         let member = self.stats.member_order().pick(Instant::now(), &others)?;
         self.busy.push(member);
@@ -237,6 +264,14 @@ impl<'a> Routing<'a> {
             },
             lookups: executed.filter(|all| all.len() <= RECALLED_MAX),
         })
+    }
+
+    /// Returns whether it is pointless to go on, because every member denies access or is down. The
+    /// client still waits for those that are down if only f deny, since these may be faulty.
+    fn has_too_few_members(&self) -> bool {
+        let (listed, denied) = (self.stats.member_order().len(), self.denied.len());
+        denied >= self.result_quorum.faults_and_one().min(listed)
+            && denied + self.unreachable.len() >= listed
     }
 
     /// Returns when the next round should start.
@@ -263,6 +298,21 @@ impl<'a> Routing<'a> {
     ) {
         self.busy.retain(|other| *other != member);
         self.abandoned.retain(|other| *other != member);
+        self.unreachable.retain(|other| *other != member);
+        if let Err(error) = &result
+            && error.is_access_denied()
+        {
+            // A member can deny twice, if it was asked again after we stopped waiting for it.
+            if !self.denied.contains(&member) {
+                self.denied.push(member);
+                self.denials.note(error);
+                self.result_quorum.exclude_member();
+            }
+            // A backoff would delay the error of the next submission.
+            self.stats.member_order().pass_over(member);
+            return;
+        }
+        self.may_be_accepted |= !matches!(&result, Err(AskError::Problem(it)) if it.status == 429);
         let assessment = match result {
             Ok(evidence) => self.result_quorum.on_response(member, &evidence),
             Err(AskError::Problem(problem)) => self.result_quorum.on_problem(member, &problem),
@@ -280,6 +330,8 @@ impl<'a> Routing<'a> {
                     .member_order()
                     .failed(member, Instant::now(), None);
                 self.failed.push(member);
+                self.unreachable
+                    .extend((!self.denied.contains(&member)).then_some(member));
                 return;
             }
             Err(AskError::Malformed(reason)) => {
@@ -365,19 +417,28 @@ impl<'a> Routing<'a> {
     fn abandon(&mut self, member: usize) {
         self.busy.retain(|other| *other != member);
         self.abandoned.push(member);
+        self.may_be_accepted = true;
     }
 
     /// Returns the error for the transactions that have no outcome.
-    fn fallback_error(&self, limit: Duration) -> ClientError {
-        match &self.last {
-            Some(ClientError::TimedOut { last, .. }) => timed_out(limit, last),
-            // Report a timeout, because other members were reached and may still execute the
-            // transactions.
-            Some(ClientError::Unreachable { reason }) if !self.busy.is_empty() => {
-                timed_out(limit, reason)
-            }
-            Some(error) => error.clone(),
-            None => timed_out(limit, "no response"),
+    fn fallback_error(&self, waited: Duration) -> ClientError {
+        match self.denials.of_all(self.stats.member_order().len()) {
+            Some(problem) if self.may_be_accepted => return denied_too_late(waited, &problem),
+            Some(problem) => return ClientError::Refused { problem },
+            None => {}
         }
+        let last = match &self.last {
+            Some(ClientError::TimedOut { last, .. }) => last,
+            // Report a timeout, because members were reached and may still execute the
+            // transactions.
+            Some(ClientError::Unreachable { reason })
+                if !self.busy.is_empty() || !self.denied.is_empty() =>
+            {
+                reason
+            }
+            Some(error) => return error.clone(),
+            None => "no response",
+        };
+        timed_out(waited, self.denials.after(last))
     }
 }

@@ -10,12 +10,21 @@ use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
 use consortium_application::kv;
 use consortium_application::records::wanted::plain_keys;
-use consortium_application::records::{Condition, Mode, Operation, Space, digest_in, stand_in};
+use consortium_application::records::{Condition, Operation, digest_in, stand_in};
 use consortium_crypto::{Domain, Hasher};
 
 use super::error::invalid;
 use super::keystore::random_bytes;
 use super::{Client, ClientError, Keystore};
+
+/// What a writer needs to know about a space whose values can be erased.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct ForgettableSpace {
+    pub prefix: Bytes,
+    /// Whether a key may be written only once.
+    pub(super) is_once: bool,
+}
 
 /// A forgettable value, its salt, and the salted digest that the ledger stores in its place.
 pub(super) struct Salted {
@@ -30,7 +39,7 @@ pub(super) struct Salted {
 /// The working state while the erasable values in one operation are replaced with salted digests.
 struct Salting<'a> {
     client: &'a Client,
-    spaces: &'a [Space],
+    spaces: &'a [ForgettableSpace],
     id: Option<&'a str>,
     values: Vec<Salted>,
 }
@@ -42,7 +51,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn submit_salting(
         &self,
-        spaces: &[Space],
+        spaces: &[ForgettableSpace],
         named: Option<(&Keystore, &str)>,
         operation: Bytes,
         wait: Wait,
@@ -84,12 +93,12 @@ impl Client {
     /// salt is derived from the client's secret key, so that a retry can still upload the value.
     pub(super) fn salt(
         &self,
-        space: &Space,
+        space: &ForgettableSpace,
         id: Option<&str>,
         key: &[u8],
         value: &[u8],
     ) -> Result<Salted, ClientError> {
-        let is_once = space.rules.mode == Mode::Once;
+        let is_once = space.is_once;
         let salt = match is_once.then_some("").or(id) {
             Some(id) => {
                 let mut hasher = Hasher::new(Domain::Operation);
@@ -191,7 +200,7 @@ impl<'a> Salting<'a> {
 
     /// Returns the forgettable space (a key prefix with erasable values) that contains `key`.
     /// Returns `None` if there is none, or if `value` is already a salted digest.
-    fn space(&self, key: &[u8], value: &[u8]) -> Option<&'a Space> {
+    fn space(&self, key: &[u8], value: &[u8]) -> Option<&'a ForgettableSpace> {
         space_of(self.spaces, key).filter(|_| digest_in(value).is_none())
     }
 }
@@ -199,14 +208,14 @@ impl<'a> Salting<'a> {
 /// Returns whether `operation` contains a plain value that must be replaced with a salted digest.
 /// This applies to keys under the prefixes in `spaces`, whose values must stay erasable.
 #[doc(hidden)]
-pub fn needs_salt(spaces: &[Space], operation: &[u8]) -> bool {
+pub fn needs_salt(spaces: &[ForgettableSpace], operation: &[u8]) -> bool {
     let is_in_one = |key: &Bytes| space_of(spaces, key).is_some();
     !spaces.is_empty() && plain_keys(operation).iter().any(is_in_one)
 }
 
 /// Returns the space (a registered key prefix) that contains `key`. `spaces` must be sorted by
 /// prefix and must not overlap.
-fn space_of<'a>(spaces: &'a [Space], key: &[u8]) -> Option<&'a Space> {
+fn space_of<'a>(spaces: &'a [ForgettableSpace], key: &[u8]) -> Option<&'a ForgettableSpace> {
     let below = spaces.partition_point(|space| space.prefix[..] <= *key);
     let space = spaces[..below].last();
     space.filter(|space| key.starts_with(&space.prefix))

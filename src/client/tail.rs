@@ -23,6 +23,7 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::Rules;
+use super::denial::is_denial;
 use super::event_verifier::{EventVerifier, Rejected};
 use super::events::EventStream;
 use super::hedge::Hedge;
@@ -81,8 +82,8 @@ pub struct Tail {
     /// Events and reports of skipped events that are ready to be delivered.
     ready: VecDeque<Chosen>,
     current: Option<Current>,
-    /// For each member, the verification error if it sent a false event. Such members are not used
-    /// again.
+    /// For each member, the error if it sent a false event or left one out. Such members are not
+    /// used again.
     liars: Vec<Option<AskError>>,
     /// For each member, whether it has sent an event that failed verification since the last
     /// progress.
@@ -217,8 +218,9 @@ impl Tail {
     ///
     /// Fails if no member can be reached at first, if none makes progress within the limit, if the
     /// event was pruned, or if the members serve another ledger (the problem's code is then
-    /// `other_ledger`). [`AskError::Malformed`] means that an event could not be verified. Calling
-    /// it again after an error tries all members again.
+    /// `other_ledger`). It fails at once if every member denies access, for example because the
+    /// token was revoked. [`AskError::Malformed`] means that an event could not be verified.
+    /// Calling it again after an error tries all members again.
     pub async fn next(&mut self) -> Result<Event, AskError> {
         loop {
             if let Chosen::Event(detailed) = self.step().await? {
@@ -239,10 +241,12 @@ impl Tail {
                 return Ok(step);
             }
             if let Err(error) = self.advance().await {
-                let lie = self.liars.iter().flatten().next().cloned();
+                let mut lies = self.liars.iter().flatten();
+                let lie = lies.find(|lie| !lie.is_access_denied()).cloned();
                 self.liars.fill(None);
                 self.unproved.fill(false);
-                return Err(lie.filter(|_| !error.is_rejection()).unwrap_or(error));
+                let is_clear = error.is_rejection() || error.is_access_denied();
+                return Err(lie.filter(|_| !is_clear).unwrap_or(error));
             }
         }
     }
@@ -273,6 +277,16 @@ impl Tail {
         match watch.read(current).await {
             Waited::Step(claim) if self.verifier.is_some() => current.gather([claim].into()),
             Waited::Step(step) => self.ready.push_back(step),
+            // One member's denial is not final. Opening the next stream shows whether all deny.
+            Waited::Failed(AskError::Problem(problem)) if is_denial(&problem) => {
+                if problem.status == 403 {
+                    // This member would open a stream again, and leave out the same event.
+                    self.liars[current.member] = Some(AskError::Problem(problem));
+                    self.current = None;
+                } else {
+                    self.fail(AskError::Broken(problem.message)).await?;
+                }
+            }
             Waited::Failed(error) => self.fail(error).await?,
             Waited::Ahead(member) => self.change_to(member).await,
         }
@@ -287,7 +301,9 @@ impl Tail {
                 return Err(lie.clone());
             }
             let opened = opener.open(member).await;
-            let is_refused = opened.as_ref().is_err_and(AskError::is_rejection);
+            let is_refused = opened
+                .as_ref()
+                .is_err_and(|it| it.is_rejection() || it.is_access_denied());
             refusals.fetch_add(is_refused.into(), Ordering::Relaxed);
             opened
         };
@@ -304,7 +320,7 @@ impl Tail {
         let is_final = if error.is_rejection() {
             refusals.load(Ordering::Relaxed) >= self.enough_members()
         } else {
-            !self.has_begun
+            !self.has_begun || error.is_access_denied()
         };
         if is_final {
             return Err(error);
@@ -329,6 +345,10 @@ impl Tail {
 
     /// Drops the current stream, because the events that `member` sent on it failed verification.
     async fn reject(&mut self, member: usize, rejected: Rejected) -> Result<(), AskError> {
+        if matches!(rejected, Rejected::Denied(_)) {
+            self.current = None;
+            return Err(rejected.into());
+        }
         if matches!(rejected, Rejected::False(_)) {
             self.liars[member] = Some(rejected.clone().into());
         }

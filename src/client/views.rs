@@ -8,6 +8,7 @@ use consortium_api::{ProvedAnswers, Settled};
 use consortium_blocks::{Step, ViewChain};
 use consortium_crypto::Verifier;
 
+use super::denial::is_denial;
 use super::error::malformed;
 use super::rules::Rules;
 use super::{AskError, Transport};
@@ -55,9 +56,11 @@ pub(super) async fn follow(
     let walked = walk_views(&mut chain, transport, member).await;
     rules.learn(chain);
     // The caller would mistake a `Problem` for a rejection of its submission. A member that is only
-    // busy has not lied, so it may be asked again.
+    // busy, or denies access, has not lied, so it may be asked again.
     walked.map_err(|error| match error {
-        AskError::Problem(problem) if problem.passes() => AskError::Broken(problem.message),
+        AskError::Problem(problem) if problem.passes() || is_denial(&problem) => {
+            AskError::Broken(problem.message)
+        }
         AskError::Problem(problem) => AskError::Malformed(problem.message),
         AskError::Broken(_) | AskError::Silent | AskError::Malformed(_) => error,
     })

@@ -143,7 +143,9 @@ impl From<ClientError> for Halt {
 impl From<AskError> for Halt {
     fn from(error: AskError) -> Self {
         if let AskError::Problem(problem) = &error
-            && problem.code == OTHER_LEDGER_CODE
+            && (problem.code == OTHER_LEDGER_CODE
+                || error.is_access_denied()
+                || error.is_proof_withheld())
         {
             return Self::stop(plain(&problem.message), plain(&problem.help));
         }

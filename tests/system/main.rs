@@ -9,6 +9,7 @@ mod chaos;
 mod checkpoints;
 mod cli;
 mod client;
+mod credentials;
 mod docs;
 mod engines;
 mod forgetting;

@@ -50,6 +50,14 @@ pub(crate) struct BenchArgs {
     /// Afterwards, start this system on the same machine and measure the same load.
     #[arg(long, value_enum, value_name = "STORE")]
     pub(crate) beside: Option<Store>,
+    /// Compare the processor time of TLS with a token to plain HTTP, in this many rounds.
+    #[arg(
+        long,
+        value_name = "ROUNDS",
+        conflicts_with_all = ["beside", "profile"],
+        value_parser = clap::value_parser!(u16).range(1..=100)
+    )]
+    pub(crate) compare_tls: Option<u16>,
     /// Path of the etcd program.
     #[arg(long, value_name = "FILE", default_value = "etcd")]
     pub(crate) etcd: PathBuf,

@@ -5,14 +5,16 @@
 
 mod args;
 mod tables;
+mod tls;
 
-use consortium_admin::{LedgerOptions, Processes};
+use consortium_admin::{Cluster, LedgerOptions, LocalAccess, Processes, require_tls_and_token};
 use consortium_bench::etcd::{self, Etcd};
 use consortium_bench::report::{Beside, Figures, Ratios, Report};
 use consortium_bench::{BenchError, Ledger, Load, Pace, Profile, SIZE_BYTES_MIN, Step, TempDir};
 
 pub(crate) use self::args::BenchArgs;
 use self::args::{BenchMode, Store};
+use self::tls::Link;
 use super::args::Common;
 use super::dev::Signals;
 use super::failure::{Exit, Failure};
@@ -20,6 +22,7 @@ use super::next_step::{next, on_ledger};
 use super::output::{Output, progress, say};
 use super::reads::proved;
 use super::target::{Targets, seconds};
+use crate::client::Api;
 use crate::node::member_dir::read_genesis;
 
 /// The default number of writes in flight in a closed loop.
@@ -35,7 +38,7 @@ struct Bench<'a> {
 
 pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
     refuse_other_modes(args.mode)?;
-    let is_running = !common.api.is_empty() || common.dir.is_some();
+    let is_running = common.lists_members() || common.dir.is_some();
     if is_running && args.members.len() > 1 {
         let what =
             "--members asks for several new ledgers, but --api or --dir selects a running one";
@@ -49,6 +52,11 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure
     if args.profile.is_some() && args.members.len() > 1 {
         let what = "--profile records one ledger, but --members asks for several";
         return Err(Failure::usage(what, "give a single number to --members"));
+    }
+    if args.compare_tls.is_some() && (is_running || args.members.len() > 1) {
+        let what = "--compare-tls starts its own ledgers, which all have the same size";
+        let next = "omit --api and --dir, and give a single number to --members";
+        return Err(Failure::usage(what, next));
     }
     let mut signals = Signals::listen()?;
     // Check first that the external tools are installed, so that a missing tool does not waste a
@@ -73,6 +81,9 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure
         },
         profile,
     };
+    if let Some(rounds) = args.compare_tls {
+        return bench.compare_tls(rounds, &mut signals).await;
+    }
     let mut reports = Vec::new();
     let done = async {
         if is_running {
@@ -80,7 +91,7 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure
             reports.push(until_signal(&mut signals, bench.ledger(&targets)).await?);
         } else {
             for &members in &args.members {
-                reports.push(bench.new_ledger(members, &mut signals).await?);
+                reports.push(bench.new_ledger(members, Link::Plain, &mut signals).await?);
             }
         }
         if let Some(version) = version {
@@ -146,12 +157,23 @@ fn refuse_other_modes(mode: BenchMode) -> Result<(), Failure> {
 
 impl Bench<'_> {
     /// Starts a temporary ledger and measures it.
-    async fn new_ledger(&self, members: u16, signals: &mut Signals) -> Result<Report, Failure> {
+    async fn new_ledger(
+        &self,
+        members: u16,
+        link: Link,
+        signals: &mut Signals,
+    ) -> Result<Report, Failure> {
         let mut options = LedgerOptions::new(members, self.args.tables.name());
         options.parameters.application = super::tools::known_application(&self.args.application)?;
         let engines = &self.args.engines;
         engines.apply_to(&mut options.parameters, members.into())?;
         let dir = TempDir::create("bench")?;
+        let mut tokens = Vec::new();
+        if link == Link::TlsWithToken {
+            for member in Cluster::create(dir.path(), &options)?.all() {
+                tokens.push((member.clone(), require_tls_and_token(member).await?));
+            }
+        }
         let mut processes = Processes::start(dir.path(), &options, say)?;
         let measured = until_signal(signals, async {
             processes.ready().await?;
@@ -162,6 +184,12 @@ impl Bench<'_> {
             };
             let mut targets = Targets::find(&common_here)?;
             targets.genesis = Some(read_genesis(&processes.cluster.genesis)?);
+            // Use ordinary tokens, because the operator's may be cheaper to check.
+            for (target, (member, token)) in targets.members.iter_mut().zip(&tokens) {
+                let access = LocalAccess::new(&member.dir, &member.api);
+                let credentials = access.trust()?.with_token(token)?;
+                target.api = Api::with_credentials(&access.url, &credentials)?;
+            }
             self.ledger(&targets).await
         });
         let measured = measured.await;

@@ -37,9 +37,9 @@ async fn listings(targets: &Targets) -> Result<(Vec<Listing>, Vec<Uncompared>), 
     let (answers, standings) = join(ask(targets), standings).await;
     let answers = answers.into_iter().zip(standings);
     let (mut listings, mut silent) = (Vec::new(), Vec::new());
-    let mut last_error = AskError::Silent;
+    let mut errors = Vec::new();
     for (target, answer) in targets.members.iter().zip(answers) {
-        last_error = match answer {
+        let error = match answer {
             (Ok(listed), Ok(Standing::Serving(status))) => {
                 listings.push(Listing {
                     id: status.member.id,
@@ -57,12 +57,13 @@ async fn listings(targets: &Targets) -> Result<(Vec<Listing>, Vec<Uncompared>), 
         silent.push(Uncompared {
             member: name_of(target),
             height: None,
-            why: last_error.to_string(),
+            why: error.to_string(),
             remedy: Remedy::AskAgain,
         });
+        errors.push(error);
     }
     if listings.is_empty() {
-        return Err(targets.request_failed(&last_error));
+        return Err(targets.request_failed(&AskError::of_all(errors)));
     }
     Ok((listings, silent))
 }

@@ -62,10 +62,10 @@ pub(crate) fn run(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
 async fn ask(common: &Common, args: &RejoinArgs) -> Result<(), Failure> {
     let folder = own_folder(common)?;
     member_dir::check_dir(&folder)?;
-    let targets = if common.api.is_empty() {
-        Targets::siblings(common, &folder)?
-    } else {
+    let targets = if common.lists_members() {
         Targets::find(common)?
+    } else {
+        Targets::siblings(common, &folder)?
     };
     let rules = targets.rules().await?;
     // Keep the data locked until the key is replaced, so that the member cannot start in between.

@@ -25,6 +25,8 @@ const RETRY: Duration = Duration::from_millis(10);
 pub(crate) struct Progress {
     /// At least one correct member has executed this many transactions.
     executed: u64,
+    /// At least one correct member has reached this height.
+    pub(super) height: Height,
     /// True if a majority of the members responded and none of them has a block after genesis.
     pub(super) is_at_genesis: bool,
 }
@@ -44,7 +46,9 @@ impl Progress {
         let statuses = targets.responses(answers.await)?;
         let executed = statuses.iter().map(|it| it.tip.sequence);
         let has_majority = 2 * statuses.len() > targets.members.len();
+        let heights = statuses.iter().map(|it| it.tip.height);
         Ok(Self {
+            height: targets.asks().newest(heights, |it| *it).unwrap_or_default(),
             executed: targets
                 .asks()
                 .newest(executed, |it| *it)
@@ -60,9 +64,18 @@ impl Progress {
         targets: &Targets,
         read: impl AsyncFn() -> Result<T, AskError>,
     ) -> Result<T, Failure> {
+        let found = self.try_read(read).await;
+        found.map_err(|error| failure(targets, &error))
+    }
+
+    /// Like [`Progress::read`], for a caller that handles some errors itself.
+    pub(super) async fn try_read<T: Proved>(
+        &self,
+        read: impl AsyncFn() -> Result<T, AskError>,
+    ) -> Result<T, AskError> {
         let deadline = Instant::now() + CERTIFIED_WITHIN;
         loop {
-            let found = read().await.map_err(|error| failure(targets, &error))?;
+            let found = read().await?;
             if found.header().receipts.size >= self.executed || Instant::now() >= deadline {
                 return Ok(found);
             }

@@ -1,0 +1,202 @@
+//! Reads whose proofs the members withhold, because the token may not read every key.
+//!
+//! A proof that a key is absent, or of a page of spaces, also shows neighbouring keys. A client
+//! with a narrow token cannot do without these two answers, so it accepts the one that f + 1
+//! members give, of which at least one is correct. If the client knows fewer members, all of them
+//! must give it. Nothing here is ever returned as a proved result.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use consortium_api::{Encoding, Value};
+use consortium_application::records::{LIMIT_MAX, Mode, Query, Range};
+use consortium_committee::{Height, Sizes};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use serde::Deserialize;
+use tokio::time::{Instant, sleep, timeout};
+use url::form_urlencoded::Serializer;
+
+use super::denial::{Denials, PROOF_WITHHELD};
+use super::error::malformed;
+use super::{Api, AskError, Client, ClientError, ForgettableSpace, Members};
+
+/// For how long, and at what interval, members are asked again if they lag or disagree. They
+/// execute a block at slightly different times.
+const SETTLED_WITHIN: Duration = Duration::from_secs(1);
+const RETRY: Duration = Duration::from_millis(20);
+/// The most forgettable spaces that one member may list, because a faulty one could go on forever.
+const SPACES_MAX: usize = 100_000;
+/// The maximum length of a space's prefix.
+const PREFIX_BYTES_MAX: usize = 1024;
+
+#[derive(Deserialize)]
+struct SpacesPage {
+    height: Height,
+    spaces: Vec<ListedSpace>,
+    next: Option<String>,
+    #[serde(default)]
+    next_encoding: Encoding,
+}
+
+#[derive(Deserialize)]
+struct ListedSpace {
+    prefix: String,
+    encoding: Encoding,
+    mode: Mode,
+    forgettable: bool,
+}
+
+impl Members {
+    /// Returns the answer to `question` that enough members give. `is_same` compares two answers.
+    async fn agreed<T, F: Future<Output = Result<T, AskError>>>(
+        &self,
+        faults: usize,
+        question: impl Fn(Api) -> F,
+        is_same: impl Fn(&T, &T) -> bool,
+    ) -> Result<T, AskError> {
+        let (start, listed) = (Instant::now(), self.apis.len());
+        let needed = listed.min(faults.max(Sizes::of(listed.max(1)).f) + 1);
+        loop {
+            let limit = self.limit.saturating_sub(start.elapsed());
+            let ask = |api: &Api| timeout(limit, question(api.clone()));
+            let mut asks: FuturesUnordered<_> = self.apis.iter().map(ask).collect();
+            let (mut answers, mut denials, mut other) = (Vec::new(), Denials::default(), None);
+            while let Some(answer) = asks.next().await {
+                match answer.unwrap_or(Err(AskError::Silent)) {
+                    Ok(answer) => {
+                        if answers.iter().filter(|it| is_same(it, &answer)).count() + 1 >= needed {
+                            return Ok(answer);
+                        }
+                        answers.push(answer);
+                    }
+                    Err(error) if denials.note(&error) => {}
+                    Err(error) => other = Some(error),
+                }
+                if let Some(mut problem) = denials.of_all(listed + 1 - needed) {
+                    let lead = format!("{needed} members must confirm an answer without a proof: ");
+                    problem.message.insert_str(0, &lead);
+                    return Err(AskError::Problem(problem));
+                }
+            }
+            if answers.len() < needed {
+                return Err(denials.conclude(listed, other));
+            }
+            if start.elapsed() > SETTLED_WITHIN {
+                return Err(malformed("it has no proof, and the members disagree"));
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    /// Returns one member's response if enough members report that `key` is absent, and `None` if
+    /// they report that it exists. `known` is the greatest height that the client has seen.
+    #[doc(hidden)]
+    pub async fn agreed_absence(
+        &self,
+        key: &[u8],
+        faults: usize,
+        known: Height,
+    ) -> Result<Option<Value>, AskError> {
+        let limit = self.limit;
+        let question = |api: Api| async move {
+            since(known, || api.value(key, false, limit), |it| it.height).await
+        };
+        let is_same = |a: &Value, b: &Value| a.value.is_none() == b.value.is_none();
+        let agreed = self.agreed(faults, question, is_same).await?;
+        Ok(agreed.value.is_none().then_some(agreed))
+    }
+
+    /// Returns the forgettable spaces that overlap `prefix`, as enough members list them.
+    pub(super) async fn agreed_spaces(
+        &self,
+        prefix: &Bytes,
+        faults: usize,
+        known: Height,
+    ) -> Result<Vec<ForgettableSpace>, AskError> {
+        let limit = self.limit;
+        let question = |api: Api| async move { listed_spaces(&api, prefix, known, limit).await };
+        self.agreed(faults, question, PartialEq::eq).await
+    }
+}
+
+impl Client {
+    /// Returns the value of `key`, or `None` if the key does not exist.
+    ///
+    /// This is [`Client::get`] for a token that may read only a prefix. A value is always proved.
+    /// But the members withhold from such a token the proof that a key is absent, and absence is
+    /// then accepted if f + 1 members report it, or all members if the client knows fewer.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Client::get`].
+    pub async fn get_value(&self, key: &[u8]) -> Result<Option<Bytes>, ClientError> {
+        match self.get(key).await {
+            Err(ClientError::Refused { problem }) if problem.code == PROOF_WITHHELD => {}
+            found => return Ok(found?.value),
+        }
+        let (members, shared) = (self.members()?, &self.shared);
+        let absence = members.agreed_absence(key, shared.rules.faults(), shared.known_height());
+        match absence.await.map_err(|error| self.failed(error))? {
+            Some(_) => Ok(None),
+            // The key has just been written, so it has a proof now.
+            None => Ok(self.get(key).await?.value),
+        }
+    }
+}
+
+/// Repeats the request `ask` for a moment while its answer is from a state below `known`.
+async fn since<T, F: Future<Output = Result<T, AskError>>>(
+    known: Height,
+    ask: impl Fn() -> F,
+    height: impl Fn(&T) -> Height,
+) -> Result<T, AskError> {
+    let start = Instant::now();
+    loop {
+        let answer = ask().await?;
+        if height(&answer) >= known || start.elapsed() > SETTLED_WITHIN {
+            return Ok(answer);
+        }
+        sleep(RETRY).await;
+    }
+}
+
+/// Returns the forgettable spaces that one member lists for `prefix`, sorted by their prefixes.
+async fn listed_spaces(
+    api: &Api,
+    prefix: &Bytes,
+    known: Height,
+    limit: Duration,
+) -> Result<Vec<ForgettableSpace>, AskError> {
+    let bytes = |encoding: Encoding, text: &str| {
+        let read = encoding
+            .read(text)
+            .filter(|it| it.len() <= PREFIX_BYTES_MAX);
+        let read = read.map(Bytes::from);
+        read.ok_or_else(|| malformed("a space has an invalid prefix"))
+    };
+    let mut range = Range {
+        limit: LIMIT_MAX,
+        ..Range::of(prefix.clone())
+    };
+    let mut spaces = Vec::new();
+    while spaces.len() <= SPACES_MAX {
+        let (name, parameters) = Query::Spaces(range.clone()).to_parameters();
+        let query = Serializer::new(String::new())
+            .extend_pairs(parameters)
+            .finish();
+        let path = format!("/v1/{name}?{query}");
+        let page = since(known, || api.get(&path, limit), |it: &SpacesPage| it.height).await?;
+        for space in page.spaces.iter().filter(|space| space.forgettable) {
+            spaces.push(ForgettableSpace {
+                prefix: bytes(space.encoding, &space.prefix)?,
+                is_once: space.mode == Mode::Once,
+            });
+        }
+        match &page.next {
+            Some(next) => range.from = bytes(page.next_encoding, next)?,
+            None => return Ok(spaces),
+        }
+    }
+    Err(malformed("the member lists too many spaces"))
+}

@@ -1,0 +1,279 @@
+//! The Rust client and the command line with tokens, certificates and members that reject them.
+//!
+//! The certificates in `credentials/` are self-signed with `test.key`, which protects nothing.
+//! `server.pem` and `expired.pem` are for `localhost`, and are marked as authorities, as `openssl
+//! req -x509` does. `client.pem` is for `billing`.
+
+mod front;
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use consortium::api::Wait;
+use consortium::application::kv::Operation;
+use consortium::blocks::Genesis;
+use consortium::client::{
+    Api, Client, ClientError, Credentials, Doors, Keystore, Members, Options, Rules,
+};
+use consortium::crypto::SecretKey;
+use hyper::Method;
+use rustls::version::{TLS12, TLS13};
+use tokio::runtime::Runtime;
+
+use self::front::{Front, page, problem, tls};
+use crate::support::{Dev, Place, code, err};
+
+/// A timeout that no test could wait for, so that an error can only come from failing at once.
+const FOREVER: Duration = Duration::from_secs(100_000);
+
+fn file(name: &str) -> String {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/system/credentials");
+    folder.join(name).display().to_string()
+}
+
+/// Returns the arguments in `line`, in which `@NAME` stands for a file in `credentials/`.
+fn words(line: &str) -> Vec<String> {
+    let word = |word: &str| word.strip_prefix('@').map_or_else(|| word.to_owned(), file);
+    line.split_whitespace().map(word).collect()
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn done(place: &Place, line: &str) -> String {
+    place.done(&words(line).iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+/// Runs a command that must fail at once with `exit`, and with all of `parts` in its error.
+fn fails(place: &Place, line: &str, exit: i32, parts: &[&str]) -> String {
+    let words = words(&format!("--timeout {} {line}", FOREVER.as_secs()));
+    let (ended, said) = place.ends(&words.iter().map(String::as_str).collect::<Vec<_>>());
+    assert_eq!(ended, Some(exit), "{line}: {said}");
+    for part in parts.iter().chain(&["\n  next: "]) {
+        assert!(said.contains(part), "{line}: no {part:?} in {said}");
+    }
+    said
+}
+
+fn genesis(place: &Place) -> Genesis {
+    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
+    Genesis::from_json(&text).expect("a genesis file")
+}
+
+fn client(genesis: &Genesis, apis: Vec<Api>) -> Client {
+    let options = Options {
+        limit: FOREVER,
+        ..Options::default()
+    };
+    let (rules, key) = (Rules::of(genesis), SecretKey::from_seed([7; 32]));
+    let (doors, rules) = (Arc::new(Doors(apis)), rules.expect("valid rules"));
+    Client::new(doors, rules, &genesis.parameters, key, options)
+}
+
+fn put(key: &[u8]) -> bytes::Bytes {
+    let operation = Operation::Put { key, value: b"v" }.to_bytes();
+    operation.expect("it is short").into()
+}
+
+#[test]
+fn clients_name_what_is_wrong_with_a_server_and_use_the_members_that_accept_them() {
+    let place = Place::new();
+    let _dev = Dev::start(&place, &[]);
+    done(&place, "--dir ledger submit put k v");
+    let status = place.json(&["--dir", "ledger", "status"]);
+    let url = |number: usize| status["members"][number]["api"].as_str().expect("a URL");
+    let runtime = Runtime::new().expect("a runtime");
+    certificates_are_checked(&place, &runtime, url(0));
+    let fronts = [0, 1, 2, 3].map(|number| runtime.block_on(Front::start(url(number), None)));
+    tokens_reach_only_their_member(&place, &fronts);
+    runtime.block_on(async {
+        one_member_that_accepts_the_client_is_enough(&place, &fronts).await;
+        a_denial_after_a_possible_acceptance_is_not_a_rejection(&place, &fronts[0]).await;
+        a_rate_limit_delays_requests(&place, &fronts[0]).await;
+    });
+}
+
+fn certificates_are_checked(place: &Place, runtime: &Runtime, member: &str) {
+    for version in [&TLS12, &TLS13] {
+        let start = |name, wants_client| {
+            let front = Front::start(member, tls(name, version, wants_client));
+            runtime.block_on(front).url
+        };
+        let (good, strict) = (start("server.pem", false), start("server.pem", true));
+        let trust = "--ca @server.pem";
+        let identity = "--client-key @test.key --client-cert";
+        for options in [
+            format!("{good} {trust}"),
+            format!("{strict} {trust} {identity} @client.pem"),
+        ] {
+            assert_eq!(done(place, &format!("get k --api {options}")), "v\n");
+        }
+        let stranger = "--client-key @../http/front.key --client-cert @../http/front.pem";
+        for (url, options, cause) in [
+            (good.clone(), "", "unknown issuer"),
+            (good.replace("localhost", "127.0.0.1"), trust, "wrong name"),
+            (start("expired.pem", false), "--ca @expired.pem", "expired"),
+            (strict.clone(), trust, "requires a client certificate"),
+            (strict, &format!("{trust} {stranger}"), "refused the client"),
+            (good.replace("https", "http"), "", "not speak plain HTTP"),
+            (member.replace("http", "https"), "", "does not use TLS"),
+        ] {
+            let line = format!("submit put k w --api {url} {options}");
+            fails(place, &line, 1, &[&format!("{url}: "), cause]);
+        }
+    }
+    let line = format!("status --api {member} --client-cert @client.pem");
+    fails(place, &line, 2, &["must be given together"]);
+    let line = format!("{line} --client-key @../http/front.key");
+    fails(place, &line, 2, &["front.key: this is not the key of"]);
+}
+
+fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
+    let mut entries = Vec::new();
+    for (number, front) in fronts.iter().enumerate() {
+        let own = format!("Bearer s3cret-{number}");
+        front.set(move |head| match head.headers.get("authorization") {
+            Some(given) if given == &own => None,
+            given => problem(401, "unauthenticated", &format!("{given:?}\n is unknown")),
+        });
+        entries.push(serde_json::json!({"url": front.url, "token": format!("s3cret-{number}")}));
+    }
+    let document = serde_json::json!({ "members": entries }).to_string();
+    fs::write(place.path("all.json"), &document).expect("written");
+    let status = place.json(&["status", "--credentials", "all.json"]);
+    assert!((0..4).all(|number| status["members"][number]["reachable"] == true));
+
+    fs::write(
+        place.path("wrong.json"),
+        document.replace("s3cret-", "s3cret+"),
+    )
+    .expect("written");
+    let mut parts: Vec<&str> = fronts.iter().map(|front| front.url.as_str()).collect();
+    parts.push("is unknown");
+    for command in [
+        "get k",
+        "list",
+        "block 1",
+        "tail --follow",
+        "submit put k w",
+        "member list",
+        "checkpoint list",
+        "checkpoint verify",
+        "verify --views",
+        "bench",
+    ] {
+        let line = format!("{command} --credentials wrong.json --genesis ledger/genesis.json");
+        let said = fails(place, &line, 1, &parts);
+        assert!(!said.contains("s3cret"), "{said}");
+    }
+
+    let (first, second) = (&fronts[0].url, &fronts[1].url);
+    let mut get = place.program(&["get", "k", "--api", first]);
+    let output = get
+        .env("CONSORTIUM_TOKEN", "s3cret-0")
+        .output()
+        .expect("it runs");
+    assert_eq!(code(&output), 0, "{}", err(&output));
+    fs::write(place.path("token"), "\u{feff}s3cret-0\r\n").expect("written");
+    let with_token = format!("get k --token-file token --api {first}");
+    assert_eq!(done(place, &with_token), "v\n");
+    fails(place, &format!("{with_token} {second}"), 2, &["2 members"]);
+    let missing = format!("get k --token-file missing --api {first}");
+    fails(place, &missing, 2, &["missing: cannot read the token"]);
+    let elsewhere = format!("{second}/v1/kv/6b");
+    fronts[0].set(move |_| page(307, ("location", &elsewhere)));
+    fails(place, &with_token, 1, &["redirects to"]);
+}
+
+async fn one_member_that_accepts_the_client_is_enough(place: &Place, fronts: &[Front; 4]) {
+    let genesis = genesis(place);
+    let rules = Rules::of(&genesis).expect("valid rules");
+    let token = Credentials::default().with_token("t").expect("a token");
+    let api = |front: &Front| Api::with_credentials(&front.url, &token).expect("an address");
+    let apis: Vec<Api> = fronts.iter().map(api).collect();
+    let client = client(&genesis, apis.clone());
+    let members = Members::new(apis, FOREVER);
+    fronts[0].set(|_| problem(401, "unauthenticated", "revoked"));
+    fronts[1].set(|_| problem(403, "forbidden", "no scope"));
+    fronts[2].set(|_| page(403, ("server", "proxy")));
+    fronts[3].set(|_| None);
+    for wait in [Wait::Ordered, Wait::Executed, Wait::Durable] {
+        client.submit(put(b"k"), wait).await.expect("one accepts");
+    }
+    let read = client.get(b"k").await.expect("one member proves it");
+    assert!(read.stale_for.is_some(), "nobody confirms that it is new");
+    let event = members.events(0).verified(&rules).next().await;
+    assert_eq!(event.expect("one member streams").sequence, 0);
+    let submitted = client.put(b"k", b"v").await.expect("one accepts");
+
+    fronts[3].set(|_| page(401, ("server", "proxy")));
+    let streamed = members.events(0).next().await.expect_err("all deny");
+    assert!(streamed.is_access_denied(), "{streamed}");
+    for error in [
+        client.submit(put(b"k"), Wait::Durable).await.err(),
+        client.get(b"k").await.err(),
+        client.prove(&submitted, None, FOREVER).await.err(),
+    ] {
+        let error = error.expect("all deny");
+        assert!(error.is_access_denied(), "{error}");
+        let text = error.to_string();
+        assert!(fronts.iter().all(|it| text.contains(&it.url)), "{text}");
+    }
+
+    // One member cannot make the client do without a proof.
+    fronts[0].set(|_| problem(403, "proof_withheld", "no proof"));
+    fronts[1..].iter().for_each(|front| front.set(|_| None));
+    let absent = client.get(b"absent").await.expect("the others prove it");
+    assert_eq!((absent.value, absent.stale_for), (None, None));
+}
+
+async fn a_denial_after_a_possible_acceptance_is_not_a_rejection(place: &Place, front: &Front) {
+    let client = client(&genesis(place), vec![Api::new(&front.url).expect("a URL")]);
+    let mut posts = 0;
+    front.set(move |head| {
+        posts += usize::from(head.method == Method::POST);
+        match (head.method == Method::POST, posts) {
+            (false, _) => None,
+            (true, 1) => page(504, ("server", "proxy")),
+            (true, _) => problem(401, "unauthenticated", "revoked"),
+        }
+    });
+    let keystore = Keystore::at(place.path("keystore"));
+    // The second call repeats a transaction whose fate is still unknown.
+    for _ in 0..2 {
+        let submitted = client.submit_named(&keystore, "id", put(b"k"), Wait::Durable);
+        let error = submitted.await.expect_err("it is denied");
+        assert!(matches!(error, ClientError::TimedOut { .. }), "{error}");
+        assert!(error.to_string().contains("revoked"), "{error}");
+    }
+    let fresh = client.submit(put(b"k"), Wait::Durable).await;
+    assert!(fresh.expect_err("it is denied").is_access_denied());
+}
+
+async fn a_rate_limit_delays_requests(place: &Place, front: &Front) {
+    let (genesis, api) = (genesis(place), Api::new(&front.url).expect("a URL"));
+    let limited = Arc::new(AtomicUsize::new(0));
+    let (counter, mut seen) = (Arc::clone(&limited), Vec::new());
+    front.set(move |head| {
+        let path = head.uri.path().to_owned();
+        if seen.contains(&path) {
+            return None;
+        }
+        seen.push(path);
+        counter.fetch_add(1, Ordering::Relaxed);
+        page(429, ("retry-after", "0"))
+    });
+    let client = client(&genesis, vec![api.clone()]);
+    client.put(b"k", b"late").await.expect("it is repeated");
+    let read = client.get(b"k").await.expect("it is repeated");
+    assert!(read.value.is_some());
+    api.events(0).await.expect("it is repeated");
+    assert!(limited.load(Ordering::Relaxed) >= 4);
+    front.set(|_| page(429, ("retry-after", "3600")));
+    let error = api
+        .status(Duration::from_secs(60))
+        .await
+        .expect_err("too long");
+    assert!(error.to_string().contains("429"), "{error}");
+}
