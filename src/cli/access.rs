@@ -3,10 +3,8 @@
 //! Both only change files in the member's directory, so they work whether or not the member is
 //! running. See `docs/operate/access.md`.
 
-use std::fs::{self, Permissions};
 use std::net::IpAddr;
 use std::num::NonZeroU32;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -22,6 +20,7 @@ use crate::api::Scopes;
 use crate::api::access::show_time;
 use crate::client::Keystore;
 use crate::crypto::SecretKey;
+use crate::node::access::files::{replace_private, replace_with_mode};
 use crate::node::access::tokens::{self, Applied, State, Token};
 use crate::node::access::{AccessError, Exposure};
 use crate::node::config::{CONFIG_FILE, Settings, is_host_name};
@@ -328,12 +327,10 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
     let (certificate_pem, key_pem) = self_signed(&hosts, expires)?;
     if certificate == key {
         let both = Zeroizing::new([certificate_pem.as_str(), &key_pem].concat());
-        tokens::replace_private(dir, &key, &both)?;
+        replace_private(&key, &both)?;
     } else {
-        tokens::replace_private(dir, &key, &key_pem)?;
-        tokens::replace_private(dir, &certificate, &certificate_pem)?;
-        let public = fs::set_permissions(&certificate, Permissions::from_mode(0o644));
-        public.map_err(|error| Failure::file(&certificate, &error))?;
+        replace_private(&key, &key_pem)?;
+        replace_with_mode(&certificate, &certificate_pem, 0o644)?;
     }
     if !is_set {
         let files = [("api_certificate", CERTIFICATE_FILE), ("api_key", KEY_FILE)];

@@ -97,6 +97,11 @@ pub(crate) fn generate(dir: &Path, name: &str, address: &str) -> Result<Founder,
             "note: only members on this machine can reach that address. For a real deployment, use \
              --address HOST:PORT",
         );
+    } else {
+        say(
+            "note: only this machine can reach the HTTP API. Before you change listen_api, run \
+             `consortium certificate create` and `consortium token add`",
+        );
     }
     Ok(founder)
 }

@@ -4,6 +4,7 @@
 //! they change, and this module decides whether a member may listen where it is told to. The
 //! operator's view is in `docs/operate/access.md`.
 
+pub mod files;
 pub mod tokens;
 mod watcher;
 

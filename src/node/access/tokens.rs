@@ -7,11 +7,11 @@
 //!   directory while there is no file. A command waits until the version that it replaced is
 //!   unlocked. When `token revoke` returns, the token is therefore already rejected.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
-use std::io::{self, Read, Write};
+use std::io::{self, Read};
 use std::num::NonZeroU32;
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -19,11 +19,11 @@ use consortium_api::Scopes;
 use consortium_api::access::{Credential, Identity, show_time, token_digest};
 use consortium_blocks::{saved_text, time};
 use consortium_crypto::{Digest, SecretKey};
-use consortium_util::fs::{draft_path, sync_parent};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::AccessError;
+use super::files::{create_new, give_to_member, replace_private, unwritable};
 use crate::keys;
 
 /// The name of the token file in a member's directory.
@@ -172,7 +172,7 @@ fn check(tokens: &[Token]) -> Result<(), String> {
     if tokens.len() > TOKENS_MAX {
         return Err(format!("a member can have at most {TOKENS_MAX} tokens"));
     }
-    let (mut names, mut identities) = (BTreeSet::new(), std::collections::HashSet::new());
+    let (mut names, mut identities) = (HashSet::new(), HashSet::new());
     for (number, token) in (1..).zip(tokens) {
         let name = &token.name;
         if !is_token_name(name) {
@@ -310,7 +310,13 @@ fn change(
     edit: impl FnOnce(&mut Vec<Token>) -> Result<(), AccessError>,
 ) -> Result<Applied, AccessError> {
     let (path, lock_path) = (dir.join(TOKENS_FILE), dir.join(LOCK_FILE));
-    let lock = create_private(dir, &lock_path).map_err(unwritable(&lock_path))?;
+    let lock = match create_new(&lock_path, 0o600) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+            OpenOptions::new().write(true).open(&lock_path)
+        }
+        created => created,
+    };
+    let lock = lock.map_err(unwritable(&lock_path))?;
     lock.lock().map_err(unwritable(&lock_path))?;
     let old = read(dir)?;
     let mut token = old.tokens.unwrap_or_default();
@@ -318,7 +324,7 @@ fn change(
     let help = "revoke tokens that are no longer needed";
     check(&token).map_err(|reason| AccessError::new(&path, reason, help))?;
     let text = toml::to_string(&TokenFile { token }).expect("tokens must be serializable as TOML");
-    replace_private(dir, &path, &format!("{HEADING}{text}"))?;
+    replace_private(&path, &format!("{HEADING}{text}"))?;
     let deadline = Instant::now() + APPLY_WAIT_MAX;
     while matches!(old.handle.try_lock(), Err(TryLockError::WouldBlock)) {
         if Instant::now() >= deadline {
@@ -346,7 +352,7 @@ pub(super) fn operator(dir: &Path) -> Result<Credential, AccessError> {
     let path = dir.join(OPERATOR_FILE);
     if !path.exists() {
         let (secret, _) = new_secret().map_err(unwritable(&path))?;
-        replace_private(dir, &path, &Zeroizing::new([&secret, "\n"].concat()))?;
+        replace_private(&path, &Zeroizing::new([&secret, "\n"].concat()))?;
     }
     let help = "delete the file, and the member will write a new one";
     let text = keys::read_secret(&path);
@@ -367,60 +373,12 @@ pub fn signer_path(dir: &Path, name: &str) -> PathBuf {
 
 fn store_signer(dir: &Path, name: &str, key: &SecretKey) -> Result<(), AccessError> {
     let clients = dir.join(CLIENTS_DIR);
-    let create = || {
-        let mut builder = fs::DirBuilder::new();
-        builder.recursive(true).mode(0o700).create(&clients)?;
-        give_to_member(dir, &File::open(&clients)?)
+    let created = match fs::DirBuilder::new().mode(0o700).create(&clients) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => created.and_then(|()| give_to_member(&clients)),
     };
-    create().map_err(unwritable(&clients))?;
-    replace_private(dir, &signer_path(dir, name), &keys::client_text(key))
-}
-
-/// Durably creates or replaces a file that only the user of the member in `dir` can read.
-///
-/// # Errors
-///
-/// Fails if the file cannot be written.
-pub fn replace_private(dir: &Path, path: &Path, text: &str) -> Result<(), AccessError> {
-    let target = fs::canonicalize(path).unwrap_or_else(|_| path.into());
-    let draft = draft_path(&target);
-    let write = || {
-        fs::remove_file(&draft).ok(); // a crash may have left one
-        let mut file = create_private(dir, &draft)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&draft, &target)?;
-        sync_parent(&target)
-    };
-    write().map_err(unwritable(path))
-}
-
-/// Opens `path` for writing. If it does not exist, it is created for the member's user alone.
-fn create_private(dir: &Path, path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options.write(true).mode(0o600);
-    match options.clone().create_new(true).open(path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => options.open(path),
-        Err(error) => Err(error),
-        Ok(file) => give_to_member(dir, &file).map(|()| file),
-    }
-}
-
-/// If root has created `file`, passes it to the owner of `dir`. Otherwise a command run with `sudo`
-/// would leave a file that the member cannot read.
-fn give_to_member(dir: &Path, file: &File) -> io::Result<()> {
-    let owner = fs::metadata(dir)?;
-    if file.metadata()?.uid() == 0 && owner.uid() != 0 {
-        fchown(file, Some(owner.uid()), Some(owner.gid()))?;
-    }
-    Ok(())
-}
-
-fn unwritable(path: &Path) -> impl Fn(io::Error) -> AccessError {
-    move |error| {
-        let help = "run the command as the member's user, and check that the disk is writable";
-        AccessError::new(path, format!("the file cannot be written: {error}"), help)
-    }
+    created.map_err(unwritable(&clients))?;
+    replace_private(&signer_path(dir, name), &keys::client_text(key))
 }
 
 #[cfg(test)]

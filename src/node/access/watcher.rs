@@ -37,6 +37,7 @@ pub(crate) fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeEr
         tls_stamps: Vec::new(),
         expires: None,
         token_stamps: Vec::new(),
+        is_required: false,
         tokens: None,
         loaded: None,
         token_warnings: Vec::new(),
@@ -75,6 +76,8 @@ struct Watcher {
     expires: Option<SystemTime>,
     /// The token files as they were last loaded.
     token_stamps: Vec<Stamp>,
+    /// Whether credentials are required. Deleting files does not reset it.
+    is_required: bool,
     /// The entries in force, or `None` if there has never been a token file.
     tokens: Option<Vec<Token>>,
     /// The lock that tells commands which version of the token file is in force.
@@ -142,7 +145,8 @@ impl Watcher {
             info!(count = tokens.len(), "loaded the API's tokens");
             self.tokens = Some(tokens);
         }
-        if self.tokens.is_some() || requires_credentials(&self.dir, self.tls_files.as_ref()) {
+        self.is_required |= !is_missing || requires_credentials(&self.dir, self.tls_files.as_ref());
+        if self.is_required {
             self.require(gate, is_missing);
         }
         // Release the previous version only now that the new one is in force.

@@ -4,6 +4,7 @@
 //! are added to [`Settings`] instead.
 
 use std::net::Ipv6Addr;
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -174,7 +175,13 @@ impl Settings {
             text = with_string(&text, key, value);
         }
         let path = dir.join(CONFIG_FILE);
-        replace_file(&path, text.as_bytes()).map_err(|source| ConfigError::Read { path, source })
+        let before = std::fs::symlink_metadata(&path);
+        let replaced = replace_file(&path, text.as_bytes());
+        if let Ok(before) = before {
+            // Root must leave the file to the member. For other users this may fail harmlessly.
+            lchown(&path, Some(before.uid()), Some(before.gid())).ok();
+        }
+        replaced.map_err(|source| ConfigError::Read { path, source })
     }
 
     /// Returns [`Settings::api_idle_seconds`] as a duration.
