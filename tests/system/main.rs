@@ -3,6 +3,7 @@
 //! They share one binary, because linking the library takes longer than most of them run. To run
 //! one module, name it: `cargo test --test system archive::`.
 
+mod access;
 mod archive;
 mod browser;
 mod chaos;

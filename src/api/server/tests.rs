@@ -1,5 +1,6 @@
 //! The HTTP server answers as its document says, refuses with a reason, and bounds what it is sent.
 
+mod access;
 mod document;
 mod events;
 mod fake;

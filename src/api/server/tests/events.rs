@@ -9,6 +9,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use futures_util::StreamExt;
 
+use super::super::access::Peer;
 use super::super::events::events;
 use super::super::extract::Ask;
 use super::super::state::AppState;
@@ -173,11 +174,16 @@ async fn streams_are_counted_and_a_place_is_free_again_when_one_ends() {
 
 /// Opens a stream as the caller with the given number, without a socket.
 async fn open_from(server: &Arc<AppState>, caller: u8) -> axum::response::Response {
-    let caller = Extension(IpAddr::from([192, 0, 2, caller]).into());
+    let peer = Peer {
+        address: IpAddr::from([192, 0, 2, caller]),
+        certificate: None,
+    };
+    let pass = server.switch.gate.identify(&HeaderMap::new(), &peer);
     let query = serde_json::from_str("{}").expect("an empty query");
     events(
         State(server.clone()),
-        caller,
+        Extension(peer.address.into()),
+        Extension(pass.expect("no credential is required")),
         Ok(Ask(query)),
         HeaderMap::new(),
     )

@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use super::fake::{Fake, chain};
 use super::*;
 
-struct Waiting;
+pub(super) struct Waiting;
 
 impl StartupHost for Waiting {
     fn starting(&self) -> Starting {

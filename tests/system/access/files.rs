@@ -1,0 +1,200 @@
+//! How a member treats its certificate, its token file and the setting `api_open`.
+
+use std::net::TcpStream;
+
+use rustls::version::{TLS12, TLS13};
+
+use super::*;
+
+#[test]
+fn bad_input_is_rejected_with_its_cause() {
+    let place = Place::new();
+    let created = place.run(&words("init --names alice --dir ledger"));
+    assert!(err(&created).contains("any key may submit"));
+    for (line, exit, cause) in [
+        ("token add a --may write", 2, "\"write\" is not a scope"),
+        ("token add a --may read --for soon", 2, "90days"),
+        ("token add operator --may read", 2, "reserved"),
+        ("token revoke a", 1, "no token called 'a'"),
+        ("certificate create --host https://a", 2, "not a host name"),
+    ] {
+        fails(&place, line, exit, cause);
+    }
+    assert!(!place.path(DIR).join("tokens.toml").exists());
+
+    // This address is reserved for documentation, so a member that got past the check could not
+    // listen on it.
+    let settings = read(&place, "member.toml");
+    let local = stranger(&place).address;
+    write(
+        &place,
+        "member.toml",
+        &settings.replace(&local, "192.0.2.1:7200"),
+    );
+    fails(&place, "start", 1, "has no TLS and requires no credentials");
+    run(&place, "certificate create");
+    fails(&place, "certificate create", 1, "--replace");
+    fails(&place, "config check", 1, "but it requires no credentials");
+    let protected = read(&place, "member.toml");
+    write(
+        &place,
+        "member.toml",
+        &protected.replace("api_open = false", ""),
+    );
+    assert!(run(&place, "config check").contains("other machines can reach the API"));
+    write(&place, "member.toml", &protected);
+    run(&place, "token add a --may read");
+    fails(
+        &place,
+        "token add a --may submit",
+        1,
+        "already a token called 'a'",
+    );
+    let exposure = &place.json(&words(&format!("config check --dir {DIR}")))["exposure"];
+    assert_eq!(
+        exposure["tls"]["hosts"],
+        json!(["localhost", "127.0.0.1", "::1"])
+    );
+    assert_eq!(
+        (&exposure["is_local"], &exposure["valid_tokens"]),
+        (&json!(false), &json!(1))
+    );
+
+    let (expired, other_key) = Authority::new("old").issue("localhost", 2020);
+    for (file, text, cause) in [
+        (
+            "api.crt",
+            &*expired,
+            "api.crt: the certificate expired at 2020-01-01",
+        ),
+        (
+            "api.crt",
+            "text",
+            "api.crt: it does not contain a valid certificate",
+        ),
+        (
+            "api.key",
+            &*other_key,
+            "api.key: the private key does not match",
+        ),
+        ("api.key", "text", "api.key: it does not contain"),
+        ("tokens.toml", "[[token", "tokens.toml: line 1"),
+    ] {
+        let before = read(&place, file);
+        write(&place, file, text);
+        fails(&place, "start", 1, cause);
+        write(&place, file, &before);
+    }
+    // Unlike a file without permissions, a directory is unreadable for root too.
+    let tokens = place.path(DIR).join("tokens.toml");
+    fs::remove_file(&tokens).expect("removed");
+    fs::create_dir(&tokens).expect("created");
+    fails(&place, "start", 1, "tokens.toml: the file cannot be read");
+}
+
+#[test]
+fn a_running_member_reloads_its_files_and_keeps_the_old_ones_if_that_fails() {
+    let place = Place::new();
+    place.done(&words("init --names alice --dir ledger"));
+    run(
+        &place,
+        "certificate create --host localhost --host *.alice.example",
+    );
+    let authority = Authority::new("clients");
+    authority.install(&place);
+    let secret = run(&place, "token add reader --may read");
+    let reader = || stranger(&place).with_token(&secret);
+    let member = start(&place);
+    handshakes(&place, &secret);
+    client_certificates(&place, &authority);
+
+    let first = stranger(&place).tls;
+    run(&place, "certificate create --replace");
+    place.until("the new certificate", || {
+        reader().try_send("GET", "/livez", "", &[]).ok()
+    });
+    let mut outdated = Caller::new(&reader().address, first);
+    assert!(outdated.try_send("GET", "/livez", "", &[]).is_err());
+
+    write(&place, "api.key", "text");
+    logged(
+        &place,
+        &["api.key: it does not contain", "previous certificate"],
+    );
+    write(&place, "tokens.toml", "[[token");
+    logged(&place, &["tokens.toml: line 1", "previous tokens"]);
+    let warned = || {
+        let status = reader().get("/v1/status").ok();
+        (status["warnings"].as_array()?.len() == 2).then_some(())
+    };
+    place.until("both warnings in the status", warned);
+    fs::remove_file(place.path(DIR).join("tokens.toml")).expect("removed");
+    logged(&place, &["tokens.toml is missing"]);
+    reader().get("/v1/status").ok();
+    stranger(&place)
+        .get("/v1/status")
+        .is(401, "unauthenticated", "");
+    assert_eq!(
+        log(&place).matches("api.key: it does not contain").count(),
+        1
+    );
+
+    // Not even a restart without the client CA opens a member whose token file is lost.
+    assert_eq!(member.end("INT"), Some(0));
+    run(&place, "certificate create --replace");
+    let settings = read(&place, "member.toml").replace("api_client_ca", "# api_client_ca");
+    write(&place, "member.toml", &settings);
+    let _member = start(&place);
+    stranger(&place)
+        .get("/v1/status")
+        .is(401, "unauthenticated", "");
+    let mut old = operator(&place);
+    old.get("/v1/status").ok();
+    fs::remove_file(place.path(DIR).join("operator.token")).expect("removed");
+    place.until("a new secret", || {
+        (old.get("/v1/status").status == 401).then_some(())
+    });
+    operator(&place).get("/v1/status").ok();
+}
+
+fn handshakes(place: &Place, secret: &str) {
+    let address = stranger(place).address;
+    // A client that never starts its handshake delays nobody.
+    let _silent = TcpStream::connect(&address).expect("connected");
+    for version in [&TLS12, &TLS13] {
+        let tls = trusting(&read(place, "api.crt"), &[version], None);
+        let mut caller = Caller::new(&address, Some(tls)).with_token(secret);
+        caller.host = "api.alice.example:7200";
+        caller.get("/v1/status").ok();
+        caller.host = "a.b.alice.example";
+        caller
+            .get("/v1/status")
+            .is(403, "not_allowed", "not a name");
+    }
+    let plain = Caller::new(&address, None).get("/v1/status");
+    plain.is(400, "tls_required", "HTTPS");
+}
+
+fn client_certificates(place: &Place, authority: &Authority) {
+    run(
+        place,
+        "token add audit --may read --client-certificate audit",
+    );
+    let presenting = |own| stranger(place).with_certificate(place, &own);
+    let foreign = Authority::new("foreign");
+    for (own, cause) in [
+        (authority.issue("audit", 2020), "expired"),
+        (foreign.issue("audit", 4000), "UnknownIssuer"),
+    ] {
+        assert!(presenting(own).try_send("GET", "/livez", "", &[]).is_err());
+        logged(place, &["rejected a TLS handshake", cause]);
+    }
+    let mut stream = presenting(authority.issue("audit", 4000));
+    stream.get("/v1/events").ok();
+    write(place, "clients.crt", &foreign.pem());
+    stream.stream_until("never");
+    logged(place, &["no longer trusted"]);
+    presenting(foreign.issue("audit", 4000))
+        .get("/v1/status")
+        .ok();
+}
