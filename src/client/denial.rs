@@ -7,6 +7,7 @@
 //! operation fails with a denial only when every member has denied it.
 
 use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_api::Problem;
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
@@ -135,10 +136,18 @@ impl Denials {
         }
     }
 
+    /// Lists each cause once, after the addresses of the members that gave it.
     fn causes(&self) -> String {
-        let mut causes: Vec<&str> = self.0.iter().map(|it| it.message.as_str()).collect();
-        causes.sort_unstable();
-        causes.join("; ")
+        let mut causes: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for Problem { message, .. } in &self.0 {
+            // An address contains no space. A custom transport may not name the member.
+            let (member, cause) = message.split_once(": ").unwrap_or(("a member", message));
+            causes.entry(cause).or_default().insert(member);
+        }
+        let lines = causes
+            .into_iter()
+            .map(|(cause, members)| format!("{}: {cause}", Vec::from_iter(members).join(", ")));
+        Vec::from_iter(lines).join("; ")
     }
 }
 
@@ -196,8 +205,8 @@ pub(super) fn of_response(
 /// Returns the error for a proof that the member at `base` withheld, as it `said`.
 pub(super) fn withheld(base: &str, said: &Problem, token: Option<&str>) -> Problem {
     let message = format!("{base}: {}", quoted(&said.message, token));
-    let help = "this proof needs a token with the scope read, without a prefix; ask the member's \
-                operator for one (`consortium token add`)";
+    let help = "ask the member's operator for a token with the scope read, without a prefix \
+                (`consortium token add`)";
     Problem::new(403, PROOF_WITHHELD, message, help)
 }
 

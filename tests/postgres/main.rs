@@ -14,6 +14,7 @@ use tables::Rig;
 mod applying;
 mod coexisting;
 mod connecting;
+mod credentials;
 mod destination;
 mod following;
 mod isolating;

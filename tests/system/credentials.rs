@@ -5,6 +5,7 @@
 //! req -x509` does. `client.pem` is for `billing`.
 
 mod front;
+mod scopes;
 
 use std::fs;
 use std::path::Path;
@@ -61,6 +62,11 @@ fn genesis(place: &Place) -> Genesis {
     Genesis::from_json(&text).expect("a genesis file")
 }
 
+fn cluster(place: &Place) -> serde_json::Value {
+    let text = fs::read_to_string(place.path("ledger/cluster.json")).expect("it exists");
+    serde_json::from_str(&text).expect("JSON")
+}
+
 fn client(genesis: &Genesis, apis: Vec<Api>) -> Client {
     let options = Options {
         limit: FOREVER,
@@ -81,8 +87,8 @@ fn clients_name_what_is_wrong_with_a_server_and_use_the_members_that_accept_them
     let place = Place::new();
     let _dev = Dev::start(&place, &[]);
     done(&place, "--dir ledger submit put k v");
-    let status = place.json(&["--dir", "ledger", "status"]);
-    let url = |number: usize| status["members"][number]["api"].as_str().expect("a URL");
+    let cluster = cluster(&place);
+    let url = |number: usize| cluster["members"][number]["api"].as_str().expect("a URL");
     let runtime = Runtime::new().expect("a runtime");
     certificates_are_checked(&place, &runtime, url(0));
     let fronts = [0, 1, 2, 3].map(|number| runtime.block_on(Front::start(url(number), None)));
@@ -141,8 +147,13 @@ fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
     }
     let document = serde_json::json!({ "members": entries }).to_string();
     fs::write(place.path("all.json"), &document).expect("written");
-    let status = place.json(&["status", "--credentials", "all.json"]);
-    assert!((0..4).all(|number| status["members"][number]["reachable"] == true));
+    // `status` gives a member less than half a second, which a busy machine can exceed.
+    place.until("every member accepts its token", || {
+        let output = place.run(&["status", "--credentials", "all.json", "-o", "json"]);
+        let status: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
+        let is_reachable = |number: usize| status["members"][number]["reachable"] == true;
+        (0..4).all(is_reachable).then_some(())
+    });
 
     fs::write(
         place.path("wrong.json"),

@@ -1,0 +1,169 @@
+//! The clients against members that use TLS and require tokens.
+
+use consortium::api::{EventFilter, Problem};
+use consortium::client::CredentialsFile;
+use serde_json::json;
+
+use super::*;
+
+const MEMBERS: [&str; 4] = [
+    "ledger/member-0",
+    "ledger/member-1",
+    "ledger/member-2",
+    "ledger/member-3",
+];
+const VERIFIED: &str = "--genesis ledger/genesis.json --credentials";
+
+/// Adds the token `name` to every member, and writes its secrets to the files `FILE.token`.
+fn issue(place: &Place, name: &str, scopes: &str, file: &str) {
+    for dir in MEMBERS {
+        let line = format!("token add {name} --may {scopes} --for 1day --dir {dir}");
+        let path = place.path(&format!("{dir}-{file}.token"));
+        fs::write(path, done(place, &line)).expect("written");
+    }
+}
+
+fn revoke(place: &Place, name: &str) {
+    for dir in MEMBERS {
+        done(place, &format!("token revoke {name} --dir {dir}"));
+    }
+}
+
+fn apis(place: &Place, name: &str) -> Vec<Api> {
+    let file = CredentialsFile::read(place.path(name));
+    file.and_then(|file| file.apis()).expect("a valid file")
+}
+
+#[test]
+fn clients_do_what_their_tokens_permit_and_say_what_needs_more() {
+    let place = Place::new();
+    done(&place, "init --members 4 --dir ledger");
+    for dir in MEMBERS {
+        done(
+            &place,
+            &format!("certificate create --host localhost --dir {dir}"),
+        );
+    }
+    issue(&place, "billing", "read:bills/,submit", "billing");
+    issue(&place, "audit", "read", "audit");
+    let _dev = Dev::start(&place, &[]);
+
+    // The certificates do not name 127.0.0.1, so this works only because they are pinned.
+    done(&place, "--dir ledger submit put wages/1 secret");
+    done(
+        &place,
+        "--dir ledger space create bills/private/ --forgettable --writers everybody",
+    );
+    assert_eq!(
+        done(&place, "--dir ledger/member-1 get wages/1"),
+        "secret\n"
+    );
+    done(&place, "--dir ledger/member-2 member list");
+    let cluster = cluster(&place);
+    for name in ["billing", "audit"] {
+        let entry = |(number, dir): (usize, &&str)| {
+            let url = cluster["members"][number]["api"].as_str().expect("a URL");
+            let (token, ca) = (format!("{dir}-{name}.token"), format!("{dir}/api.crt"));
+            json!({"url": url.replace("127.0.0.1", "localhost"), "token_file": token, "ca": ca})
+        };
+        let members: Vec<_> = MEMBERS.iter().enumerate().map(entry).collect();
+        let document = json!({ "members": members }).to_string();
+        fs::write(place.path(&format!("{name}.json")), document).expect("written");
+    }
+    let url = apis(&place, "audit.json")[0].base().to_owned();
+    let line = format!("get wages/1 --api {url} --ca ledger/member-0/api.crt");
+    fails(&place, &line, 1, &[&url, "no token was sent"]);
+    fails(&place, &line.replace("https", "http"), 1, &["requires TLS"]);
+    let line = format!("{VERIFIED} audit.json submit put a b");
+    fails(&place, &line, 1, &[&url, "submit"]);
+
+    a_prefix_token_works_on_the_command_line(&place);
+    let runtime = Runtime::new().expect("a runtime");
+    runtime.block_on(a_prefix_token_works_in_rust(&place));
+    runtime.block_on(a_stream_survives_a_new_token_and_ends_with_a_revoked_one(
+        &place,
+    ));
+}
+
+fn a_prefix_token_works_on_the_command_line(place: &Place) {
+    let billing = |line: &str| format!("{VERIFIED} billing.json {line}");
+    done(place, &billing("submit --proof proof put bills/1 open"));
+    done(place, &billing("submit cas bills/1 open paid"));
+    assert_eq!(done(place, &billing("get bills/1 --certified")), "paid\n");
+    done(place, &billing("submit put bills/private/1 erasable"));
+    assert_eq!(done(place, &billing("get bills/private/1")), "erasable\n");
+    let events = done(place, &billing("tail --from 0 --prefix bills/ -o json"));
+    assert!(events.contains("paid"), "{events}");
+    assert!(
+        !events.contains("erasable") && !events.contains("wages"),
+        "{events}"
+    );
+    for (line, cause) in [
+        ("get bills/2", "is absent"),
+        ("get bills/2 --certified", "the scope read"),
+        ("get wages/1", "scope"),
+        ("list bills/", "the scope read"),
+        ("block 1", "scope"),
+        ("tail --from 0 --follow", "--prefix"),
+    ] {
+        fails(place, &billing(line), 1, &[cause]);
+    }
+}
+
+async fn a_prefix_token_works_in_rust(place: &Place) {
+    let genesis = genesis(place);
+    let all = apis(place, "billing.json");
+    for (key, apis) in [(b"bills/3", all.clone()), (b"bills/4", all[..1].to_vec())] {
+        let client = client(&genesis, apis.clone());
+        assert_eq!(client.get_value(key).await, Ok(None));
+        let withheld = client.get(key).await.expect_err("absence has no proof");
+        let ClientError::Refused {
+            problem: Problem { code, .. },
+        } = withheld
+        else {
+            panic!("{withheld}");
+        };
+        assert_eq!(code, "proof_withheld");
+        let status = apis[0].status(FOREVER).await.expect("any token may ask");
+        client
+            .put(b"other", b"v")
+            .await
+            .expect("it may write anywhere");
+        let written = client.cas(key, None, b"new").await.expect("it may read it");
+        assert_eq!(written.result.map(|result| result.code), Some(0));
+        let mut filter = EventFilter::default();
+        filter.prefix = key.to_vec().into();
+        let events = Members::new(apis, FOREVER).events(status.tip.sequence);
+        let rules = Rules::of(&genesis).expect("valid rules");
+        let event = events.only(filter).verified(&rules).next().await;
+        assert_eq!(event.expect("it is proved").height, written.height);
+        assert_eq!(client.get_value(key).await, Ok(Some("new".into())));
+        let plain = client.put(b"bills/private/2", b"plain").await;
+        let plain = plain.expect_err("it could never be erased").to_string();
+        assert!(plain.contains("forgettable space"), "{plain}");
+    }
+}
+
+async fn a_stream_survives_a_new_token_and_ends_with_a_revoked_one(place: &Place) {
+    let rules = Rules::of(&genesis(place)).expect("valid rules");
+    let members = Members::new(apis(place, "audit.json"), FOREVER);
+    let mut events = members.events(0).verified(&rules);
+    events.next().await.expect("the first event");
+    issue(place, "audit-2", "read", "audit");
+    revoke(place, "audit");
+    done(place, "--dir ledger submit put last renewed");
+    loop {
+        let event = events.next().await.expect("the new token is used");
+        if event.operation.to_string().contains("renewed") {
+            break;
+        }
+    }
+    revoke(place, "audit-2");
+    let error = events.next().await.expect_err("the token is revoked");
+    assert!(error.is_access_denied(), "{error}");
+    assert_eq!(
+        error.to_string().matches("https://localhost").count(),
+        4,
+        "{error}"
+    );
+}
