@@ -6,8 +6,19 @@
 b'paid'
 """
 
+from .asynchronous import AsyncClient, AsyncEvents, AsyncListing, PendingListing
 from .client import Client, Listing
-from .errors import Error, Forgotten, ProofError, Refused, Rejected, StaleWarning, Unreachable
+from .credentials import Credentials
+from .errors import (
+    AccessError,
+    Error,
+    Forgotten,
+    ProofError,
+    Refused,
+    Rejected,
+    StaleWarning,
+    Unreachable,
+)
 from .event_proofs import Event
 from .events import Events
 from .keys import Key
@@ -15,7 +26,12 @@ from .proofs import Genesis, Page, Result, Value
 from .records import Difference, Entry, Query, Space
 
 __all__ = [
+    "AccessError",
+    "AsyncClient",
+    "AsyncEvents",
+    "AsyncListing",
     "Client",
+    "Credentials",
     "Difference",
     "Entry",
     "Error",
@@ -26,6 +42,7 @@ __all__ = [
     "Key",
     "Listing",
     "Page",
+    "PendingListing",
     "ProofError",
     "Query",
     "Refused",

@@ -5,22 +5,30 @@ that the proof answers the request that was made. A write is signed once and the
 on every retry, to any member, so that it never executes twice.
 """
 
+import os
 import re
 import secrets
 import ssl
+import threading
+import time
+import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime
 from statistics import median_low
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, Self, TypeVar, cast
 from urllib.parse import urlencode
 
+from .agreement import agreed, forgettable_modes, is_absent
+from .cancellation import sleep
+from .credentials import Credentials, File
 from .encoding import Text, decode, part, raw, u
-from .errors import Error, Forgotten, Refused, Rejected, Unreachable, need
+from .errors import AccessError, Error, Forgotten, Refused, Rejected, Unreachable, need
 from .event_proofs import Event as Event
 from .events import Events
 from .keys import Key
-from .members import Member, Members
+from .member import Member
+from .members import PAUSE, Members
 from .operations import STAND_IN, plain_keys
 from .proofs import Genesis, Json, Page, Result, Value, read_group
 from .reads import Read
@@ -42,22 +50,66 @@ class Client:
     fetches the document from a member. Without a `key`, the client can only read. A call raises
     `Unreachable` if too few members respond within `timeout` seconds, and a write raises `Rejected`
     if its result code is not 0. Several threads may share one client.
+
+    `credentials` are the members' `Credentials`, or the path of a credentials file. If `urls` is
+    None, they also list the members. `tls` applies to members without their own CA or certificate.
     """
 
     def __init__(
         self,
-        urls: str | Iterable[str],
+        urls: str | Iterable[str] | None,
         genesis: Genesis | str,
         key: Key | None = None,
         *,
         timeout: float = 30.0,
         tls: ssl.SSLContext | None = None,
+        credentials: Credentials | Iterable[Credentials] | File = (),
     ) -> None:
-        self._members = Members([urls] if isinstance(urls, str) else urls, timeout, tls)
+        self._configure(urls, key, timeout, tls, credentials)
         self.genesis = genesis if isinstance(genesis, Genesis) else self._fetch(genesis)
-        self.key = key
+
+    def _configure(
+        self,
+        urls: str | Iterable[str] | None,
+        key: Key | None,
+        timeout: float,
+        tls: ssl.SSLContext | None,
+        credentials: Credentials | Iterable[Credentials] | File,
+    ) -> None:
+        """The part of the constructor that uses no network, which `AsyncClient` shares."""
+        if isinstance(credentials, str | os.PathLike):
+            credentials = Credentials.load(credentials)
+        elif isinstance(credentials, Credentials):
+            credentials = [credentials]
+        urls = [urls] if isinstance(urls, str) else urls
+        self._members, self.key = Members(urls, timeout, tls, credentials), key
+        self._streams: weakref.WeakSet[Events] = weakref.WeakSet()
         # The greatest height that this client has verified. No read returns an older state.
         self._seen = 0
+        # Whether the members have said that the credentials may not read every key.
+        self._is_scoped = False
+        self._lock = threading.RLock()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Closes the client's event streams and idle connections. A later call reconnects."""
+        with self._lock:
+            streams = [*self._streams]
+        for stream in streams:
+            stream.close()
+        for member in self._members.order:
+            member.connections.close()
+
+    def _saw(self, height: int) -> int:
+        """Records that the ledger has reached `height`, and returns the greatest such height."""
+        with self._lock:
+            self._seen = max(self._seen, height)
+            return self._seen
 
     def _fetch(self, chain: str) -> Genesis:
         if not re.fullmatch("[0-9a-fA-F]{64}", chain):
@@ -151,11 +203,11 @@ class Client:
             most = f"a forgettable value has at most {FORGETTABLE_BYTES_MAX} bytes"
             raise Refused(413, "too_large", f"{most}, not {len(value)}; nothing was sent")
         self._present()
-        spaces = self._forgettable_spaces([key])
-        if not spaces:
+        modes = self._forgettable_modes([key])
+        if not modes:
             raise Error(f"{key!r} is in no forgettable space, so write it with put")
         # A repeated call must arrive at the same stand-in if the ledger will not accept a second.
-        is_once = spaces[0].mode == "once"
+        is_once = "once" in modes.values()
         salt_id, salt = "" if is_once else id, secrets.token_bytes(32)
         if salt_id is not None:
             salt = signer.derive_salt(self.genesis.chain, salt_id, key, value)
@@ -178,15 +230,21 @@ class Client:
             return member.ask(path, seconds, "PUT", salt + value)
 
         try:
-            needed = min(self._members.faults(self.genesis.seats) + 1, listed)
-            self._members.ask(give, listed, needed)
+            self._members.ask(give, listed, self._members.convincing(self.genesis.seats))
+        except AccessError as error:
+            what = "the digest is in the ledger, but too few members have the value"
+            raise Unreachable(f"{what}; repeat the call ({error})") from error
         except (Refused, Unreachable):
             if self._is_wanted(key, stand_in(key, salt, value)):
                 raise
 
     def _is_wanted(self, key: bytes, held: bytes) -> bool:
         """Returns False if the version with this stand-in is forgotten or not in the history."""
-        page = self.history(key, limit=1000).first
+        try:
+            page = self.history(key, limit=1000).first
+        except AccessError as error:
+            # A narrow scope shows at most the current value.
+            return error.code != "proof_withheld" or self.get(key).value == held
         found = next((entry for entry in page.items if entry.value == held), None)
         return found.state == "present" if found else page.next is not None
 
@@ -195,23 +253,31 @@ class Client:
 
         The ledger would reject it too, but only after storing it in a block.
         """
-        for space in self._forgettable_spaces(plain_keys(operation)):
+        for prefix in self._forgettable_modes(plain_keys(operation)):
             advice = "use put_forgettable; nothing was sent"
-            raise Error(f"the space {space.prefix!r} is forgettable: {advice}")
+            raise Error(f"the space {prefix!r} is forgettable: {advice}")
 
-    def _forgettable_spaces(self, keys: Sequence[bytes]) -> Sequence[Space]:
-        """Returns the forgettable spaces that contain any of `keys`.
+    def _forgettable_modes(self, keys: Sequence[bytes]) -> dict[bytes, str]:
+        """Returns the mode of each forgettable space that contains any of `keys`, by prefix.
 
         Call `_present` first, because a proof from before a space was created is valid too. The
         result is never cached, because a space can be removed and created again with other rules.
         """
         if not keys or self.genesis.parameters["application"] != "records":
-            return []
+            return {}
         shared, last = min(keys), max(keys)
         while not last.startswith(shared):
             shared = shared[:-1]
-        spaces = (it for it in self.spaces(shared, limit=1000) if it.forgettable)
-        return [it for it in spaces if any(key.startswith(it.prefix) for key in keys)]
+        if not self._is_scoped:
+            try:
+                spaces = (it for it in self.spaces(shared, limit=1000) if it.forgettable)
+                ours = (it for it in spaces if any(key.startswith(it.prefix) for key in keys))
+                return {it.prefix: it.mode for it in ours}
+            except AccessError as error:
+                if error.code != "proof_withheld":
+                    raise
+        needed = self._members.convincing(self.genesis.seats)
+        return agreed(self._members, needed, self._seen, forgettable_modes(shared, keys))[0]
 
     def _own_key(self) -> Key:
         if self.key is None:
@@ -256,15 +322,20 @@ class Client:
         def tell(member: Member, seconds: float) -> int:
             return int(member.status(self.genesis.chain, seconds)["height"])
 
-        if self.genesis.parameters["application"] in ("kv", "records"):
+        has_keys = self.genesis.parameters["application"] in ("kv", "records")
+        if has_keys and not self._is_scoped:
             # No member can prove a future block, and one of f + 1 proves its newest honestly.
             wanted = min(faulty + 1, named)
-            proved = max(members.ask(prove, wanted, wanted))
-            self._seen = max(self._seen, proved)
-            return self._seen
+            try:
+                return self._saw(max(members.ask(prove, wanted, wanted)))
+            except AccessError as error:
+                if error.code != "forbidden":
+                    raise
         # The median of 2f + 1 heights lies between the heights of two correct members.
         wanted = min(2 * faulty + 1, named)
-        return max(median_low(members.ask(tell, wanted, wanted)), self._seen)
+        height = median_low(members.ask(tell, wanted, wanted))
+        self._is_scoped = has_keys
+        return self._saw(height) if has_keys else max(height, self._seen)
 
     def send(self, signed: bytes) -> Result:
         """Sends a transaction from `sign` and verifies its result. Sending it again is safe."""
@@ -274,7 +345,7 @@ class Client:
                 # A forgettable space may have been created since these bytes were signed.
                 self._present()
                 self._keep_out_plain_values(operation)
-            except Unreachable as error:
+            except (AccessError, Unreachable) as error:
                 error.signed = signed
                 raise
         return self._send(signed)
@@ -282,12 +353,20 @@ class Client:
     def _send(self, signed: bytes) -> Result:
         [(sequence, _, operation)] = read_group(signed[40:-64])
         client = signed[:32].hex()
+        # The number of times that a member accepted the transaction, or may have.
+        deliveries = 0
 
         def submit(member: Member, seconds: float) -> Result:
+            nonlocal deliveries
             path = (
                 f"/v1/transactions?wait=durable&timeout_ms={min(int(seconds * 1000) + 1, 120_000)}"
             )
-            member.ask(path, seconds, "POST", signed)
+            deliveries += 1
+            try:
+                member.ask(path, seconds, "POST", signed)
+            except (AccessError, ConnectionRefusedError):
+                deliveries -= 1
+                raise
             told = member.ask(f"/v1/transactions/{client}/{sequence}?proof=true", seconds)
             result = self.genesis.check(told["proof"])
             is_ours = isinstance(result, Result) and result.client == client
@@ -298,10 +377,17 @@ class Client:
 
         try:
             [result] = self._members.ask(submit)
+        except AccessError as error:
+            error.signed = signed
+            if not deliveries:
+                raise
+            unknown = Unreachable(f"the write may have executed, but has no proof yet ({error})")
+            unknown.signed = signed
+            raise unknown from error
         except Unreachable as error:
             error.signed = signed
             raise
-        self._seen = max(self._seen, result.height)
+        self._saw(result.height)
         if result.code != 0:
             raise Rejected(result)
         return result
@@ -309,14 +395,28 @@ class Client:
     # --- Reads ---
 
     def get(self, key: Text) -> Value:
-        """Returns the current value of `key`. Its `value` is None if the key is proved absent."""
+        """Returns the current value of `key`. Its `value` is None if the key is absent."""
         key = raw(key)
 
         def check(shown: object) -> Value:
             need(isinstance(shown, Value) and shown.key == key, "the proof is about something else")
             return cast(Value, shown)
 
-        return self._read(f"/v1/kv/{key.hex()}?certified=true&encoding=hex", check, None)
+        members, deadline = self._members, time.monotonic() + self._members.timeout
+        while True:
+            try:
+                path = f"/v1/kv/{key.hex()}?certified=true&encoding=hex"
+                return self._read(path, check, None, may_be_absent=True)
+            except AccessError as error:
+                if error.code != "proof_withheld" or time.monotonic() > deadline:
+                    raise
+            needed = members.convincing(self.genesis.seats)
+            absent, height = agreed(members, needed, self._seen, is_absent(key))
+            self._saw(height)
+            if absent:
+                return Value(key, None, height, datetime.now(UTC), {})
+            # The key has just been written, so it will have a proof in a moment.
+            sleep(PAUSE)
 
     def entry(self, key: Text, at: Moment | None = None) -> Entry | None:
         """Returns the version of `key` at the moment `at`, or now, with its time and signer.
@@ -391,16 +491,22 @@ class Client:
 
         return self._read(f"/v1/{query.name}?certified=true&{urlencode(parameters)}", check, state)
 
-    def _read(self, path: str, check: Callable[[object], Proved], state: int | None) -> Proved:
+    def _read(
+        self,
+        path: str,
+        check: Callable[[object], Proved],
+        state: int | None,
+        may_be_absent: bool = False,
+    ) -> Proved:
         def prove(member: Member, seconds: float) -> Proved:
             return check(self.genesis.check(member.ask(path, seconds).get("proof", {})))
 
         if state is None:
-            newest = Read(self._members, self.genesis, prove, self._seen).newest()
+            newest = Read(self._members, self.genesis, prove, self._seen, may_be_absent).newest()
         else:
             # The height is fixed, so one valid proof is enough.
             [newest] = self._members.ask(prove, is_read=True)
-        self._seen = max(self._seen, newest.height)
+        self._saw(newest.height)
         return newest
 
     def events(
@@ -412,7 +518,10 @@ class Client:
         signer: str | None = None,
     ) -> "Events":
         """Follows the executed transactions from sequence `start` up to, but excluding, `end`."""
-        return Events(self._members, self.genesis, start, end, raw(prefix), signer)
+        stream = Events(self._members, self.genesis, start, end, raw(prefix), signer)
+        with self._lock:
+            self._streams.add(stream)
+        return stream
 
 
 class Listing(Generic[T]):

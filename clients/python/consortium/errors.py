@@ -38,6 +38,26 @@ class Refused(Error):
         self.status, self.code = status, code
 
 
+class AccessError(Error):
+    """Too few members are left, because the others rejected the credentials or failed TLS.
+
+    `causes` says for each of those members' URLs what went wrong. `code` is the most common cause:
+    `unauthenticated` (a missing, unknown, expired or revoked credential), `forbidden` (a missing
+    scope), `proof_withheld` (the proof would show keys outside the scope) or `tls`. After a write,
+    `signed` has the transaction if it was sent to any member.
+    """
+
+    signed: bytes | None = None
+
+    def __init__(self, code: str, causes: dict[str, str]) -> None:
+        urls: dict[str, list[str]] = {}
+        for url, cause in causes.items():
+            urls.setdefault(cause, []).append(url)
+        each = "; ".join(f"{', '.join(those)}: {cause}" for cause, those in urls.items())
+        super().__init__(f"{code}: {each}")
+        self.code, self.causes = code, causes
+
+
 class Rejected(Error):
     """A transaction is recorded in a block, but changed nothing. `code` says why: `denied`, ..."""
 
@@ -48,7 +68,10 @@ class Rejected(Error):
 
 
 class Unreachable(Error):
-    """The call timed out. A write may still execute, so retry it with `Client.send(signed)`."""
+    """The call timed out, or a write lost access to the members after it had been sent.
+
+    A write may still execute, so retry it with `Client.send(signed)`.
+    """
 
     signed: bytes | None = None
 

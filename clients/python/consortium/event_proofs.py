@@ -19,10 +19,13 @@ from datetime import datetime
 from itertools import pairwise
 from typing import Any, TypeVar
 
+from .cancellation import sleep
 from .crypto import digest
-from .encoding import Reader, decode, fixed, time_of, u
-from .errors import ProofError, Refused, Unreachable, need
-from .members import FAILURES, PATIENCE, PAUSE, Member, Members
+from .encoding import Reader, decode, fixed, parse_json, time_of, u
+from .errors import AccessError, ProofError, Refused, Unreachable, need
+from .event_stream import batches
+from .member import Member, read
+from .members import FAILURES, PATIENCE, PAUSE, Members, denial
 from .operations import keys_of, read_operation, to_json
 from .proofs import CODES, Genesis, Header, Json, Result, header_of, read_group
 
@@ -103,6 +106,8 @@ class EventVerifier:
         self._names: dict[str, Event] = {}
         # The number of events that a certified header has shown to exist.
         self._size = 0
+        # The members that withhold the receipts of skipped events.
+        self._withholding: set[Member] = set()
 
     def verify(self, member: Member, claims: list[Event]) -> Iterator[Event]:
         """Yields `claims` one by one, and raises at the first that cannot be verified."""
@@ -129,8 +134,13 @@ class EventVerifier:
             return sequence < self._size
 
         try:
-            if sequence >= self._size:
+            if sequence >= self._size and member not in self._withholding:
                 self._receipts(member, [sequence])
+        except AccessError as error:
+            if error.code == "unauthenticated":
+                raise
+            # The receipt of a skipped event is usually outside a narrow scope.
+            self._withholding.add(member)
         except Refused as refusal:
             if refusal.code != "unknown_path":
                 raise
@@ -138,6 +148,9 @@ class EventVerifier:
             if self._application in ("kv", "records") and not eventually(read_size):
                 why = f"the member skipped to event {sequence}, which it cannot prove"
                 raise Unreachable(why) from None
+        is_unproved = sequence >= self._size and member in self._withholding
+        if is_unproved and not eventually(lambda: self._witnesses.have(member, sequence)):
+            raise Unreachable(f"the member skipped to event {sequence}, which the others lack")
 
     def _receipts(self, member: Member, sequences: list[int]) -> list[Receipt]:
         """Fetches and verifies the receipts of a non-empty prefix of `sequences`."""
@@ -287,23 +300,53 @@ class Witnesses:
     def __init__(self, members: Members, genesis: Genesis) -> None:
         self._members, self._genesis = members, genesis
         self._resting_until: dict[Member, float] = {}
+        # The witnesses that have rejected the credentials, and those that show them no blocks.
+        self._denied: dict[Member, AccessError] = {}
+        self._scoped: set[Member] = set()
         # The events, by sequence, of the block that each witness was last asked for.
         self._blocks: dict[Member, tuple[int, dict[int, Event]]] = {}
+
+    def have(self, streaming: Member, sequence: int) -> bool:
+        """Returns whether enough witnesses report that the event `sequence` exists."""
+        missing = self._members.convincing(self._genesis.seats) - 1
+        for witness in self._members.order:
+            if missing > 0 and witness is not streaming and witness not in self._denied:
+                try:
+                    missing -= witness.status(self._genesis.chain, PATIENCE)["sequence"] > sequence
+                except FAILURES as error:
+                    self._members.pass_over(witness)
+                    if isinstance(error, AccessError):
+                        self._denied[witness] = error
+        if missing > 0:
+            self._check_access()
+        return missing <= 0
+
+    def _check_access(self) -> None:
+        """Raises if a correct witness rejects the credentials, and so cannot confirm anything."""
+        if len(self._denied) > max(self._members.faults(self._genesis.seats), 1):
+            error = denial(self._denied.values())
+            self._denied.clear()
+            raise error
 
     def compare(self, streaming: Member, event: Event) -> Verdict:
         needed = max(self._members.faults(self._genesis.seats), 1)
         start, agreeing, is_contradicted = time.monotonic(), 0, False
-        others = [it for it in self._members.order if it is not streaming]
+        others = [
+            it for it in self._members.order if it is not streaming and it not in self._denied
+        ]
         pending = [it for it in others if self._resting_until.get(it, start) <= start]
         while pending and agreeing < needed:
             witness = pending.pop(0)
             try:
-                theirs = self._events(witness, event.height).get(event.sequence)
+                theirs = self._event(witness, event)
+            except AccessError as error:
+                self._denied[witness] = error
+                continue
             except FAILURES as error:
                 is_lagging = isinstance(error, Refused) and error.code == "not_found"
                 if is_lagging and time.monotonic() < start + PATIENCE:
                     pending.append(witness)
-                    time.sleep(PAUSE / len(pending))
+                    sleep(PAUSE / len(pending))
                 else:
                     self._resting_until[witness] = time.monotonic() + WITNESS_REST
                 continue
@@ -311,7 +354,29 @@ class Witnesses:
                 agreeing += 1
             else:
                 is_contradicted = True
+        if agreeing < needed:
+            self._check_access()
         return Verdict(agreeing >= needed, is_contradicted)
+
+    def _event(self, witness: Member, event: Event) -> Event | None:
+        """Returns the witness's version of `event`, from its block or else from its stream."""
+        if witness not in self._scoped:
+            try:
+                return self._events(witness, event.height).get(event.sequence)
+            except AccessError as error:
+                if error.code != "forbidden":
+                    raise
+                self._scoped.add(witness)
+        with witness.open(f"/v1/events?from={event.sequence}", PATIENCE) as response:
+            if response.status != 200:
+                raise witness.refusal(read(response, PATIENCE))
+            message = next(batches(response), [{}])[0]
+        if message.get(b"event") == b"error":
+            raise witness.refusal(parse_json(message[b"data"]))
+        if b"id" in message and b"data" not in message:
+            why = f"the token may not read event {event.sequence}, so it cannot be confirmed"
+            raise AccessError("forbidden", {witness.url: why})
+        return read_claim(parse_json(message[b"data"]))
 
     def _events(self, witness: Member, height: int) -> dict[int, Event]:
         if witness in self._blocks and self._blocks[witness][0] == height:
@@ -343,7 +408,7 @@ def eventually(attempt: Callable[[], T]) -> T:
     """Repeats `attempt` until its result is truthy or `CERTIFICATE_PATIENCE` has passed."""
     deadline = time.monotonic() + CERTIFICATE_PATIENCE
     while not (result := attempt()) and time.monotonic() < deadline:
-        time.sleep(PAUSE)
+        sleep(PAUSE)
     return result
 
 

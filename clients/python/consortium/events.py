@@ -5,33 +5,29 @@ delivered, and sequences must be consecutive, so nothing can be invented, change
 unfiltered stream. In a filtered stream a member can still skip an event that matches.
 """
 
-import time
+import threading
 from collections.abc import Generator, Iterator
-from http.client import HTTPResponse
 from typing import Self
 from urllib.parse import urlencode
 
+from .cancellation import Cancelled, Scope, sleep
 from .encoding import parse_json
-from .errors import ProofError, Unreachable, need
+from .errors import AccessError, ProofError, Unreachable, need
 from .event_proofs import Event, EventVerifier, read_claim
-from .members import FAILURES, PAUSE, Member, Members, read, refusal
+from .event_stream import SILENCE, Message, batches
+from .member import Member, read
+from .members import FAILURES, PATIENCE, PAUSE, Members
 from .proofs import MALFORMED, Genesis
 
-EVENT_BYTES_MAX = 8 << 20
 PASSED_MAX = 1 << 20
 """The most events that one message may skip. A member skips at most one block at a time."""
-SILENCE = 12.0
-"""Seconds after which a silent stream is considered dead. Members send a keep-alive every 10."""
-
-Message = dict[bytes, bytes]
-"""The fields of a server-sent event. A keep-alive has one field with an empty name."""
 
 
 class Events:
     """An iterator over verified events, without gaps or repeats. Use `with` to close it.
 
     `position` is the sequence at which to resume. It also advances over events that the filter
-    skips. After `Unreachable` or `ProofError`, the next call tries again from there.
+    skips. After an exception, the next call tries again from there.
     """
 
     def __init__(
@@ -50,29 +46,67 @@ class Events:
         self._genesis = genesis
         self._verifier = EventVerifier(members, genesis, prefix, signer)
         self._steps: Generator[Event | None, None, None] | None = None
+        # The members that have rejected the credentials. This stream does not ask them again.
+        self._denied: dict[Member, AccessError] = {}
+        # Closing cancels the scope and replaces it. A connection belongs to the scope that made it.
+        self._scope = self._connected_in = Scope()
+        self._reading = threading.Lock()
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> Event:
+        if event := self._next(self._scope):
+            return event
+        raise StopIteration
+
+    def _next(self, scope: Scope) -> Event | None:
+        """Returns the next event, or None at the end or as soon as `scope` is cancelled."""
+        with self._reading, scope.entered():
+            if scope is not self._connected_in:
+                self._disconnect()
+                self._connected_in = scope
+            try:
+                return self._follow()
+            except Cancelled:
+                self._disconnect()
+                return None
+            except AccessError:
+                self._denied.clear()
+                raise
+
+    def _follow(self) -> Event | None:
         while self._end is None or self.position < self._end:
             if self._steps is None:
                 # One member must not end the stream while another one restarts.
                 faults = max(self._members.faults(self._genesis.seats), 1)
                 rejections = min(faults + 1, len(self._members.order))
-                [self._steps] = self._members.ask(self._open, is_read=True, rejections=rejections)
+                [self._steps] = self._members.ask(
+                    self._open, is_read=True, rejections=rejections, denied=self._denied
+                )
             try:
                 if event := next(self._steps):
                     return event
-            except (StopIteration, *FAILURES):
-                self.close()
+            except (StopIteration, *FAILURES) as error:
+                self._disconnect()
                 self._members.pass_over(self._member)
-                time.sleep(PAUSE)
-        self.close()
-        raise StopIteration
+                if isinstance(error, AccessError):
+                    self._denied[self._member] = error
+                sleep(PAUSE)
+        self._disconnect()
+        return None
 
     def close(self) -> None:
-        """Closes the connection. Iterating again opens a new one."""
+        """Closes the connection, and ends a wait in another thread. Iterating again reconnects."""
+        scope, self._scope = self._scope, Scope()
+        scope.cancel()
+        if self._reading.acquire(blocking=False):
+            try:
+                self._disconnect()
+            finally:
+                self._reading.release()
+
+    def _disconnect(self) -> None:
         if self._steps is not None:
             self._steps.close()
         self._steps = None
@@ -96,7 +130,7 @@ class Events:
         path = f"/v1/events?{urlencode({'from': self.position} | self._filter)}"
         with member.open(path, SILENCE) as response:
             if response.status != 200:
-                raise refusal(read(response, SILENCE))
+                raise member.refusal(read(response, SILENCE))
             is_first = True
             for batch in batches(response):
                 try:
@@ -109,7 +143,7 @@ class Events:
                     raise ProofError(f"event {self.position} is malformed: {error!r}") from None
                 for message in batch:
                     if message.get(b"event") == b"error":
-                        raise refusal(parse_json(message[b"data"]))
+                        raise member.refusal(parse_json(message[b"data"]))
                     if b"" in message:
                         # An idle member may be cut off from the others, so try the next one.
                         yield None
@@ -128,6 +162,8 @@ class Events:
                 due += 1
             else:
                 last = int(message[b"id"])
+                if not self._filter:
+                    require_full_read(member)
                 is_allowed = self._filter and 0 <= last - due < PASSED_MAX
                 need(is_allowed, f"the member left out event {due}")
                 due = last + 1
@@ -139,16 +175,14 @@ class Events:
             yield None, due
 
 
-def batches(response: HTTPResponse) -> Iterator[list[Message]]:
-    """Yields the messages that arrive together, so that one proof can cover all of them."""
-    held, deadline = b"", time.monotonic() + SILENCE
-    while len(held) <= EVENT_BYTES_MAX and time.monotonic() < deadline:
-        piece = response.read1(1 << 16)
-        if not piece:
-            return
-        *whole, held = (held + piece).split(b"\n\n")
-        lines = ([line.partition(b":") for line in text.split(b"\n") if line] for text in whole)
-        messages = ({name: value.strip() for name, _, value in fields} for fields in lines)
-        if batch := [it for it in messages if it.keys() & {b"", b"id", b"data"}]:
-            yield batch
-            deadline = time.monotonic() + SILENCE
+def require_full_read(member: Member) -> None:
+    """Raises `AccessError` if the token's scope explains why a member skips events."""
+    try:
+        member.ask("/v1/membership", PATIENCE)
+    except AccessError as error:
+        if error.code != "forbidden":
+            raise
+        why = "following all events needs the scope `read`; with `read:PREFIX`, pass prefix="
+        raise AccessError(error.code, {member.url: why}) from None
+    except FAILURES:
+        pass

@@ -1,28 +1,26 @@
-"""Sends HTTP requests to the members of a ledger, with failover and retries.
+"""Asks the members of a ledger, with failover and retries.
 
-Any single member may be faulty, so a rejection counts only when f + 1 members agree on it, and
-every response is limited in size and time. Redirects are not followed, so the client contacts only
-the addresses that it was given.
+Any single member may be faulty, so a rejection counts only when f + 1 members agree on it. A member
+that rejects the credentials is left out for the rest of the call, and the call fails as soon as too
+few members are left. The client contacts only the addresses that it was given.
 """
 
-import base64
 import random
 import ssl
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
-from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
+from collections.abc import Callable, Iterable
+from http.client import HTTPException
 from typing import TypeVar
-from urllib.parse import unquote, urlsplit
 
-from .encoding import parse_json
-from .errors import Error, ProofError, Refused, Unreachable, need
-from .proofs import MALFORMED, Json, faults
+from .cancellation import sleep
+from .credentials import Address, Credentials
+from .errors import AccessError, Error, ProofError, Refused, Unreachable
+from .member import Member
+from .proofs import MALFORMED, faults
 
 T = TypeVar("T")
 
-ANSWER_BYTES_MAX = 64 << 20
 PATIENCE = 2.0
 """The seconds that each member gets in the first round. They double with every round."""
 PAUSE = 0.1
@@ -31,76 +29,11 @@ FAILURES = (Error, OSError, HTTPException, *MALFORMED)
 """The exceptions that a member can cause by being down, rejecting a request or lying."""
 
 
-class Member:
-    """One member's address. It may include a path, and a user name and password for a proxy."""
-
-    def __init__(self, url: str, tls: ssl.SSLContext | None) -> None:
-        parts = urlsplit(url)
-        if parts.scheme not in ("http", "https") or not parts.hostname:
-            raise ValueError("a member's address must be http://HOST:PORT or https://HOST/PATH")
-        self.host, self.path = parts.netloc.rpartition("@")[2], parts.path.rstrip("/")
-        self.tls = (tls or ssl.create_default_context()) if parts.scheme == "https" else None
-        self.headers = {"content-type": "application/octet-stream"}
-        if parts.username is not None:
-            login = unquote(f"{parts.username}:{parts.password or ''}").encode()
-            self.headers["authorization"] = f"Basic {base64.b64encode(login).decode()}"
-
-    @contextmanager
-    def open(
-        self, path: str, seconds: float, method: str = "GET", body: bytes | None = None
-    ) -> Iterator[HTTPResponse]:
-        line = (
-            HTTPSConnection(self.host, timeout=seconds, context=self.tls)
-            if self.tls
-            else HTTPConnection(self.host, timeout=seconds)
-        )
-        try:
-            line.request(method, self.path + path, body, self.headers)
-            with line.getresponse() as response:
-                yield response
-        finally:
-            line.close()
-
-    def ask(
-        self, path: str, seconds: float, method: str = "GET", body: bytes | None = None
-    ) -> Json:
-        """Returns the JSON response. Raises on an error status, unless it comes with a proof."""
-        with self.open(path, seconds, method, body) as response:
-            answer = read(response, seconds)
-        if response.status != 200 and "proof" not in answer:
-            raise refusal(answer)
-        return answer
-
-    def status(self, chain: bytes, seconds: float) -> Json:
-        """Returns the member's status, after checking that it serves the ledger `chain`."""
-        status = self.ask("/v1/status", seconds)
-        theirs = status["chain"]
-        need(theirs == chain.hex(), f"the member serves another ledger, with chain id {theirs}")
-        return status
-
-
-def read(response: HTTPResponse, seconds: float) -> Json:
-    until, data = time.monotonic() + seconds, bytearray()
-    while piece := response.read1(1 << 16):
-        data += piece
-        if len(data) > ANSWER_BYTES_MAX or time.monotonic() > until:
-            raise Unreachable("the response is too long or too slow")
-    try:
-        return dict(parse_json(data))
-    except ValueError:
-        raise Unreachable(f"the response (HTTP {response.status}) is not valid JSON") from None
-
-
-def refusal(problem: Json) -> Refused:
-    status, code, message, advice = (
-        problem.get(it) for it in ("status", "code", "message", "help")
-    )
-    if not (isinstance(status, int) and isinstance(code, str) and isinstance(message, str)):
-        raise Unreachable("the error response is malformed")
-    refused = Refused(status, code, f"{message}. {advice}" if isinstance(advice, str) else message)
-    if isinstance(ms := problem.get("retry_after_ms"), int):
-        refused.retry_after = min(max(ms, 0), 5000) / 1000
-    return refused
+def denial(errors: Iterable[AccessError]) -> AccessError:
+    """Combines the errors of several members into one that names each member and cause."""
+    errors = list(errors)
+    [(code, _)] = Counter(it.code for it in errors).most_common(1)
+    return AccessError(code, {url: why for it in errors for url, why in it.causes.items()})
 
 
 def stays(error: Exception) -> bool:
@@ -114,10 +47,24 @@ def stays(error: Exception) -> bool:
 class Members:
     """The members of one ledger, ordered so that the one that failed last is asked last."""
 
-    def __init__(self, urls: Iterable[str], timeout: float, tls: ssl.SSLContext | None) -> None:
+    def __init__(
+        self,
+        urls: Iterable[str] | None,
+        timeout: float,
+        tls: ssl.SSLContext | None,
+        credentials: Iterable[Credentials],
+    ) -> None:
+        known: dict[Address, Credentials] = {}
+        for entry in credentials:
+            if entry._address in known:
+                raise ValueError(f"the credentials list {entry.url} twice")
+            known[entry._address] = entry
         # An address that is listed twice must not count as two members.
-        distinct = dict.fromkeys(url.rstrip("/") for url in urls)
-        self.order, self.timeout = [Member(url, tls) for url in distinct], timeout
+        distinct: dict[Address, str] = {}
+        for url in (it.url for it in known.values()) if urls is None else urls:
+            distinct.setdefault(Address.parse(url), url)
+        self.order = [Member(url, tls, known.get(it)) for it, url in distinct.items()]
+        self.timeout = timeout
         if not self.order:
             raise ValueError("give the address of at least one member")
         self.one_correct = faults(len(self.order)) + 1
@@ -125,6 +72,10 @@ class Members:
     def faults(self, seats: int) -> int:
         """Returns f. The known `seats` may be those of an earlier, smaller committee."""
         return faults(max(seats, len(self.order)))
+
+    def convincing(self, seats: int) -> int:
+        """Returns f + 1, or the number of members if the client knows fewer."""
+        return min(self.faults(seats) + 1, len(self.order))
 
     def prefer(self, member: Member) -> None:
         self.order = sorted(self.order, key=lambda other: other is not member)
@@ -140,17 +91,20 @@ class Members:
         *,
         is_read: bool = False,
         rejections: int = 0,
+        denied: dict[Member, AccessError] | None = None,
     ) -> list[T]:
         """Asks the members in turn and returns their responses.
 
         Returns as soon as `wanted` members have responded, or after a round in which at least
         `least` have. Before the timeout, it takes at least `rejections` members to reject it.
+        `denied` has the members that are known to reject the credentials, and receives new ones.
         """
         until, patience = time.monotonic() + self.timeout, PATIENCE
         found: dict[Member, T] = {}
-        errors: dict[Member, Exception] = {}
+        denied = {} if denied is None else denied
+        errors: dict[Member, Exception] = dict(denied)
         while True:
-            for member in [member for member in self.order if member not in found]:
+            for member in [it for it in self.order if it not in found and it not in denied]:
                 if (left := until - time.monotonic()) <= 0:
                     break
                 try:
@@ -159,10 +113,15 @@ class Members:
                 except FAILURES as error:
                     errors[member] = error
                     self.pass_over(member)
+                    if isinstance(error, AccessError):
+                        denied[member] = error
+                        if len(self.order) - len(denied) < least:
+                            break
                 if len(found) >= wanted:
                     return list(found.values())
             if len(found) >= least:
                 return list(found.values())
+            self.check_access(errors, least, rejections)
             is_late = time.monotonic() >= until
             refused = sum(isinstance(it, Refused) and stays(it) for it in errors.values())
             if is_late or not 0 < refused < rejections:
@@ -175,7 +134,20 @@ class Members:
         asked = (error.retry_after for error in errors.values() if isinstance(error, Refused))
         # Add jitter, so that clients that were rejected together do not retry together.
         pause = max(min(asked, default=0), PAUSE) * random.uniform(1, 1.5)
-        time.sleep(max(min(pause, deadline - time.monotonic()), 0))
+        sleep(max(min(pause, deadline - time.monotonic()), 0))
+
+    def check_access(
+        self, errors: dict[Member, Exception], least: int = 1, rejections: int = 0
+    ) -> None:
+        """Raises if the members that accept the credentials are too few to decide the call."""
+        denied = [it for it in errors.values() if isinstance(it, AccessError)]
+        left = len(self.order) - len(denied)
+        is_stuck = sum(map(stays, errors.values())) == left < max(self.one_correct, rejections)
+        # Do not wait for the last f members to come back, because they may all be faulty.
+        down = sum(isinstance(it, OSError | HTTPException) for it in errors.values())
+        is_hopeless = down == left < self.one_correct
+        if denied and (left < least or is_stuck or is_hopeless):
+            raise denial(denied)
 
     def judge(
         self, errors: dict[Member, Exception], is_late: bool, *, is_read: bool = False
@@ -187,7 +159,8 @@ class Members:
                 raise next(it for it in refusals if it.code == code)
         lies = [it for it in errors.values() if isinstance(it, ProofError)]
         # A write that timed out may still execute, and only `Unreachable` tells the caller so.
-        if len(lies) == len(self.order) or (lies and is_late and is_read):
+        left = len(self.order) - sum(isinstance(it, AccessError) for it in errors.values())
+        if len(lies) == len(self.order) or (lies and is_read and (is_late or len(lies) == left)):
             raise lies[0]
         if is_late:
             each = "; ".join(f"{member.host}: {error}" for member, error in errors.items())

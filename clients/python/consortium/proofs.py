@@ -65,6 +65,14 @@ class Value:
     time: datetime
     proof: Json = field(repr=False)
 
+    @property
+    def is_proved(self) -> bool:
+        """False if a token's scope allows no proof of absence, and f + 1 members reported it.
+
+        In that case `proof` is empty, and `time` is when they did so, by this machine's clock.
+        """
+        return bool(self.proof)
+
 
 @dataclass(frozen=True)
 class Page(Generic[T_co]):

@@ -11,12 +11,15 @@ import time
 import warnings
 from collections.abc import Callable
 from contextlib import suppress
+from contextvars import copy_context
 from datetime import UTC, datetime
 from queue import Empty, SimpleQueue
 from typing import Generic, Protocol, TypeVar
 
-from .errors import StaleWarning, Unreachable
-from .members import FAILURES, PATIENCE, Member, Members
+from .cancellation import Cancelled
+from .errors import AccessError, StaleWarning, Unreachable
+from .member import Member
+from .members import FAILURES, PATIENCE, Members, denial
 from .proofs import Genesis
 
 READ_PATIENCE = 5.0
@@ -37,12 +40,22 @@ T = TypeVar("T", bound=Certified)
 
 
 class Read(Generic[T]):
-    """One read. `prove` fetches a member's response and verifies it."""
+    """One read. `prove` fetches a member's response and verifies it.
+
+    If `may_be_absent`, members withhold their proof because the key is absent. If f + 1 of them do,
+    a value that fewer members prove is probably an old one, so it is not returned.
+    """
 
     def __init__(
-        self, members: Members, genesis: Genesis, prove: Callable[[Member, float], T], floor: int
+        self,
+        members: Members,
+        genesis: Genesis,
+        prove: Callable[[Member, float], T],
+        floor: int,
+        may_be_absent: bool,
     ) -> None:
         self._members, self._genesis, self._prove, self._floor = members, genesis, prove, floor
+        self._may_be_absent = may_be_absent
         self._answers: dict[Member, T] = {}
         self._errors: dict[Member, Exception] = {}
 
@@ -52,6 +65,9 @@ class Read(Generic[T]):
         deadline, patience = time.monotonic() + members.timeout, READ_PATIENCE
         while True:
             self._ask(min(patience, max(deadline - time.monotonic(), GRACE)))
+            is_outvoted = self._may_be_absent and len(self._answers) <= self._faults()
+            if (withheld := self._withheld()) and (is_outvoted or not self._has_fresh_answer()):
+                raise withheld
             if self._has_fresh_answer():
                 self._warn_if_stale()
                 return max(self._answers.values(), key=lambda answer: answer.height)
@@ -59,6 +75,7 @@ class Read(Generic[T]):
                 why = f"the member is at height {answer.height}, behind {self._floor}"
                 self._errors[member] = Unreachable(why)
             self._answers.clear()
+            members.check_access(self._errors)
             members.judge(self._errors, time.monotonic() >= deadline, is_read=True)
             members.pause(self._errors, deadline)
             patience *= 2
@@ -67,38 +84,51 @@ class Read(Generic[T]):
         # Each verified response may reveal a newer and larger committee.
         return self._members.faults(self._genesis.seats)
 
+    def _withheld(self) -> AccessError | None:
+        """Returns the error to raise if at least one correct member has withheld its proof."""
+        errors = [it for it in self._errors.values() if isinstance(it, AccessError)]
+        errors = [it for it in errors if it.code == "proof_withheld"]
+        is_certain = len(errors) >= self._members.convincing(self._genesis.seats)
+        return denial(errors) if is_certain else None
+
     def _has_fresh_answer(self) -> bool:
         return any(answer.height >= self._floor for answer in self._answers.values())
 
     def _ask(self, seconds: float) -> None:
         """Asks f + 1 members at once, and further ones if those fail, lag or are silent."""
-        results: SimpleQueue[tuple[Member, T | Exception]] = SimpleQueue()
+        results: SimpleQueue[tuple[Member, T | BaseException]] = SimpleQueue()
 
         def ask_one(member: Member) -> None:
             try:
                 results.put((member, self._prove(member, seconds)))
-            except Exception as error:
+            except (Exception, Cancelled) as error:
                 results.put((member, error))
 
-        unasked, listed = list(self._members.order), len(self._members.order)
+        order, listed = self._members.order, len(self._members.order)
+        unasked = [it for it in order if not isinstance(self._errors.get(it), AccessError)]
         waiting: list[Member] = []
         start, first_took = time.monotonic(), 0.0
+        end = start + seconds
         while True:
             now, count, faults = time.monotonic(), len(self._answers), self._faults()
             # Even a committee that tolerates no fault can have a member that lags.
             wanted, is_fresh = min(max(faults + 1, 2), listed), self._has_fresh_answer()
-            end = start + seconds
             if is_fresh and count >= wanted:
                 return
+            if self._withheld():
+                end = min(end, now + GRACE)
+            limit = end
             if is_fresh and count >= min(faults + 1, listed - faults):
-                end = min(end, start + first_took + max(GRACE, 4 * first_took))
-            if now >= end or not (waiting or unasked):
+                limit = min(end, start + first_took + max(GRACE, 4 * first_took))
+            if now >= limit or not (waiting or unasked):
                 break
             while unasked and (len(waiting) < max(wanted - count, 1) or now >= start + GRACE):
                 waiting.append(unasked.pop(0))
-                threading.Thread(target=ask_one, args=waiting[-1:], daemon=True).start()
+                # The context carries the scope through which this read can be cancelled.
+                run = copy_context().run
+                threading.Thread(target=run, args=(ask_one, waiting[-1]), daemon=True).start()
             try:
-                until = min(end, start + GRACE) if unasked else end
+                until = min(limit, start + GRACE) if unasked else limit
                 member, result = results.get(timeout=max(until - now, 0))
             except Empty:
                 continue
@@ -108,7 +138,7 @@ class Read(Generic[T]):
                 self._members.pass_over(member)
                 if not self._answers:
                     self._members.judge(self._errors, is_late=False)
-            elif isinstance(result, Exception):
+            elif isinstance(result, BaseException):
                 raise result
             else:
                 self._answers[member] = result

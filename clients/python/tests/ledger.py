@@ -26,13 +26,14 @@ class Ledger(unittest.TestCase):
     names: ClassVar[str] = "alice,bob,carol,dave"
     flags: ClassVar[tuple[str, ...]] = ()
     folder: ClassVar[Path]
+    dev: ClassVar["subprocess.Popen[str]"]
     members: ClassVar[list[dict[str, Any]]]
     urls: ClassVar[list[str]]
 
     @classmethod
     def setUpClass(cls) -> None:
         cls.folder = Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        dev = cls.start("dev", "--dir", "ledger", "--names", cls.names, *cls.flags)
+        dev = cls.dev = cls.start("dev", "--dir", "ledger", "--names", cls.names, *cls.flags)
         assert dev.stdout and "CONSORTIUM_READY=1\n" in dev.stdout, "it becomes ready"
         cls.members = json.loads((cls.folder / "ledger/cluster.json").read_text())["members"]
         cls.urls = [member["api"] for member in cls.members]

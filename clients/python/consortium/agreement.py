@@ -1,0 +1,82 @@
+"""Confirms the two facts that a client needs, but that a token with a narrow scope cannot prove.
+
+A proof that a key is absent, or a proof of the list of spaces, would show other keys. A member
+therefore withholds it unless the token may read everything. The client then accepts the answer on
+which f + 1 members agree, because at least one of them is correct.
+"""
+
+import time
+from collections.abc import Callable, Sequence
+from typing import TypeVar
+
+from .cancellation import sleep
+from .encoding import decode
+from .errors import Unreachable, need
+from .member import Member, read
+from .members import PAUSE, Members
+
+T = TypeVar("T")
+
+Question = Callable[[Member, float], tuple[T, int]]
+"""Returns a member's answer, and the height of the state that it comes from."""
+
+
+def agreed(members: Members, needed: int, floor: int, question: Question[T]) -> tuple[T, int]:
+    """Returns what `needed` members at height `floor` or above say, and their lowest height."""
+
+    def ask(member: Member, seconds: float) -> tuple[T, int]:
+        answer, height = question(member, seconds)
+        need(type(height) is int, "the member's height is not a number")
+        if height < floor:
+            raise Unreachable(f"the member is at height {height}, behind {floor}")
+        return answer, height
+
+    deadline, wanted = time.monotonic() + members.timeout, needed
+    while time.monotonic() < deadline:
+        answers = members.ask(ask, wanted, needed)
+        for answer, _ in answers:
+            heights = [height for other, height in answers if other == answer]
+            if len(heights) >= needed:
+                return answer, min(heights)
+        if wanted == len(members.order):
+            sleep(PAUSE)
+        wanted = len(members.order)
+    raise Unreachable(f"no {needed} members gave the same answer within {members.timeout} s")
+
+
+def is_absent(key: bytes) -> Question[bool]:
+    """Asks whether `key` has no value."""
+
+    def ask(member: Member, seconds: float) -> tuple[bool, int]:
+        with member.open(f"/v1/kv/{key.hex()}?encoding=hex", seconds) as response:
+            told = read(response, seconds)
+        if response.status != 200 and told.get("code") != "absent":
+            raise member.refusal(told)
+        return response.status != 200, told["height"]
+
+    return ask
+
+
+def forgettable_modes(shared: bytes, keys: Sequence[bytes]) -> Question[dict[bytes, str]]:
+    """Asks for the forgettable spaces that contain any of `keys`, which all start with `shared`.
+
+    Other spaces are ignored, because members list different ones for tokens of different scopes.
+    """
+
+    def ask(member: Member, seconds: float) -> tuple[dict[bytes, str], int]:
+        path = f"/v1/spaces?encoding=hex&limit=1000&prefix={shared.hex()}"
+        deadline, modes = time.monotonic() + seconds, {}
+        page = first = member.ask(path, seconds)
+        while True:
+            for space in page["spaces"]:
+                prefix = decode(space["prefix"], space["encoding"])
+                if space["forgettable"] and any(key.startswith(prefix) for key in keys):
+                    modes[prefix] = space["mode"]
+            if page["next"] is None:
+                return modes, first["height"]
+            if time.monotonic() > deadline:
+                raise Unreachable("the list of spaces is too long or too slow")
+            start = decode(page["next"], page["next_encoding"])
+            page = member.ask(f"{path}&from={start.hex()}", seconds)
+
+    return ask

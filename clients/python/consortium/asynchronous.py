@@ -1,0 +1,305 @@
+"""The client for `asyncio` programs.
+
+Each call runs the blocking client's method in a thread of its own. Both clients therefore verify
+and retry in exactly the same way, and neither checking proofs nor writing an id to disk stalls the
+event loop. Cancelling a call shuts down its sockets (see cancellation.py), which ends the thread.
+"""
+
+import asyncio
+import ssl
+import threading
+import weakref
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Iterable
+from contextlib import suppress
+from functools import partial, wraps
+from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+
+from .cancellation import Cancelled, Scope
+from .client import Client, Listing
+from .credentials import Credentials, File
+from .encoding import Text
+from .errors import Error
+from .event_proofs import Event
+from .events import Events
+from .keys import Key
+from .proofs import Genesis, Page
+from .records import Item
+
+P = ParamSpec("P")
+R = TypeVar("R")
+T = TypeVar("T", bound=Item)
+
+CALLS_MAX = 64
+"""The most calls of one client that run at once. A member accepts 256 connections in total."""
+
+
+def in_thread(scope: Scope, work: Callable[[], R]) -> "asyncio.Future[R]":
+    """Starts `work` inside `scope`. If the scope interrupts it, the future is cancelled."""
+    loop = asyncio.get_running_loop()
+    future: asyncio.Future[R] = loop.create_future()
+
+    def settle(finish: Callable[[], object]) -> None:
+        if not future.done():
+            finish()
+
+    def run() -> None:
+        finish: Callable[[], object]
+        try:
+            with scope.entered():
+                finish = partial(future.set_result, work())
+        except Cancelled:
+            finish = future.cancel
+        except Exception as error:
+            finish = partial(future.set_exception, error)
+        # The loop may have been closed since the call was cancelled.
+        with suppress(RuntimeError):
+            loop.call_soon_threadsafe(settle, finish)
+
+    # The loop's own executor has so few threads that calls would wait for each other.
+    threading.Thread(target=run, name="consortium", daemon=True).start()
+    return future
+
+
+def awaited(
+    method: Callable[Concatenate[Client, P], R],
+) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, R]]:
+    """Returns a coroutine method with the same arguments and result as `method`."""
+
+    @wraps(method)
+    async def call(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> R:
+        client = await self._connected()
+        return await self._run(lambda: method(client, *args, **kwargs))
+
+    return call
+
+
+def listed(
+    method: Callable[Concatenate[Client, P], Listing[T]],
+) -> Callable[Concatenate["AsyncClient", P], "PendingListing[T]"]:
+    """Returns a method with the same arguments as `method`, for use with `await` or `async for`."""
+    fetch = awaited(method)
+
+    @wraps(method)
+    def call(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> "PendingListing[T]":
+        async def start() -> AsyncListing[T]:
+            return AsyncListing(self, await fetch(self, *args, **kwargs))
+
+        return PendingListing(start)
+
+    return call
+
+
+class AsyncClient:
+    """A `Client` whose methods are coroutines. It takes the same arguments.
+
+    Use it with `async with`, or call `close`. A cancelled write may still execute, so give it an
+    `id` if you may want to repeat it.
+    """
+
+    def __init__(
+        self,
+        urls: str | Iterable[str] | None,
+        genesis: Genesis | str,
+        key: Key | None = None,
+        *,
+        timeout: float = 30.0,
+        tls: ssl.SSLContext | None = None,
+        credentials: Credentials | Iterable[Credentials] | File = (),
+    ) -> None:
+        self._client = Client.__new__(Client)
+        self._client._configure(urls, key, timeout, tls, credentials)
+        # Fetching the genesis document would block, so it waits until the first call.
+        self._chain = None if isinstance(genesis, Genesis) else genesis
+        if isinstance(genesis, Genesis):
+            self._client.genesis = genesis
+        self._slots = asyncio.Semaphore(CALLS_MAX)
+        self._calls: set[Scope] = set()
+        self._streams: weakref.WeakSet[AsyncEvents] = weakref.WeakSet()
+        # Counts the calls of `close`, which also cancels the calls that wait for a slot.
+        self._closings = 0
+
+    @property
+    def key(self) -> Key | None:
+        return self._client.key
+
+    @property
+    def genesis(self) -> Genesis:
+        """The genesis document. Given only a chain id, `async with` or any call fetches it."""
+        if self._chain is not None:
+            raise Error("the genesis document has not been fetched yet; use `async with` first")
+        return self._client.genesis
+
+    async def __aenter__(self) -> Self:
+        await self._connected()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Cancels the calls in progress, and closes all streams and connections."""
+        self._closings += 1
+        for scope in self._calls:
+            scope.cancel()
+        for stream in [*self._streams]:
+            await stream.close()
+        self._client.close()
+
+    async def _connected(self) -> Client:
+        if (chain := self._chain) is not None:
+            genesis = await self._run(lambda: self._client._fetch(chain))
+            if self._chain is not None:
+                self._client.genesis, self._chain = genesis, None
+        return self._client
+
+    async def _run(self, work: Callable[[], R]) -> R:
+        scope, closings = Scope(), self._closings
+        async with self._slots:
+            if closings != self._closings:
+                raise asyncio.CancelledError
+            self._calls.add(scope)
+            try:
+                return await in_thread(scope, work)
+            except asyncio.CancelledError:
+                scope.cancel()
+                raise
+            finally:
+                self._calls.remove(scope)
+
+    put = awaited(Client.put)
+    delete = awaited(Client.delete)
+    cas = awaited(Client.cas)
+    transact = awaited(Client.transact)
+    create_space = awaited(Client.create_space)
+    change_space = awaited(Client.change_space)
+    put_forgettable = awaited(Client.put_forgettable)
+    forget = awaited(Client.forget)
+    submit = awaited(Client.submit)
+    sign = awaited(Client.sign)
+    send = awaited(Client.send)
+
+    get = awaited(Client.get)
+    entry = awaited(Client.entry)
+    get_forgettable = awaited(Client.get_forgettable)
+    reveal = awaited(Client.reveal)
+    page = awaited(Client.page)
+
+    list = listed(Client.list)
+    history = listed(Client.history)
+    diff = listed(Client.diff)
+    spaces = listed(Client.spaces)
+
+    def events(
+        self,
+        start: int = 0,
+        end: int | None = None,
+        *,
+        prefix: Text = "",
+        signer: str | None = None,
+    ) -> "AsyncEvents":
+        """Follows the executed transactions from sequence `start` up to, but excluding, `end`."""
+
+        async def connect() -> Events:
+            return (await self._connected()).events(start, end, prefix=prefix, signer=signer)
+
+        stream = AsyncEvents(connect, start)
+        self._streams.add(stream)
+        return stream
+
+
+class AsyncListing(Generic[T]):
+    """A `Listing` for `async for`, with the same `first`, `height` and `event`."""
+
+    def __init__(self, client: AsyncClient, listing: Listing[T]) -> None:
+        self._client, self._listing = client, listing
+        self.first, self.height, self.event = listing.first, listing.height, listing.event
+
+    def __aiter__(self) -> AsyncIterator[T]:
+        return (item async for page in self.pages() for item in page.items)
+
+    async def pages(self) -> AsyncIterator[Page[T]]:
+        """Yields the pages, each with its proof."""
+        pages = self._listing.pages()
+        page = next(pages)
+        yield page
+        while page.next is not None:
+            page = await self._client._run(pages.__next__)
+            yield page
+
+
+class PendingListing(Generic[T]):
+    """A query that has not been sent yet. Await it to get its `AsyncListing`, or iterate."""
+
+    def __init__(self, start: Callable[[], Coroutine[Any, Any, AsyncListing[T]]]) -> None:
+        self._start = start
+
+    def __await__(self) -> Generator[Any, None, AsyncListing[T]]:
+        return self._start().__await__()
+
+    def __aiter__(self) -> AsyncIterator[T]:
+        return (item async for page in self.pages() for item in page.items)
+
+    async def pages(self) -> AsyncIterator[Page[T]]:
+        """Yields the pages, each with its proof."""
+        async for page in (await self).pages():
+            yield page
+
+
+class AsyncEvents:
+    """Like `Events`, but for `async for` and `async with`.
+
+    Cancelling a wait closes the connection and loses no event, because the next wait resumes at
+    `position`. Only one task at a time may wait for the next event.
+    """
+
+    def __init__(self, connect: Callable[[], Awaitable[Events]], start: int) -> None:
+        self._connect, self.position = connect, start
+        self._events: Events | None = None
+        # The thread that fetches the next event. It outlives a wait that is cancelled, because it
+        # may already have taken an event from the stream.
+        self._step: asyncio.Future[Event | None] | None = None
+        self._is_waiting = False
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Event:
+        if self._is_waiting:
+            raise RuntimeError("another task is already waiting for the next event")
+        self._is_waiting = True
+        try:
+            event = await self._next()
+        except asyncio.CancelledError:
+            await self.close()
+            raise
+        finally:
+            self._is_waiting = False
+        if event is None:
+            raise StopAsyncIteration
+        return event
+
+    async def _next(self) -> Event | None:
+        events = self._events = self._events or await self._connect()
+        scope = events._scope
+        if self._step and (event := await self._finish(self._step, events)):
+            return event
+        self._step = in_thread(scope, partial(events._next, scope))
+        # If the wait is abandoned, asyncio must not log the step's error as never retrieved.
+        self._step.add_done_callback(lambda step: step.cancelled() or step.exception())
+        return await self._finish(self._step, events)
+
+    async def _finish(self, step: "asyncio.Future[Event | None]", events: Events) -> Event | None:
+        await asyncio.wait([step])
+        self._step, self.position = None, events.position
+        return step.result()
+
+    async def close(self) -> None:
+        """Closes the connection, and ends a wait in another task. Iterating again reconnects."""
+        if self._events:
+            self._events.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()

@@ -1,0 +1,107 @@
+"""Opens HTTP connections to one address, and reuses those that needed a TLS handshake.
+
+Connections go straight to the address. Proxy settings in the environment are ignored, and redirects
+are not followed, so a request's headers reach no other host.
+"""
+
+import os
+import selectors
+import socket
+import ssl
+import time
+import weakref
+from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from http.client import HTTPConnection, HTTPResponse, HTTPSConnection
+
+from .cancellation import interruptible
+from .credentials import Address
+
+IDLE_MAX = 4
+"""The most idle connections to one member, which accepts only 256 from all of its clients."""
+IDLE_SECONDS = 30.0
+"""How long an idle connection is reused. Common proxies close it after 60 seconds."""
+
+Idle = deque[tuple[socket.socket, int, float]]
+"""Idle connections, each with the id of the process that used it and the time of that use."""
+
+
+class Connections:
+    """The connections to one member. Several threads may share them."""
+
+    def __init__(self, address: Address, tls: ssl.SSLContext | None) -> None:
+        self._address, self._tls = address, tls
+        self._idle: Idle = deque()
+        weakref.finalize(self, close_all, self._idle)
+
+    @contextmanager
+    def request(
+        self, method: str, path: str, body: bytes | None, headers: dict[str, str], seconds: float
+    ) -> Iterator[HTTPResponse]:
+        """Sends a request and yields its response. Each wait on the socket may take `seconds`."""
+        host, port = self._address.host, self._address.port
+        line = (
+            HTTPSConnection(host, port, context=self._tls)
+            if self._tls
+            else HTTPConnection(host, port)
+        )
+        line.sock = self._reuse() or self._connect(seconds)
+        try:
+            line.sock.settimeout(seconds)
+            with interruptible(line.sock):
+                line.request(method, self._address.path + path, body, headers)
+                with line.getresponse() as response:
+                    yield response
+            if self._tls and line.sock and response.length == 0 and len(self._idle) < IDLE_MAX:
+                self._idle.append((line.sock, os.getpid(), time.monotonic()))
+                line.sock = None
+        finally:
+            line.close()
+
+    def close(self) -> None:
+        """Closes the idle connections."""
+        close_all(self._idle)
+
+    def _reuse(self) -> socket.socket | None:
+        with suppress(IndexError):
+            while True:
+                idle, process, since = self._idle.pop()
+                # After a fork, two processes would write to the same connection.
+                is_ours = process == os.getpid()
+                if is_ours and time.monotonic() < since + IDLE_SECONDS and is_quiet(idle):
+                    return idle
+                idle.close()
+        return None
+
+    def _connect(self, seconds: float) -> socket.socket:
+        """Connects like `socket.create_connection`, but can be cancelled meanwhile."""
+        host, port = self._address.host, self._address.port
+        failure = OSError(f"{host} has no address")
+        for family, kind, _, _, target in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+            try:
+                with socket.socket(family, kind) as plain, interruptible(plain):
+                    plain.settimeout(seconds)
+                    plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    plain.connect(target)
+                    if self._tls:
+                        return self._tls.wrap_socket(plain, server_hostname=host)
+                    return plain.dup()
+            except ssl.SSLError:
+                raise
+            except OSError as error:
+                failure = error
+        raise failure
+
+
+def is_quiet(idle: socket.socket) -> bool:
+    """Returns False if the other side has closed an idle connection, or has sent something."""
+    with selectors.DefaultSelector() as selector:
+        selector.register(idle, selectors.EVENT_READ)
+        return not selector.select(0)
+
+
+def close_all(idle: Idle) -> None:
+    with suppress(IndexError):
+        while True:
+            idle.pop()[0].close()

@@ -1,0 +1,155 @@
+"""The token, the trusted CA and the client certificate for each member.
+
+Members belong to different organisations, so a secret for one must never reach another. Credentials
+therefore apply to exactly one address, including its path, because a proxy may serve several
+members under one host name. No message in this module quotes a secret or an address that has one.
+"""
+
+import ipaddress
+import os
+import re
+import ssl
+from pathlib import Path
+from typing import NamedTuple, Self
+from urllib.parse import urlsplit
+
+from .encoding import parse_json
+
+File = str | os.PathLike[str]
+
+DEFAULT_PORTS = {"http": 80, "https": 443}
+FILE_FIELDS = ("token_file", "ca", "certificate", "key")
+FIELDS = ("url", "token", *FILE_FIELDS)
+
+
+class Address(NamedTuple):
+    """A member's URL without its password, in a form in which equivalent spellings are equal."""
+
+    scheme: str
+    host: str
+    port: int
+    path: str
+
+    @classmethod
+    def parse(cls, url: str) -> Self:
+        try:
+            parts = urlsplit(url)
+            port = DEFAULT_PORTS[parts.scheme]
+            if parts.hostname:
+                port = port if parts.port is None else parts.port
+                return cls(parts.scheme, parts.hostname, port, parts.path.rstrip("/"))
+        except (KeyError, ValueError):
+            # The original message may quote a part of a password.
+            pass
+        raise ValueError("a member's address must be http://HOST:PORT or https://HOST/PATH")
+
+    def __str__(self) -> str:
+        host = f"[{self.host}]" if ":" in self.host else self.host
+        port = "" if self.port == DEFAULT_PORTS[self.scheme] else f":{self.port}"
+        return f"{self.scheme}://{host}{port}{self.path}"
+
+    @property
+    def is_private(self) -> bool:
+        """Whether nobody on the network can read a request to this address."""
+        if self.scheme == "https" or self.host == "localhost":
+            return True
+        try:
+            return ipaddress.ip_address(self.host).is_loopback
+        except ValueError:
+            return False
+
+
+class Credentials:
+    """How to authenticate the member at `url`, and how to authenticate to it.
+
+    `token` is a secret from `consortium token add`, and `token_file` is a file that contains one.
+    `ca` is a PEM file of the certificates to trust for this member, in place of the system's.
+    `certificate` and `key` are the PEM files of a client certificate. Files are read at once.
+    """
+
+    def __init__(
+        self,
+        url: str,
+        *,
+        token: str | None = None,
+        token_file: File | None = None,
+        ca: File | None = None,
+        certificate: File | None = None,
+        key: File | None = None,
+    ) -> None:
+        self._url, self._address = url, Address.parse(url)
+        self.url = str(self._address)
+        if token is not None and token_file is not None:
+            raise ValueError(f"give either token or token_file for {self.url}, not both")
+        if token_file is not None:
+            token = Path(token_file).read_text("ascii", "replace").strip()
+        if token is not None and not re.fullmatch("[!-~]+", token):
+            source = token_file or f"the token for {self.url}"
+            raise ValueError(f"{source} must consist of the secret from `consortium token add`")
+        if token and not self._address.is_private:
+            raise ValueError(f"a token would travel unencrypted to {self.url}; use https://")
+        if (certificate is None) != (key is None):
+            raise ValueError(f"give both certificate and key for {self.url}, or neither")
+        if (ca or certificate) and self._address.scheme != "https":
+            raise ValueError(f"ca and certificate need an https:// address, not {self.url}")
+        self._token, self._has_ca = token, ca is not None
+        self._tls = context_of(ca, certificate, key) if ca or certificate else None
+
+    def __repr__(self) -> str:
+        return f"<Credentials for {self.url}>"
+
+    @classmethod
+    def load(cls, path: File | None = None) -> list[Self]:
+        """Reads a credentials file, by default the one that $CONSORTIUM_CREDENTIALS names."""
+        if not (path := path or os.environ.get("CONSORTIUM_CREDENTIALS")):
+            raise ValueError("name a credentials file, or set CONSORTIUM_CREDENTIALS")
+        file = Path(path)
+        try:
+            entries = entries_of(file.read_text("utf-8", "replace"))
+            for entry in entries:
+                entry |= {it: str(file.parent / entry[it]) for it in FILE_FIELDS if it in entry}
+            return [cls(**entry) for entry in entries]
+        except ValueError as error:
+            why = str(error)
+        # Raised outside the handler, because a JSON error keeps the whole text with its secrets.
+        raise ValueError(f"cannot use the credentials file {file}: {why}")
+
+
+def entries_of(text: str) -> list[dict[str, str]]:
+    """Parses a credentials file and checks its form."""
+    match parse_json(text):
+        case {"members": list(entries), **rest} if not rest:
+            pass
+        case _:
+            raise ValueError('it must have the form {"members": [{"url": ...}, ...]}')
+    for number, entry in enumerate(entries, 1):
+        if not isinstance(entry, dict) or "url" not in entry:
+            raise ValueError(f"entry {number} has no url")
+        for name, value in entry.items():
+            if name not in FIELDS:
+                known = ", ".join(FIELDS)
+                raise ValueError(f"entry {number} has the unknown field {name!r}; use {known}")
+            if not isinstance(value, str):
+                raise ValueError(f"the field {name} of entry {number} must be a string")
+    return entries
+
+
+def context_of(ca: File | None, certificate: File | None, key: File | None) -> ssl.SSLContext:
+    """Returns a context for TLS 1.2 and 1.3. Unlike those of `ssl`, its errors name the file."""
+    for file in (ca, certificate, key):
+        if file is not None:
+            Path(file).open("rb").close()
+    try:
+        context = ssl.create_default_context(cafile=ca and os.fspath(ca))
+    except ssl.SSLError:
+        raise ValueError(f"{ca} contains no certificate in PEM format") from None
+    try:
+        if certificate:
+            # Without a password, OpenSSL would prompt on the terminal for an encrypted key.
+            context.load_cert_chain(certificate, key, password="")
+    except ssl.SSLError as error:
+        if error.reason in ("KEY_VALUES_MISMATCH", "NO_CERTIFICATE_ASSIGNED"):
+            raise ValueError(f"{key} is not the key of the certificate {certificate}") from None
+        what = "a certificate and its unencrypted key in PEM format"
+        raise ValueError(f"{certificate} and {key} must be {what}") from None
+    return context
