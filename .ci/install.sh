@@ -42,3 +42,14 @@ install_python_tools() {
     python_with python mypy blake3==1.0.12 cryptography==51.0.1 ruff==0.17.8 mypy==2.5.0 \
         build==1.6.1 'setuptools>=77'
 }
+
+# Installs ESLint and the TypeScript compiler.
+install_javascript_tools() {
+    install npm npm
+    local tools=$servers/lint
+    cmp -s .ci/scripts/package.json "$tools/package.json" && return
+    rm -rf "$tools" && mkdir -p "$tools.new"
+    cp .ci/scripts/package.json "$tools.new"
+    npm install --silent --no-fund --no-audit --prefix "$tools.new"
+    mv "$tools.new" "$tools"
+}

@@ -3,6 +3,8 @@
 // Source: docs/use/write-a-client.md. Holds: one write is one signed group, whoever is asked and
 // however often; no read is of an older state than one that this client has seen.
 
+import { AccessError, chainOf, isWithheld } from "./access.js";
+import { agreed, forgettableSpaces, isAbsent } from "./agreement.js";
 import { checkCall, checkNoSurplus } from "./arguments.js";
 import {
   bytes,
@@ -25,7 +27,7 @@ import { readNewest } from "./freshness.js";
 import { statement } from "./genesis.js";
 import { hash } from "./hashes.js";
 import { randomBytes } from "./key.js";
-import { Members } from "./members.js";
+import { backoffMs, Members, pause } from "./members.js";
 import * as operations from "./operations.js";
 import { Verifier } from "./proofs.js";
 import { momentOf, pathOf, rangeOf, writeQuery } from "./queries.js";
@@ -33,6 +35,7 @@ import { EventVerifier } from "./receipts.js";
 import { faultsOf } from "./views.js";
 
 /** @import { Data } from "./bytes.js" */
+/** @import { Access } from "./credentials.js" */
 /** @import { Key } from "./key.js" */
 /** @import { Ask } from "./members.js" */
 /** @import { Proved, ProvedPage } from "./proofs.js" */
@@ -52,6 +55,8 @@ export class Client {
   #seen;
   /** The height of the last read that was reported as stale. */
   #warnedAt = -1;
+  /** Whether the members have said that the credentials may not read every key. */
+  #isScoped = false;
 
   /** Take `connect`. @param {Members} members @param {Verifier} verifier @param {Key} [key] */
   constructor(members, verifier, key) {
@@ -65,14 +70,18 @@ export class Client {
   /**
    * Give `genesis` or `chain`: it is all that the client trusts.
    * @param {object} options
-   * @param {string | string[]} options.members Their HTTP addresses.
+   * @param {string | string[]} [options.members] Their HTTP addresses.
    * @param {string | Uint8Array} [options.genesis] The content of `genesis.json`.
    * @param {string} [options.chain] Its digest; the document then comes from a member.
    * @param {Key} [options.key] Signs; reading needs none.
    * @param {number} [options.timeoutMs] How long members are asked for one thing.
+   * @param {Access["credentials"]} [options.credentials] Without `members`, they list the members.
+   * @param {Access["headers"]} [options.headers] Sent to every member.
+   * @param {Access["fetch"]} [options.fetch] Replaces the global `fetch`.
    */
   static async connect(options, ...surplus) {
-    checkCall("connect(", ["members", "genesis", "chain", "key", "timeoutMs"], options, surplus);
+    const known = ["members", "genesis", "chain", "key", "timeoutMs"];
+    checkCall("connect(", [...known, "credentials", "headers", "fetch"], options, surplus);
     const { members: addresses, genesis, chain, key, timeoutMs = 30000 } = options ?? {};
     if (key && typeof key.sign !== "function") {
       throw new TypeError(
@@ -80,7 +89,7 @@ export class Client {
       );
     }
     if (!(timeoutMs > 0)) throw new RangeError("timeoutMs must be a positive number");
-    const members = new Members(addresses, timeoutMs);
+    const members = new Members(addresses, timeoutMs, options);
     if (genesis !== undefined) return new Client(members, new Verifier(genesis, chain), key);
     if (!/^[0-9a-f]{64}$/.test(chain ?? "")) {
       throw new TypeError("pass the content of genesis.json as genesis, or the chain id as chain");
@@ -262,10 +271,24 @@ export class Client {
   async #send(signed) {
     const { client, sequence, operation } = readSigned(signed);
     const headers = { "content-type": "application/octet-stream" };
-    const proved = await this.#members.any(async (ask) => {
-      await ask("v1/transactions?wait=durable", { method: "POST", headers, body: signed });
+    /** The number of times that a member accepted the transaction, or may have. */
+    let deliveries = 0;
+    const submit = async (/** @type {Ask} */ ask) => {
+      deliveries++;
+      const init = { method: "POST", headers, body: signed };
+      await ask("v1/transactions?wait=durable", init).catch((error) => {
+        const isUnsent = chainOf(error.cause).some(({ code }) => code === "ECONNREFUSED");
+        if (isUnsent || error instanceof AccessError) deliveries--;
+        throw error;
+      });
       return this.#transaction(ask, client, sequence);
-    }, this.#convincing());
+    };
+    const proved = await this.#members.any(submit, this.#convincing()).catch((cause) => {
+      if (!(cause instanceof AccessError) || deliveries === 0) throw cause;
+      const message = `the write may have executed, but has no proof yet (${cause.message})`;
+      const help = "Fix the credentials. Then retry it with the same id, or send the same bytes.";
+      throw new LedgerError("timed_out", message, help, { cause });
+    });
     if (!same(proved.operation, operation)) {
       throw new LedgerError("conflict", "this id was used for another operation", "Use a new id.");
     }
@@ -297,7 +320,21 @@ export class Client {
     checkNoSurplus("get(key); to read the past, use record(key, {at})", surplus);
     operations.keyPart(key);
     const path = `v1/kv?certified=true&encoding=hex&key=${hex(bytes(key))}`;
-    return this.#newest(async (ask) => this.verifier.value((await ask(path)).json.proof, key));
+    const prove = async (/** @type {Ask} */ ask) =>
+      this.verifier.value((await ask(path)).json.proof, key);
+    const deadline = performance.now() + this.#members.timeoutMs;
+    // If the members say that the key is present after all, it will have a proof in a moment.
+    for (; ; await pause(backoffMs(0))) {
+      try {
+        return await this.#newest(prove, true);
+      } catch (error) {
+        if (!isWithheld(error) || performance.now() > deadline) throw error;
+      }
+      const { answer, height } = await this.#agreed(isAbsent(bytes(key)));
+      this.#reached(height);
+      const kind = /** @type {const} */ ("value");
+      if (answer) return { kind, key: bytes(key), value: null, certified: null, proof: null };
+    }
   }
 
   /**
@@ -432,9 +469,10 @@ export class Client {
   /**
    * Returns the newest of f + 1 verified responses, and warns if it may be out of date.
    * @template {Proved} T @param {(ask: Ask) => Promise<T>} prove
+   * @param {boolean} [mayBeAbsent]
    */
-  async #newest(prove) {
-    const proved = this.#saw(await readNewest(this.#members, this.#seen, prove));
+  async #newest(prove, mayBeAbsent) {
+    const proved = this.#saw(await readNewest(this.#members, this.#seen, prove, mayBeAbsent));
     if (proved.stale && proved.certified.height !== this.#warnedAt) {
       this.#warnedAt = proved.certified.height;
       globalThis.process?.emitWarning?.(proved.stale, "StaleWarning");
@@ -448,6 +486,16 @@ export class Client {
     return proved;
   }
 
+  /** Records a height that a correct member has reached. @param {number} height */
+  #reached(height) {
+    if (height > this.#seen.height) this.#seen = { height, seats: this.#seen.seats };
+  }
+
+  /** @template T @param {import("./agreement.js").Question<T>} question */
+  #agreed(question) {
+    return agreed(this.#members, this.#convincing(), this.#seen.height, question);
+  }
+
   /**
    * A height that faulty members can neither raise nor lower. Where the application proves its
    * state, no later read is of an older one.
@@ -455,14 +503,18 @@ export class Client {
   async #present() {
     const { chain, application } = this.verifier.genesis;
     const convincing = this.#convincing();
-    if (operations.hasKeys(application)) {
+    if (operations.hasKeys(application) && !this.#isScoped) {
       // Any proof will do: none is of a block to come, and a correct member gives its newest.
       const prove = async (/** @type {Ask} */ ask) => {
         const { json } = await ask("v1/kv?certified=true&encoding=hex&key=00");
         this.#saw(this.verifier.check(json.proof));
       };
-      await this.#members.several(convincing, prove, convincing);
-      return this.#seen.height;
+      try {
+        await this.#members.several(convincing, prove, convincing);
+        return this.#seen.height;
+      } catch (error) {
+        if (!(error instanceof AccessError && error.code === "forbidden")) throw error;
+      }
     }
     const tell = async (/** @type {Ask} */ ask) => {
       const { json } = await ask("v1/status");
@@ -473,7 +525,10 @@ export class Client {
     // The middle one of 2f + 1 is between the words of two correct members.
     const wanted = Math.min(2 * convincing - 1, this.#members.urls.length);
     const heights = await this.#members.several(wanted, tell, convincing);
-    return Math.max(heights.sort((a, b) => a - b)[(wanted - 1) >> 1], this.#seen.height);
+    const height = heights.sort((a, b) => a - b)[(wanted - 1) >> 1];
+    this.#isScoped = operations.hasKeys(application);
+    if (this.#isScoped) this.#reached(height);
+    return Math.max(height, this.#seen.height);
   }
 
   /**
@@ -486,6 +541,16 @@ export class Client {
     if (this.verifier.genesis.application !== "records" || keys.length === 0) return [];
     let shared = keys[0];
     for (const key of keys) while (!startsWith(key, shared)) shared = shared.subarray(0, -1);
+    try {
+      if (!this.#isScoped) return await this.#provedForgettable(shared, keys);
+    } catch (error) {
+      if (!isWithheld(error)) throw error;
+    }
+    return (await this.#agreed(forgettableSpaces(shared, keys))).answer;
+  }
+
+  /** @param {Uint8Array} shared A prefix of all `keys`. @param {Uint8Array[]} keys */
+  async #provedForgettable(shared, keys) {
     const found = [];
     for await (const { spaces } of this.spaces(shared, { limit: 1000 })) {
       const forgettable = spaces.filter((space) => space.forgettable);
@@ -514,7 +579,14 @@ export class Client {
    * @param {Data} key @param {Uint8Array} digest
    */
   async #isWanted(key, digest) {
-    const page = await this.#page({ name: "history", key: bytes(key), from: null, limit: 1000 });
+    let page;
+    try {
+      page = await this.#page({ name: "history", key: bytes(key), from: null, limit: 1000 });
+    } catch (error) {
+      if (!(error instanceof AccessError)) throw error;
+      // A narrow scope shows at most the current value.
+      return !isWithheld(error) || same((await this.get(key)).value ?? bytes(""), digest);
+    }
     const found = page.entries.find(({ value }) => value && same(value, digest));
     return found ? found.state === "present" : page.next !== null;
   }

@@ -4,9 +4,10 @@
 // Holds: sequences ascend, and without a filter none is left out. Every event is verified
 // before it is delivered (receipts.js).
 
+import { AccessError, denial } from "./access.js";
 import { bytes, hex, parseExactly } from "./bytes.js";
 import { LedgerError, need, ProofError } from "./errors.js";
-import { backoffMs, isRefusal, pause, refusalOf, textOf, unreachable } from "./members.js";
+import { backoffMs, isRefusal, open, pause, refusalOf, textOf, unreachable } from "./members.js";
 
 /**
  * @typedef {object} Event
@@ -57,20 +58,24 @@ export async function* follow(urls, verifier, { from = 0, prefix, signer, signal
   /** The members that failed to deliver event `next` on their last turn. @type {Set<URL>} */
   const unproved = new Set();
   let idleTurn = -Infinity;
+  /** The errors of the members that rejected the credentials. @type {AccessError[]} */
+  const denied = [];
   const advance = (/** @type {number} */ to) => {
     if (to > next) unproved.clear();
     [next, failures, refusals, lie, unprovedMs] = [to, 0, 0, undefined, 0];
   };
   for (let turn = 0; !signal?.aborted; turn++) {
     const member = urls[turn % urls.length];
-    const url = new URL(`v1/events?from=${next}`, member);
-    for (const [name, value] of filter) url.searchParams.set(name, value);
+    const path = `v1/events?from=${next}${isWhole ? "" : `&${filter}`}`;
     let [wishedMs, isIdle] = [0, false];
     /** When we began to wait for the proof of this member's events. @type {number | undefined} */
     let waitingSince;
     try {
       await verifier.checkChain(member, OPENING_MS);
-      for await (const batch of messages(url, signal)) {
+      for await (const batch of messages(member, path, signal)) {
+        if (isWhole && batch.some((fields) => "id" in fields && !fields.data)) {
+          await verifier.requireFullRead(member);
+        }
         const { claims, due } = claimsIn(batch, next, isWhole);
         waitingSince = performance.now();
         for await (const event of verifier.verify(member, claims)) {
@@ -85,7 +90,7 @@ export async function* follow(urls, verifier, { from = 0, prefix, signer, signal
         }
         const ending = batch.find((fields) => fields.event === "error");
         waitingSince = ending ? performance.now() : undefined;
-        if (ending) throw refusalOf(503, ending.data);
+        if (ending) throw refusalOf(503, ending.data, member);
         if (batch.some((fields) => "" in fields)) {
           unproved.delete(member);
           refusals = 0;
@@ -98,6 +103,19 @@ export async function* follow(urls, verifier, { from = 0, prefix, signer, signal
       }
     } catch (error) {
       if (signal?.aborted) return;
+      if (error instanceof AccessError) {
+        denied.push(error);
+        urls = urls.filter((url) => url !== member);
+        if (urls.length === 0) throw denial(denied);
+        unproved.delete(member);
+        // The turns are now counted among fewer members.
+        [failures, refusals] = [0, 0];
+        turn--;
+        continue;
+      }
+      // Do not wait for the last f members to come back, because they may all be faulty.
+      const isHopeless = 2 * urls.length < denied.length && failures >= urls.length;
+      if (isHopeless && error.code === "unreachable") throw denial(denied);
       if (error instanceof ProofError) lie = error;
       else if (!(error instanceof LedgerError)) throw error;
       refusals = isRefusal(error) ? refusals + 1 : 0;
@@ -142,7 +160,7 @@ function claimsIn(batch, next, isWhole) {
 }
 
 /** @param {string} data @returns {Event} */
-function eventOf(data) {
+export function eventOf(data) {
   try {
     const { sequence, height, time, client, signer, operation, result, ...rest } =
       parseExactly(data);
@@ -158,10 +176,10 @@ function eventOf(data) {
 /**
  * The messages of one stream, as their fields; a comment is the field without a name. Messages that
  * arrive together are yielded together, so that one proof can cover all of them.
- * @param {URL} url @param {AbortSignal} [signal]
+ * @param {URL} url @param {string} path @param {AbortSignal} [signal]
  * @returns {AsyncGenerator<Record<string, string>[]>}
  */
-async function* messages(url, signal) {
+export async function* messages(url, path, signal) {
   const stream = new AbortController();
   const end = () => stream.abort();
   /**
@@ -170,17 +188,15 @@ async function* messages(url, signal) {
    */
   const within = (ms, coming) => {
     const timer = setTimeout(end, ms);
-    const failed = (/** @type {unknown} */ cause) => Promise.reject(unreachable(url, cause));
+    const failed = (/** @type {unknown} */ cause) =>
+      Promise.reject(cause instanceof LedgerError ? cause : unreachable(url, cause));
     return coming.catch(failed).finally(() => clearTimeout(timer));
   };
   signal?.addEventListener("abort", end);
   try {
-    const response = await within(
-      OPENING_MS,
-      fetch(url, { signal: stream.signal, redirect: "error" }),
-    );
+    const response = await within(OPENING_MS, open(url, path, { signal: stream.signal }));
     if (!response.ok || !response.body) {
-      throw refusalOf(response.status, await within(OPENING_MS, textOf(response)));
+      throw refusalOf(response.status, await within(OPENING_MS, textOf(response)), url);
     }
     const [reader, decoder] = [response.body.getReader(), new TextDecoder()];
     // Only a whole message is a sign of life, or a member could stall a reader with single bytes.

@@ -3,6 +3,7 @@
 // Source: docs/use/forgetting.md. Holds: bytes are given out only where they lead to the salted
 // digest that the ledger holds.
 
+import { AccessError, denial } from "./access.js";
 import { bytes, hex, join, part, same, unhex } from "./bytes.js";
 import { LedgerError, need } from "./errors.js";
 import { hash } from "./hashes.js";
@@ -39,14 +40,20 @@ export async function handOver({ urls, timeoutMs }, needed, { key, salt, value }
   const init = { method: "PUT", headers, body: join([salt, value]), signal };
   const timers = [setTimeout(() => over.abort(), timeoutMs)];
   let [holders, cause] = [0, /** @type {unknown} */ (undefined)];
+  /** @type {AccessError[]} */
+  const denied = [];
   const give = async (/** @type {URL} */ url) => {
     for (let round = 0; !signal.aborted; round++) {
       try {
-        await request(new URL(pathOf(key), url), init);
+        await request(url, pathOf(key), init);
         if (++holders === needed) timers.push(setTimeout(() => over.abort(), GRACE_MS));
         return;
       } catch (error) {
         if (!signal.aborted) cause = error;
+        if (error instanceof AccessError) {
+          if (urls.length - denied.push(error) < needed) over.abort();
+          return;
+        }
         // Absent is what a member says that has not executed the put yet.
         if (isRefusal(error) && error.code !== "absent") return;
         await pause(backoffMs(round), signal);
@@ -57,7 +64,8 @@ export async function handOver({ urls, timeoutMs }, needed, { key, salt, value }
   timers.forEach(clearTimeout);
   if (holders >= needed) return holders;
   const count = `${holders} of the ${needed} required members`;
-  const message = `the digest is in the ledger, but only ${count} have the value`;
+  let message = `the digest is in the ledger, but only ${count} have the value`;
+  if (denied.length > 0) message += ` (${(cause = denial(denied)).message})`;
   const help = "Repeat the call. With the same id, that does not create a second version.";
   throw new LedgerError("not_held", message, help, { cause });
 }

@@ -5,8 +5,9 @@
 // members at least one is correct, so a read asks that many and takes the greatest height. If fewer
 // respond, the read still succeeds, but says how old its result is.
 
+import { AccessError, checkAccess, denial, isWithheld } from "./access.js";
 import { LedgerError, ProofError } from "./errors.js";
-import { backoffMs, isRefusal, pause, request, unreachable } from "./members.js";
+import { backoffMs, isRefusal, open, pause, request, unreachable } from "./members.js";
 import { faultsOf } from "./views.js";
 
 /** @import { Ask, Members } from "./members.js" */
@@ -25,9 +26,11 @@ const STATUS_MS = 2000;
  * @param {Members} members
  * @param {{height: number, seats: number}} seen The newest block that the client has verified.
  * @param {(ask: Ask) => Promise<T>} prove Fetches a member's response and verifies it.
+ * @param {boolean} [mayBeAbsent] Members withhold their proof because the key is absent. If f + 1
+ *   of them do, a value that fewer members prove is probably an old one, so it is not returned.
  * @returns {Promise<T & {stale?: string}>}
  */
-export async function readNewest(members, seen, prove) {
+export async function readNewest(members, seen, prove, mayBeAbsent) {
   const deadline = performance.now() + members.timeoutMs;
   const leftMs = () => deadline - performance.now();
   /** @type {Map<URL, LedgerError | ProofError>} */
@@ -36,7 +39,10 @@ export async function readNewest(members, seen, prove) {
     const limitMs = Math.min(PATIENCE_MS * 2 ** round, Math.max(leftMs(), GRACE_MS));
     const { answers, faults } = await askRound(members, seen, prove, limitMs, failures);
     const [newest] = answers.sort((a, b) => b.proved.certified.height - a.proved.certified.height);
-    if (newest && newest.proved.certified.height >= seen.height) {
+    const isFresh = newest && newest.proved.certified.height >= seen.height;
+    const withheld = withheldIn(failures, faults, members.urls.length);
+    if (withheld && (!isFresh || (mayBeAbsent && answers.length <= faults))) throw withheld;
+    if (isFresh) {
       const why = await doubt(members.urls.length, answers.length, faults, newest.url);
       return why
         ? { ...newest.proved, stale: staleness(newest.proved.certified, why) }
@@ -47,8 +53,10 @@ export async function readNewest(members, seen, prove) {
       failures.set(url, new LedgerError("behind", message, "Ask another member."));
     }
     const errors = [...failures.values()];
+    checkAccess(errors, members.urls.length, 1);
+    const left = members.urls.length - errors.filter((it) => it instanceof AccessError).length;
     const lies = errors.filter((error) => error instanceof ProofError);
-    if (lies.length === members.urls.length || (lies.length > 0 && leftMs() <= 0)) throw lies[0];
+    if (lies.length === left || (lies.length > 0 && leftMs() <= 0)) throw lies[0];
     const refusal = answers.length === 0 && errors.find(isRefusal);
     if (refusal) throw refusal;
     if (leftMs() <= 0) {
@@ -63,6 +71,16 @@ export async function readNewest(members, seen, prove) {
 }
 
 /**
+ * Returns the error to throw if at least one correct member has withheld its proof.
+ * @param {Map<URL, LedgerError | ProofError>} failures @param {number} faults
+ * @param {number} listed
+ */
+function withheldIn(failures, faults, listed) {
+  const errors = [...failures.values()].filter(isWithheld);
+  return errors.length >= Math.min(faults + 1, listed) ? denial(errors) : undefined;
+}
+
+/**
  * Asks f + 1 members at once, and further ones if those fail, lag or are silent.
  * @template {Proved} T
  * @param {Members} members @param {{height: number, seats: number}} seen
@@ -70,7 +88,8 @@ export async function readNewest(members, seen, prove) {
  * @param {Map<URL, LedgerError | ProofError>} failures Receives each member's last failure.
  */
 async function askRound(members, seen, prove, limitMs, failures) {
-  const [over, unasked, listed] = [new AbortController(), members.inOrder(), members.urls.length];
+  const unasked = members.inOrder().filter((url) => !(failures.get(url) instanceof AccessError));
+  const [over, listed] = [new AbortController(), members.urls.length];
   const { signal } = over;
   /** @type {{url: URL, proved: T}[]} */
   const answers = [];
@@ -89,9 +108,12 @@ async function askRound(members, seen, prove, limitMs, failures) {
       if (isFresh && answers.length >= Math.min(faults + 1, listed - faults)) {
         ends.push(pause(Math.max(GRACE_MS, 4 * firstMs), signal).then(() => "end"));
       }
+      if (withheldIn(failures, faults, listed)) {
+        ends.push(pause(GRACE_MS, signal).then(() => "end"));
+      }
       const count = isHedging ? listed : Math.max(missing, 1) - waiting.size;
       for (const url of unasked.splice(0, count)) {
-        const proving = prove((path) => request(new URL(path, url), { signal }));
+        const proving = prove((path) => request(url, path, { signal }));
         waiting.set(
           url,
           proving.then(
@@ -146,8 +168,8 @@ async function doubt(listed, answered, faults, url) {
   }
   const signal = AbortSignal.timeout(STATUS_MS);
   const [status, isCatchingUp] = await Promise.all([
-    request(new URL("v1/status", url), { signal }).catch(() => null),
-    fetch(new URL("readyz", url), { signal, redirect: "error" }).then(
+    request(url, "v1/status", { signal }).catch(() => null),
+    open(url, "readyz", { signal }).then(
       (response) => {
         response.body?.cancel().catch(() => {});
         return response.status === 503;

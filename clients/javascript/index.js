@@ -1,7 +1,9 @@
 // A client of a consortium ledger: writes with a key of its own, and believes what is proved.
 
+export { AccessError } from "./access.js";
 export { hex, text, unhex } from "./bytes.js";
 export { Client } from "./client.js";
+export { Credentials } from "./credentials.js";
 export { LedgerError, printable, ProofError } from "./errors.js";
 export { Key } from "./key.js";
 export { Verifier } from "./proofs.js";

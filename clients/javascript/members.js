@@ -3,7 +3,9 @@
 // Source: docs/use/http.md. Holds: a request is the same at every member; each call ends within its
 // time; no answer is read beyond `ANSWER_BYTES_MAX`. Elsewhere: what is believed (client.js).
 
+import { AccessError, checkAccess, denial, denialIn, tlsFailureIn } from "./access.js";
 import { join, parseExactly } from "./bytes.js";
+import { fetchFrom, memberUrls, redact } from "./credentials.js";
 import { LedgerError, ProofError } from "./errors.js";
 
 /** A proof file of 64 MiB, and the rest. */
@@ -13,6 +15,10 @@ const ANSWER_BYTES_MAX = 80 << 20;
  */
 const PATIENCE_MS = 2000;
 const PAUSE_MS_MAX = 5000;
+/** The wait after a 429. The bounds keep an absurd `Retry-After` from doing lasting harm. */
+const [RETRY_AFTER_MS_MIN, RETRY_AFTER_MS_DEFAULT, RETRY_AFTER_MS_MAX] = [50, 1000, 300000];
+/** The time before which a member's rate limit allows no request. @type {WeakMap<URL, number>} */
+const limitedUntil = new WeakMap();
 
 /** @param {number} ms @param {AbortSignal} [signal] Ends it early. @returns {Promise<void>} */
 export function pause(ms, signal) {
@@ -39,6 +45,7 @@ export function backoffMs(round, wishedMs = 0) {
 
 /** Whether asking again is of no use. @param {unknown} error @returns {error is LedgerError} */
 export function isRefusal(error) {
+  if (error instanceof AccessError) return false;
   const status = (error instanceof LedgerError && error.status) || 0;
   return status >= 400 && status < 500 && status !== 408 && status !== 429;
 }
@@ -70,14 +77,21 @@ export async function textOf(response) {
  * What a member, or a proxy before it, refused with.
  * @param {number} status
  * @param {string} body
+ * @param {URL} member
  */
-export function refusalOf(status, body) {
+export function refusalOf(status, body, member) {
   let said;
   try {
     said = parseExactly(body);
   } catch {
     // A proxy's own page.
   }
+  const words = (/** @type {unknown} */ it) => (typeof it === "string" ? redact(member, it) : "");
+  const [message, help] = [words(said?.message), words(said?.help)];
+  const isOurs = typeof said?.code === "string" && typeof said.status === "number";
+  const denied = denialIn(member, status, isOurs ? { code: said.code, message, help } : undefined);
+  if (denied) return denied;
+  if (status === 429 && !isOurs) return rateLimited(RETRY_AFTER_MS_DEFAULT);
   if (typeof said?.code !== "string") {
     const help = "Check that the member is running, and that any proxy forwards requests to it.";
     return new LedgerError(
@@ -86,31 +100,74 @@ export function refusalOf(status, body) {
       help,
     );
   }
-  const words = (/** @type {unknown} */ it) => (typeof it === "string" ? it : "");
-  const error = new LedgerError(said.code, words(said.message) || said.code, words(said.help));
+  const error = new LedgerError(said.code, message || said.code, help);
   const retryAfterMs = Number.isFinite(said.retry_after_ms) ? said.retry_after_ms : 0;
+  if (said.code === "absent") Object.assign(error, { height: said.height });
   return Object.assign(error, { status, retryAfterMs });
+}
+
+/** @param {number} retryAfterMs */
+function rateLimited(retryAfterMs) {
+  const message = `the member's rate limit allows the next request in ${retryAfterMs} ms`;
+  const error = new LedgerError("rate_limited", message, "Send fewer requests.");
+  return Object.assign(error, { status: 429, retryAfterMs });
+}
+
+/** Reads a `Retry-After` header, which has either seconds or a date. @param {Response} response */
+function retryAfterMsOf({ headers }) {
+  const written = headers.get("retry-after") ?? "";
+  const ms = /^\d+$/.test(written) ? 1000 * Number(written) : Date.parse(written) - Date.now();
+  if (Number.isNaN(ms)) return RETRY_AFTER_MS_DEFAULT;
+  return Math.min(Math.max(ms, RETRY_AFTER_MS_MIN), RETRY_AFTER_MS_MAX);
+}
+
+/**
+ * Returns a member's response with its body unread, unless the status is 429.
+ *
+ * A rate limit is waited out here, until `init.signal` ends the wait. If the caller started again
+ * instead, a call that needs more requests than the limit allows at once could never finish.
+ * @param {URL} member @param {string} path @param {RequestInit} init
+ */
+export async function open(member, path, init) {
+  const signal = init.signal ?? undefined;
+  const waitMs = () => Math.ceil((limitedUntil.get(member) ?? 0) - performance.now());
+  for (;;) {
+    while (waitMs() > 0) {
+      if (signal?.aborted) throw rateLimited(waitMs());
+      await pause(waitMs(), signal);
+    }
+    let response, text;
+    try {
+      response = await fetchFrom(member, path, init);
+      if (response.status !== 429) return response;
+      text = await textOf(response);
+    } catch (cause) {
+      throw tlsFailureIn(member, cause) ?? unreachable(member, cause);
+    }
+    const refusal = refusalOf(429, text, member);
+    if (refusal.code !== "rate_limited") throw refusal;
+    // Add jitter, so that calls that were rejected together do not retry together.
+    const restMs = retryAfterMsOf(response) * (1 + Math.random() / 5);
+    limitedUntil.set(member, performance.now() + restMs);
+  }
 }
 
 /**
  * One request. An absent key is an answer, since it has a proof.
- * @param {URL} url @param {RequestInit} init @returns {Promise<{text: string, json: any}>}
+ * @param {URL} member @param {string} path @param {RequestInit} init
+ * @returns {Promise<{text: string, json: any}>}
  */
-export async function request(url, init) {
-  let status, text;
-  try {
-    const response = await fetch(url, { ...init, redirect: "error" });
-    [status, text] = [response.status, await textOf(response)];
-  } catch (cause) {
-    throw unreachable(url, cause);
-  }
+export async function request(member, path, init) {
+  const response = await open(member, path, init);
+  const { status } = response;
+  const text = await textOf(response).catch((cause) => Promise.reject(unreachable(member, cause)));
   try {
     const json = parseExactly(text || "{}");
     if (json instanceof Object && (status < 300 || json.proof)) return { text, json };
   } catch {
     // Told below.
   }
-  throw refusalOf(status, text);
+  throw refusalOf(status, text, member);
 }
 
 /**
@@ -122,15 +179,12 @@ export class Members {
   /** Who answered last, and is asked first. */
   #first = 0;
 
-  /** @param {string | string[]} addresses @param {number} timeoutMs */
-  constructor(addresses, timeoutMs) {
-    const all = new Set(
-      [addresses ?? []].flat().map((it) => new URL(it.replace(/\/*$/, "/")).href),
-    );
-    this.urls = [...all].map((address) => new URL(address));
-    if (all.size === 0 || this.urls.some(({ protocol }) => !/^https?:$/.test(protocol))) {
-      throw new TypeError("list at least one member, each as http://HOST:PORT or https://…");
-    }
+  /**
+   * @param {string | string[] | undefined} addresses @param {number} timeoutMs
+   * @param {import("./credentials.js").Access} [access]
+   */
+  constructor(addresses, timeoutMs, access) {
+    this.urls = memberUrls(addresses, access);
     this.timeoutMs = timeoutMs;
   }
 
@@ -161,8 +215,9 @@ export class Members {
    * @param {number} wanted
    * @param {(ask: Ask) => Promise<T>} attempt
    * @param {number} [refusalsNeeded]
+   * @param {number} [least] So many are enough once every member has been asked.
    */
-  async several(wanted, attempt, refusalsNeeded) {
+  async several(wanted, attempt, refusalsNeeded, least = wanted) {
     /** By place, in the order in which they came. @type {Map<number, T>} */
     const answers = new Map();
     const deadline = performance.now() + this.timeoutMs;
@@ -173,14 +228,11 @@ export class Members {
       const first = this.#first;
       for (let step = 0; step < this.urls.length && leftMs() > 0; step++) {
         const place = (first + step) % this.urls.length;
-        if (answers.has(place)) continue;
+        if (answers.has(place) || failures[place] instanceof AccessError) continue;
         /** @type {Ask} */
         const ask = (path, init) => {
           const ms = Math.max(1, Math.min(PATIENCE_MS * 2 ** round, leftMs()));
-          return request(new URL(path, this.urls[place]), {
-            ...init,
-            signal: AbortSignal.timeout(ms),
-          });
+          return request(this.urls[place], path, { ...init, signal: AbortSignal.timeout(ms) });
         };
         try {
           answers.set(place, await attempt(ask));
@@ -191,13 +243,22 @@ export class Members {
         } catch (error) {
           if (!(error instanceof LedgerError || error instanceof ProofError)) throw error;
           failures[place] = error;
+          if (error instanceof AccessError) checkAccess(failures.flat(), this.urls.length, least);
           if (!refusalsNeeded || !isRefusal(error)) continue;
           const alike = failures.filter((other) => isRefusal(other) && other.code === error.code);
           if (alike.length >= Math.min(refusalsNeeded, this.urls.length)) throw error;
         }
       }
+      if (answers.size >= least) return [...answers.values()];
+      checkAccess(failures.flat(), this.urls.length, least);
+      const denied = failures.filter((error) => error instanceof AccessError);
+      const left = this.urls.length - denied.length;
+      // The members that are left all refuse, but are too few to be believed.
+      if (failures.filter(isRefusal).length === left && left < (refusalsNeeded ?? 0)) {
+        if (denied.length > 0) throw denial(denied);
+      }
       const lies = failures.filter((error) => error instanceof ProofError);
-      if (lies.length === this.urls.length) throw lies[0];
+      if (lies.length === (refusalsNeeded ? this.urls.length : left)) throw lies[0];
       const refusal = failures.find(isRefusal);
       if (refusal && !refusalsNeeded) throw refusal;
       const wishes = failures.map((error) =>
@@ -207,7 +268,7 @@ export class Members {
     }
     const said = failures.flatMap((error, place) => `${this.urls[place].host}: ${error.message}`);
     const got =
-      answers.size > 0 ? `${answers.size} of ${wanted} required responses` : "no response";
+      answers.size > 0 ? `${answers.size} of ${least} required responses` : "no response";
     const message = `${got} within ${this.timeoutMs} ms (${said.join("; ")})`;
     const help = "A write may still execute. Retry it with the same id, or send the same bytes.";
     throw new LedgerError("timed_out", message, help, {

@@ -9,6 +9,7 @@
 // agree, or else if the transaction's offline proof is valid. There is no unverified mode, so a
 // member gains nothing by pretending to be old.
 
+import { AccessError, deniedBy } from "./access.js";
 import { bytes, hex, join, Reader, startsWith, timeOf, uint, unhex } from "./bytes.js";
 import { LedgerError, need, ProofError } from "./errors.js";
 import { headerDigest } from "./genesis.js";
@@ -64,6 +65,8 @@ export class EventVerifier {
   #headers = new Map();
   /** The last confirmed name of each key. @type {Map<string, {signer: unknown, time: string}>} */
   #names = new Map();
+  /** The members that withhold the receipts of skipped events. @type {Set<URL>} */
+  #withholding = new Set();
 
   /**
    * @param {URL[]} urls @param {import("./proofs.js").Verifier} verifier @param {number} seats
@@ -88,6 +91,15 @@ export class EventVerifier {
     if (typeof chain !== "string") throw unproved("the member does not report its chain id");
     const isOurs = chain === this.#verifier.genesis.chain;
     need(isOurs, `the member serves another ledger, with chain id ${chain}`);
+  }
+
+  /** Throws if the token's scope explains why a member skips events. @param {URL} url */
+  async requireFullRead(url) {
+    const error = await this.#ask(url, "v1/membership").catch((error) => error);
+    if (!(error instanceof AccessError)) return;
+    if (error.code !== "forbidden") throw error;
+    const cause = "following all events needs the scope `read`";
+    throw deniedBy(url, error.code, cause, "With `read:PREFIX`, pass the option prefix.");
   }
 
   /**
@@ -118,6 +130,7 @@ export class EventVerifier {
    * @param {URL} url @param {number} sequence
    */
   async verifyExists(url, sequence) {
+    if (this.#withholding.has(url)) return this.#confirmExists(url, sequence);
     const readSize = async () => {
       const { proof } = await this.#ask(url, "v1/kv?certified=true&encoding=hex&key=00");
       this.#note(this.#verifier.check(proof).certified);
@@ -134,8 +147,17 @@ export class EventVerifier {
       }
       throw unproved(`the member skipped to event ${sequence}, which it cannot prove`);
     } catch (error) {
-      throw asFault(error);
+      if (!(error instanceof AccessError) || error.code === "unauthenticated") throw asFault(error);
+      // The receipt of a skipped event is usually outside a narrow scope.
+      this.#withholding.add(url);
+      return this.#confirmExists(url, sequence);
     }
+  }
+
+  /** @param {URL} url @param {number} sequence */
+  async #confirmExists(url, sequence) {
+    if (await this.#eventually(() => this.#witnesses.have(url, sequence, this.faults))) return;
+    throw unproved(`the member skipped to event ${sequence}, which the others do not have`);
   }
 
   /**
@@ -323,7 +345,7 @@ export class EventVerifier {
     const timer = setTimeout(end, signal?.aborted ? 0 : limitMs);
     signal?.addEventListener("abort", end);
     try {
-      return (await request(new URL(path, url), { signal: over.signal })).json;
+      return (await request(url, path, { signal: over.signal })).json;
     } finally {
       clearTimeout(timer);
       signal?.removeEventListener("abort", end);
@@ -338,6 +360,7 @@ function unproved(why) {
 
 /** Returns a member's rejection, except `pruned`, and throws anything else. @param {any} error */
 function refusalOnly(error) {
+  if (error instanceof AccessError) throw error;
   if (error instanceof LedgerError && error.status && error.code !== "pruned") return error;
   throw error;
 }

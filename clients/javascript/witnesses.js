@@ -3,9 +3,11 @@
 // This covers what no proof does, such as the signer's name, and the events of a member that is too
 // old to prove them. If f other members agree with the streaming one, one of the f + 1 is correct.
 
+import { AccessError, denial, deniedBy } from "./access.js";
 import { timeOf } from "./bytes.js";
 import { LedgerError, need } from "./errors.js";
-import { pause, request } from "./members.js";
+import { eventOf, messages } from "./events.js";
+import { pause, refusalOf, request } from "./members.js";
 import { sameJson } from "./rendering.js";
 
 /** @import { Event } from "./events.js" */
@@ -28,11 +30,43 @@ export class Witnesses {
    * @type {Map<URL, {height: number, events: Map<number, object>}>}
    */
   #blocks = new Map();
+  /** The witnesses that have rejected the credentials. @type {Map<URL, AccessError>} */
+  #denied = new Map();
+  /** The witnesses that show no blocks to the token. @type {Set<URL>} */
+  #scoped = new Set();
 
   /** @param {URL[]} urls @param {string} chain */
   constructor(urls, chain) {
     this.#urls = urls;
     this.#chain = chain;
+  }
+
+  /**
+   * Returns whether `needed` witnesses, or all of them, report that the event `sequence` exists.
+   * @param {URL} streaming @param {number} sequence @param {number} needed
+   */
+  async have(streaming, sequence, needed) {
+    let missing = Math.min(needed, this.#urls.length - 1);
+    const others = this.#urls.filter((url) => url !== streaming && !this.#denied.has(url));
+    const restOf = (/** @type {URL} */ url) => this.#restingUntil.get(url) ?? 0;
+    for (const url of others.sort((a, b) => restOf(a) - restOf(b))) {
+      if (missing === 0) break;
+      try {
+        const signal = AbortSignal.timeout(PATIENCE_MS);
+        const { json } = await request(url, "v1/status", { signal });
+        if (json.chain === this.#chain && json.sequence > sequence) missing--;
+      } catch (error) {
+        if (error instanceof AccessError) this.#denied.set(url, error);
+        else this.#restingUntil.set(url, performance.now() + REST_MS);
+      }
+    }
+    if (missing > 0) this.#checkAccess(needed);
+    return missing === 0;
+  }
+
+  /** Throws if a correct witness rejects the credentials. @param {number} faults */
+  #checkAccess(faults) {
+    if (this.#denied.size > faults) throw denial([...this.#denied.values()]);
   }
 
   /**
@@ -43,21 +77,47 @@ export class Witnesses {
     const start = performance.now();
     const isAvailable = (/** @type {URL} */ url) =>
       url !== streaming && (this.#restingUntil.get(url) ?? start) <= start;
-    const pending = this.#urls.filter(isAvailable);
+    const pending = this.#urls.filter(isAvailable).filter((url) => !this.#denied.has(url));
     const ours = { ...event, clientSequence: String(event.clientSequence) };
     let [agreeing, isContradicted] = [0, false];
     for (let url; agreeing < needed && (url = pending.shift()); ) {
       try {
-        if (sameJson((await this.#events(url, event.height)).get(event.sequence), ours)) agreeing++;
+        if (sameJson(await this.#event(url, event), ours)) agreeing++;
         else isContradicted = true;
       } catch (error) {
         const isLagging = error instanceof LedgerError && error.code === "not_found";
-        if (isLagging && performance.now() < start + PATIENCE_MS) {
+        if (error instanceof AccessError) this.#denied.set(url, error);
+        else if (isLagging && performance.now() < start + PATIENCE_MS) {
           await pause(RETRY_MS / pending.push(url));
         } else this.#restingUntil.set(url, performance.now() + REST_MS);
       }
     }
+    if (agreeing < needed) this.#checkAccess(needed);
     return { isConfirmed: agreeing >= needed, isContradicted };
+  }
+
+  /**
+   * Returns a witness's version of an event, from its block or else from its stream.
+   * @param {URL} url @param {Event} event
+   */
+  async #event(url, { height, sequence }) {
+    try {
+      if (!this.#scoped.has(url)) return (await this.#events(url, height)).get(sequence);
+    } catch (error) {
+      if (!(error instanceof AccessError && error.code === "forbidden")) throw error;
+      this.#scoped.add(url);
+    }
+    const signal = AbortSignal.timeout(PATIENCE_MS);
+    for await (const [first] of messages(url, `v1/events?from=${sequence}`, signal)) {
+      if (first.event === "error") throw refusalOf(503, first.data, url);
+      if ("id" in first && !first.data) {
+        const cause = `the token may not read event ${sequence}, so it cannot be confirmed`;
+        throw deniedBy(url, "forbidden", cause, "Use tokens with the same scope at all members.");
+      }
+      const theirs = eventOf(first.data);
+      return { ...theirs, clientSequence: String(theirs.clientSequence) };
+    }
+    need(false, "the stream ended");
   }
 
   /** Returns the events of a block by sequence. @param {URL} url @param {number} height */
@@ -66,8 +126,8 @@ export class Witnesses {
     if (cached?.height === height) return cached.events;
     const deadline = performance.now() + BLOCK_MS;
     const page = async (/** @type {number} */ first) => {
-      const address = new URL(`v1/blocks/${height}?limit=1000&first=${first}`, url);
-      return (await request(address, { signal: AbortSignal.timeout(PATIENCE_MS) })).json;
+      const path = `v1/blocks/${height}?limit=1000&first=${first}`;
+      return (await request(url, path, { signal: AbortSignal.timeout(PATIENCE_MS) })).json;
     };
     const block = await page(0);
     need(block.chain === this.#chain, "the member serves another ledger");

@@ -18,12 +18,12 @@ export class Browser {
   folder = mkdtempSync(join(tmpdir(), "consortium-browser-"));
   downloads = join(this.folder, "Downloads");
 
-  async start() {
+  async start(...flags) {
     mkdirSync(this.downloads);
     const home = { HOME: this.folder, XDG_CONFIG_HOME: this.folder, XDG_CACHE_HOME: this.folder };
     this.driver = spawn("chromedriver", ["--port=0"], { env: { ...process.env, ...home } });
     const [, port] = await says(this.driver, /started successfully on port (\d+)\./);
-    const args = [...FLAGS, `user-data-dir=${join(this.folder, "profile")}`];
+    const args = [...FLAGS, ...flags, `user-data-dir=${join(this.folder, "profile")}`];
     // As root it does not start otherwise.
     if (process.getuid() === 0) args.push("no-sandbox");
     const alwaysMatch = {

@@ -328,6 +328,13 @@ test("proofs are checked after the committee has changed", async () => {
   await visit("key/invoices/2026-0417", CHECKED);
 });
 
+test("the page asks for a token only if nobody on the network could read it", async () => {
+  const body = JSON.stringify({ status: 401, code: "unauthenticated", message: "no token" });
+  front.meddle = (path, forward) => (path.startsWith("/v1/") ? { status: 401, body } : forward());
+  assert.equal(/not encrypted/.test(await visit("", /requires a token/)), Boolean(host));
+  assert.equal(await browser.run(() => document.querySelector("#secret") !== null), !host);
+});
+
 test("nothing was asked outside of the path, and the policy had nothing to stop", async () => {
   assert.deepEqual(
     front.seen.filter(({ url, method }) => !url.startsWith(front.prefix) || method !== "GET"),

@@ -18,11 +18,21 @@ const APART: &[&str] = &[
     "sh",
 ];
 
+fn has_browser(what: &str) -> bool {
+    let need = "chromedriver (apt-get install chromium chromium-driver)";
+    has_node(what) && has(&["chromedriver", "--version"], what, need)
+}
+
+#[test]
+fn the_page_uses_a_token_over_tls() {
+    if has_browser("the page with a token") {
+        run(&[], "tests/browser/access.mjs");
+    }
+}
+
 #[test]
 fn the_page_shows_and_checks_the_ledger() {
-    let what = "the page in a browser";
-    let need = "chromedriver (apt-get install chromium chromium-driver)";
-    if !has_node(what) || !has(&["chromedriver", "--version"], what, need) {
+    if !has_browser("the page in a browser") {
         return;
     }
     let need = "unshare, ip (apt-get install iproute2), and a system that allows user namespaces";

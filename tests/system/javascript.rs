@@ -27,6 +27,25 @@ fn it_writes_reads_and_follows_real_members() {
 }
 
 #[test]
+fn it_uses_tls_and_tokens() {
+    if has_node("credentials in the JavaScript client") {
+        run(&[], "clients/javascript/test/access.js");
+    }
+}
+
+#[test]
+fn its_declarations_compile_and_match_its_exports() {
+    let what = "the TypeScript declarations";
+    let tsc = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/target/servers/lint/node_modules/.bin/tsc"
+    );
+    if has_node(what) && has(&[tsc, "--version"], what, "TypeScript (./test)") {
+        run(&[], "clients/javascript/test/types.js");
+    }
+}
+
+#[test]
 fn its_package_installs_and_does_what_the_pages_show() {
     let what = "the package of the JavaScript client";
     if has_node(what) && has(&["npm", "--version"], what, "npm") {

@@ -19,7 +19,7 @@ test("the packed package installs, and the programs of its pages run", async (t)
   const npm = (...words) =>
     exec("npm", [...words, "--offline", "--cache", join(cwd, "cache")], { cwd });
   const [{ filename, files }] = JSON.parse((await npm("pack", "--json", source)).stdout);
-  const others = files.map(({ path }) => path).filter((path) => !/^\w+\.js$/.test(path));
+  const others = files.map(({ path }) => path).filter((path) => !/^[\w-]+\.(js|d\.ts)$/.test(path));
   assert.deepEqual(others.sort(), ["LICENSE", "README.md", "package.json"]);
   writeFileSync(join(cwd, "package.json"), "{}");
   await npm("install", "--no-audit", `./${filename}`);

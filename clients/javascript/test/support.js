@@ -129,6 +129,24 @@ export class Ledger {
     await says(child, /members at/);
   }
 
+  /** Stops the members, gives each a certificate, runs `prepare`, and starts them again. */
+  async restartWithTls(prepare) {
+    await Promise.all(this.#children.map(end));
+    for (const { dir } of this.members) {
+      await this.run("certificate", "create", "--host", "127.0.0.1", "--dir", dir);
+    }
+    this.certificates = this.members.map(({ dir }) => readFileSync(join(dir, "api.crt")));
+    this.apis = this.apis.map((api) => api.replace("http:", "https:"));
+    await prepare();
+    await Promise.all(this.members.map((_, place) => this.restart(place)));
+  }
+
+  /** Adds a token at each member, and returns the secrets. */
+  addTokens(name, scopes, ...flags) {
+    const words = ["token", "add", name, "--may", scopes, "--for", "1days", ...flags, "--dir"];
+    return Promise.all(this.members.map(async ({ dir }) => (await this.run(...words, dir)).trim()));
+  }
+
   async stop() {
     await Promise.all(this.#children.map(end));
     rmSync(this.folder, { recursive: true, force: true });

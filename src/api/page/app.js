@@ -3,6 +3,7 @@
 // Holds: a view is shown whole or not at all; none is shown of a member whose ledger is another
 // than the reader named; a view that follows the ledger leaves focus and selection where they are.
 
+import { AccessError } from "./access.js";
 import { block, blocks } from "./blocks.js";
 import { text } from "./bytes.js";
 import { asking, button, el, facts, heading, inert, link, nodes, note } from "./dom.js";
@@ -14,6 +15,7 @@ import { about, overview } from "./overview.js";
 import { here, to } from "./places.js";
 import { client, search } from "./search.js";
 import { digest, words } from "./shown.js";
+import { denied, startWithStoredToken, tokenBar } from "./token.js";
 import { transaction } from "./transaction.js";
 import { trustBar, trustedChain } from "./trust.js";
 
@@ -34,7 +36,7 @@ const [bar, shown] = [
   el("section", { id: "trust", "aria-label": "Trusted chain id" }),
   el("div", { id: "view" }),
 ];
-const main = el("main", {}, bar, shown);
+const main = el("main", {}, bar, tokenBar, shown);
 /** Ends what the view before still does. */
 let visit = new AbortController();
 
@@ -66,6 +68,10 @@ export function start() {
     form.querySelector("input")?.select();
   });
   askForTrust();
+  startWithStoredToken(() => {
+    shown.replaceChildren();
+    show(true);
+  });
   show(false);
 }
 
@@ -92,7 +98,10 @@ async function show(takesFocus) {
   field.value = inert((place.view === "search" && text(place.subject)) || "");
   main.ariaBusy = "true";
   for (let isFirst = true; !signal.aborted; isFirst = false) {
-    const { content, goesOn } = await look(place, signal).catch(trouble);
+    const { content, goesOn } = await look(place, signal).catch((error) =>
+      // A late rejection of the previous token must not discard the current one.
+      signal.aborted ? { content: [], goesOn: false } : trouble(error),
+    );
     if (signal.aborted) return;
     if (isFirst) shown.replaceChildren(...nodes(content));
     else renew(nodes(content));
@@ -170,6 +179,7 @@ function trouble(error) {
    */
   const told = (title, tone, lead, ...rest) => [heading("", title), note(tone, lead, ...rest)];
   const said = words(error.message);
+  if (error instanceof AccessError) return { content: denied(error) };
   if (error instanceof ProofError) {
     const rest = ". The data is not shown. Try another member, and tell this member's operator.";
     return { content: told("The proof is invalid", "bad", "Verification failed:", said, rest) };

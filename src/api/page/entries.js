@@ -2,6 +2,7 @@
 //
 // Holds: each part stands below the verdict of its own proof, and is read out of that proof.
 
+import { isWithheld } from "./access.js";
 import { bytes, hex, unhex } from "./bytes.js";
 import { asking, el, facts, heading, link, note, pager, remark, soft, table, tag } from "./dom.js";
 import { fetchValue } from "./forgettable.js";
@@ -30,13 +31,43 @@ function lacking({ genesis: { application } }, title) {
 }
 
 /** The proved value of a key. @param {Member} member @param {Uint8Array} key */
-export async function provedValue(member, key) {
+async function provedValue(member, key) {
   const proof = await member.proof(`v1/kv?certified=true&encoding=hex&key=${hex(key)}`);
   return member.verifier.value(proof, key);
 }
 
 /** @type {View} */
-export async function key(member, { subject, options }) {
+export async function key(member, place) {
+  try {
+    return await keyWithHistory(member, place);
+  } catch (error) {
+    if (!isWithheld(error)) throw error;
+  }
+  const proved = await valueInScope(member, place.subject);
+  const why = "because their proofs would show keys outside your token's scope.";
+  return [
+    heading("Key", show.data(place.subject)),
+    proved && verdict(member, proved, "value"),
+    proved?.value
+      ? show.whole(proved.value, "card")
+      : note("plain", "Absent.", "This member reports that the key has no value."),
+    note("open", "Histories and proofs of absence need the scope read,", why),
+  ];
+}
+
+/**
+ * Like `provedValue`, but null if the member withholds the proof, as it does for an absent key.
+ * @param {Member} member @param {Uint8Array} key
+ */
+export function valueInScope(member, key) {
+  return provedValue(member, key).catch((error) => {
+    if (!isWithheld(error)) throw error;
+    return null;
+  });
+}
+
+/** @type {View} */
+async function keyWithHistory(member, { subject, options }) {
   const title = heading("Key", show.data(subject));
   const { application } = member.genesis;
   if (!hasKeys(application)) return lacking(member, "Key");
@@ -111,7 +142,7 @@ async function revealed(member, version, space) {
   if (!space?.forgettable || !digestIn(value)) return value;
   const ask = async (/** @type {string} */ path) => ({ text: "", json: await member.said(path) });
   return fetchValue(ask, key, value).catch((error) => {
-    if (!error.status) throw error;
+    if (!error.status || error.status === 401) throw error;
     return soft("forgettable value that this member does not have");
   });
 }

@@ -7,6 +7,7 @@ import { ProofError } from "./errors.js";
 import { pause, request } from "./members.js";
 import { Verifier } from "./proofs.js";
 import { pathOf } from "./queries.js";
+import { authorizedMember } from "./token.js";
 
 /** Where the member is. */
 export const BASE = new URL("..", import.meta.url);
@@ -119,7 +120,7 @@ async function ask(path, left) {
   const timer = setTimeout(end, ANSWER_MS);
   left.addEventListener("abort", end);
   try {
-    return await request(new URL(path, BASE), { signal: one.signal });
+    return await request(authorizedMember(), path, { signal: one.signal });
   } finally {
     clearTimeout(timer);
     left.removeEventListener("abort", end);

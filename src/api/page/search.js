@@ -3,10 +3,11 @@
 // Holds: what is typed is tried as everything that it could be. Members keep no index by digest or
 // client: these are looked for in the newest blocks, and the view says in which.
 
+import { isWithheld } from "./access.js";
 import { blocksTable, pruned, transactionsTable } from "./blocks.js";
 import { text } from "./bytes.js";
 import { el, facts, heading, link, note, pager, remark, table } from "./dom.js";
-import { entriesTable, provedValue } from "./entries.js";
+import { entriesTable, valueInScope } from "./entries.js";
 import { hasKeys } from "./operations.js";
 import { meant, numberIn, to } from "./places.js";
 import { rangeOf } from "./queries.js";
@@ -86,7 +87,10 @@ async function names(member, word, digits) {
 async function signers(member) {
   /** @type {[{members: any[]}, {signers: any[]}]} */
   const [{ members }, { signers }] = await Promise.all([
-    member.said("v1/membership"),
+    member.said("v1/membership").catch((error) => {
+      if (error.code !== "forbidden") throw error;
+      return { members: member.genesis.founders };
+    }),
     member.said("v1/signers"),
   ]);
   return [
@@ -109,14 +113,22 @@ async function signers(member) {
 async function keysOf(member, key) {
   const { application } = member.genesis;
   if (!hasKeys(application)) return null;
-  if (application === "kv") {
-    const { value } = await provedValue(member, key);
+  const wholeKey = async () => {
+    const value = (await valueInScope(member, key))?.value;
     return value && table(["Key", "Value"], [[show.keyLink(key), show.brief(value)]]);
-  }
+  };
+  if (application === "kv") return wholeKey();
   const [own, list] = await Promise.all([
     member.page({ name: "record", key, at: null }),
     member.page({ name: "list", ...rangeOf(key, { limit: SHOWN_KEYS }), at: null }),
-  ]);
+  ]).catch((error) => {
+    if (!isWithheld(error)) throw error;
+    return [];
+  });
+  if (!own) {
+    const why = "Listing the keys with a prefix needs the scope read.";
+    return [await wholeKey(), note("open", "Only the whole key was tried.", why)];
+  }
   // A key that was deleted is in no list, and still has a history.
   const entries = [...own.entries.filter(({ state }) => state === "deleted"), ...list.entries];
   if (entries.length === 0 && list.next === null) return null;

@@ -35,11 +35,11 @@ macro_rules! files {
 const FILES: &[(&str, &str)] = files! {
     "../page/":
         "page.css" "app.js" "blocks.js" "dom.js" "entries.js" "member.js" "overview.js"
-        "places.js" "search.js" "shown.js" "transaction.js" "trust.js";
+        "places.js" "search.js" "shown.js" "token.js" "transaction.js" "trust.js";
     "../../../clients/javascript/":
-        "arguments.js" "bytes.js" "ed25519.js" "errors.js" "forgettable.js" "freshness.js"
-        "genesis.js" "hashes.js" "members.js" "operations.js" "proofs.js" "queries.js" "records.js"
-        "trees.js" "views.js";
+        "access.js" "arguments.js" "bytes.js" "credentials.js" "ed25519.js" "errors.js"
+        "forgettable.js" "freshness.js" "genesis.js" "hashes.js" "members.js" "operations.js"
+        "proofs.js" "queries.js" "records.js" "trees.js" "views.js";
 };
 
 /// The Content Security Policy. [`INDEX`] has one inline script, which loads the other scripts. The

@@ -1,0 +1,19 @@
+// The types of `consortium-client/node`, which works only in Node.js.
+
+import type { Credentials, Fetch } from "./index.js";
+
+/** The contents of PEM files. */
+export interface TlsOptions {
+  /** The certificates to trust in place of the system's: the member's own, or that of its CA. */
+  ca?: string | Uint8Array;
+  /** A client certificate to present. It needs `key`. */
+  certificate?: string | Uint8Array;
+  /** The unencrypted private key of `certificate`. */
+  key?: string | Uint8Array;
+}
+
+/** Returns a `fetch` for `Client.connect` or `Credentials` that uses these certificates. */
+export function tlsFetch(options: TlsOptions): Fetch;
+
+/** Reads a credentials file, by default the one that `CONSORTIUM_CREDENTIALS` names. */
+export function loadCredentials(path?: string): Credentials[];

@@ -1,0 +1,96 @@
+// The page in Chromium, over TLS, at a member that requires a token.
+
+import assert from "node:assert/strict";
+import { createHash, X509Certificate } from "node:crypto";
+import { after, before, test } from "node:test";
+
+import { tlsFetch } from "../../clients/javascript/node-tls.js";
+import { Ledger } from "../../clients/javascript/test/support.js";
+import { Browser } from "./driver.mjs";
+
+const browser = new Browser();
+let ledger, writer, url, full, narrow, reader;
+
+before(async () => {
+  ledger = await Ledger.start("--names", "alice", "--members", "1");
+  await ledger.restartWithTls(async () => {
+    [full] = await ledger.addTokens("full", "read,submit");
+    [narrow] = await ledger.addTokens("narrow", "read:mine/");
+    [reader] = await ledger.addTokens("reader", "read");
+  });
+  const [ca] = ledger.certificates;
+  [url] = ledger.apis;
+  writer = await ledger.client({ credentials: [{ url, token: full, fetch: tlsFetch({ ca }) }] });
+  await writer.put("mine/17", "paid");
+  const key = new X509Certificate(ca).publicKey.export({ type: "spki", format: "der" });
+  const digest = createHash("sha256").update(key).digest("base64");
+  await browser.start(`ignore-certificate-errors-spki-list=${digest}`);
+});
+
+after(() => Promise.all([browser.stop(), ledger?.stop()]));
+
+async function enter(field, typed) {
+  await browser.run((id) => document.getElementById(id).select(), field);
+  await browser.enter(typed);
+}
+
+const stored = () => browser.run(() => [sessionStorage, localStorage].map(JSON.stringify));
+
+test("the page asks for a token, and says why it rejects one", async () => {
+  await browser.open(url);
+  await browser.sees(/This member requires a token/);
+  await browser.picture("token-asked");
+  await enter("secret", "two words");
+  await browser.sees(/A token is one word/);
+  await enter("secret", "consortium_wrong");
+  await browser.sees(/Your token was rejected/);
+  assert.deepEqual(await stored(), ["{}", "{}"]);
+});
+
+test("with a token the overview follows the ledger, and only this tab has the token", async () => {
+  await enter("secret", ` ${reader} `);
+  await browser.sees(/kept for this tab only.*Newest blocks/s);
+  await writer.put("live/1", "new");
+  await browser.sees(/live\/1/);
+  await browser.send("/refresh");
+  await browser.sees(/Newest blocks/);
+  await browser.picture("token-used");
+  assert.deepEqual((await stored()).map((it) => it.includes(reader)), [true, false]);
+  const visible = await browser.run(() => [
+    location.href,
+    document.cookie,
+    document.documentElement.outerHTML,
+    ...performance.getEntries().map(({ name }) => name),
+  ]);
+  assert.ok(!visible.join().includes(reader));
+});
+
+test("an open page says that its token was revoked", async () => {
+  await ledger.run("token", "revoke", "reader", "--dir", ledger.members[0].dir);
+  await browser.sees(/Your token was rejected.*revoked/s);
+  await browser.picture("token-revoked");
+});
+
+test("a prefix token checks its keys, and is told which scope it lacks", async () => {
+  await enter("secret", narrow);
+  await browser.sees(/lack a scope.*read/s);
+  await browser.picture("token-scope");
+  await enter("chain", ledger.chain);
+  await enter("search", "mine/17");
+  await browser.sees(/paid.*Only the whole key was tried/s);
+  await browser.click("mine/17");
+  await browser.sees(/Checked in your browser.*paid.*need the scope read/s);
+  await browser.picture("token-prefix");
+  await browser.open(`${url}/#/key/mine/18`);
+  assert.doesNotMatch(await browser.sees(/reports that the key has no value/), /Checked in/);
+  await browser.open(`${url}/#/key/live/1`);
+  assert.doesNotMatch(await browser.sees(/lack a scope/), /\bnew\b/);
+});
+
+test("forgetting the token removes it and what it showed", async () => {
+  await browser.open(`${url}/#/key/mine/17`);
+  await browser.sees(/paid/);
+  await browser.click("Forget token");
+  assert.doesNotMatch(await browser.sees(/requires a token/), /paid|Forget token/);
+  assert.ok(!(await stored()).join().includes(narrow));
+});
