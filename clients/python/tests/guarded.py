@@ -70,8 +70,8 @@ class Guarded(Ledger):
         genesis = Genesis.load(cls.folder / "ledger/genesis.json")
         for entry in cls.credentials():
             # Each member must be up, or a test that expects a rejection would find it down.
-            with Client(None, genesis, credentials=entry, timeout=TIMEOUT) as member:
-                member.get("any")
+            with Client(None, genesis, credentials=entry, timeout=TIMEOUT) as client:
+                client.get("any")
 
     @classmethod
     def command(cls, *words: str) -> str:
