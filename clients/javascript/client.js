@@ -20,6 +20,7 @@ import {
   uint,
   unhex,
 } from "./bytes.js";
+import { isBare } from "./credentials.js";
 import { LedgerError, need } from "./errors.js";
 import { follow } from "./events.js";
 import { deriveSalt, fetchValue, handOver } from "./forgettable.js";
@@ -331,7 +332,7 @@ export class Client {
         if (!isWithheld(error) || performance.now() > deadline) throw error;
       }
       const { answer, height } = await this.#agreed(isAbsent(bytes(key)));
-      this.#reached(height);
+      this.#reached(height, 1);
       const kind = /** @type {const} */ ("value");
       if (answer) return { kind, key: bytes(key), value: null, certified: null, proof: null };
     }
@@ -486,9 +487,17 @@ export class Client {
     return proved;
   }
 
-  /** Records a height that a correct member has reached. @param {number} height */
-  #reached(height) {
-    if (height > this.#seen.height) this.#seen = { height, seats: this.#seen.seats };
+  /**
+   * Records an unproved height, unless so few members are listed that a faulty one could have
+   * chosen it, and so have raised the floor of all later reads.
+   * @param {number} height @param {number} votesPerFault 1 for a minimum, and 2 for a median.
+   */
+  #reached(height, votesPerFault) {
+    const { seats } = this.#seen;
+    const listed = this.#members.urls.length;
+    const faults = faultsOf(Math.max(seats, listed));
+    const isSafe = faults > 0 && listed > votesPerFault * faults;
+    if (isSafe && height > this.#seen.height) this.#seen = { height, seats };
   }
 
   /** @template T @param {import("./agreement.js").Question<T>} question */
@@ -514,6 +523,13 @@ export class Client {
         return this.#seen.height;
       } catch (error) {
         if (!(error instanceof AccessError && error.code === "forbidden")) throw error;
+        if (this.#members.urls.every(isBare)) throw error;
+        // Those may all be faulty, so give up on proofs only if nobody has one.
+        if (Object.keys(error.causes).length < convincing) {
+          const failure = await this.#members.any(prove, convincing).catch((error) => error);
+          if (failure === undefined) return this.#seen.height;
+          if (!(failure instanceof AccessError)) throw failure;
+        }
       }
     }
     const tell = async (/** @type {Ask} */ ask) => {
@@ -527,7 +543,7 @@ export class Client {
     const heights = await this.#members.several(wanted, tell, convincing);
     const height = heights.sort((a, b) => a - b)[(wanted - 1) >> 1];
     this.#isScoped = operations.hasKeys(application);
-    if (this.#isScoped) this.#reached(height);
+    if (this.#isScoped) this.#reached(height, 2);
     return Math.max(height, this.#seen.height);
   }
 

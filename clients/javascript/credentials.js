@@ -15,7 +15,7 @@ import { checkOptions } from "./arguments.js";
 /** @typedef {(url: string, init: RequestInit) => Promise<Response>} Fetch */
 /** @typedef {Headers | Record<string, string> | [string, string][]} HeaderList */
 /** @typedef {{url: string, token?: string, headers?: HeaderList, fetch?: Fetch}} Entry */
-/** @typedef {{headers: Record<string, string>, fetch?: Fetch}} Route */
+/** @typedef {{headers: Record<string, string>, fetch?: Fetch, isBare?: boolean}} Route */
 /**
  * @typedef {object} Access
  * @property {Iterable<Credentials | Entry>} [credentials]
@@ -75,7 +75,7 @@ export function memberUrls(addresses, { credentials = [], headers, fetch } = {})
     const own = known.get(nameOf(url));
     const route = { headers: { ...shared, ...own?.headers }, fetch: own?.fetch ?? sharedFetch };
     authorize(route.headers, url, basic);
-    ROUTES.set(url, route);
+    ROUTES.set(url, { ...route, isBare: !own && !headers && !fetch });
     urls.set(nameOf(url), url);
   }
   if (urls.size === 0) throw new TypeError(ADDRESS_FORM);
@@ -105,6 +105,12 @@ export function redact(member, text) {
   const secret = ROUTES.get(member)?.headers.authorization?.split(" ").at(-1);
   return secret ? text.replaceAll(secret, "[secret]") : text;
 }
+
+/**
+ * Whether the member was given nothing that could have a scope, and so owes every proof.
+ * @param {URL} member
+ */
+export const isBare = (member) => ROUTES.get(member)?.isBare ?? false;
 
 /** Whether nobody on the network can read a request to `url`. @param {URL} url */
 export function isPrivate({ protocol, hostname }) {

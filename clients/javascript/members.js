@@ -5,7 +5,7 @@
 
 import { AccessError, checkAccess, denial, denialIn, tlsFailureIn } from "./access.js";
 import { join, parseExactly } from "./bytes.js";
-import { fetchFrom, memberUrls, redact } from "./credentials.js";
+import { fetchFrom, isBare, memberUrls, redact } from "./credentials.js";
 import { LedgerError, ProofError } from "./errors.js";
 
 /** A proof file of 64 MiB, and the rest. */
@@ -90,6 +90,9 @@ export function refusalOf(status, body, member) {
   const [message, help] = [words(said?.message), words(said?.help)];
   const isOurs = typeof said?.code === "string" && typeof said.status === "number";
   const denied = denialIn(member, status, isOurs ? { code: said.code, message, help } : undefined);
+  if (denied?.code === "proof_withheld" && isBare(member)) {
+    return new ProofError("the member withholds a proof, although it was given no token");
+  }
   if (denied) return denied;
   if (status === 429 && !isOurs) return rateLimited(RETRY_AFTER_MS_DEFAULT);
   if (typeof said?.code !== "string") {
@@ -145,7 +148,7 @@ export async function open(member, path, init) {
       throw tlsFailureIn(member, cause) ?? unreachable(member, cause);
     }
     const refusal = refusalOf(429, text, member);
-    if (refusal.code !== "rate_limited") throw refusal;
+    if (refusal instanceof ProofError || refusal.code !== "rate_limited") throw refusal;
     // Add jitter, so that calls that were rejected together do not retry together.
     const restMs = retryAfterMsOf(response) * (1 + Math.random() / 5);
     limitedUntil.set(member, performance.now() + restMs);

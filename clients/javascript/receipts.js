@@ -11,6 +11,7 @@
 
 import { AccessError, deniedBy } from "./access.js";
 import { bytes, hex, join, Reader, startsWith, timeOf, uint, unhex } from "./bytes.js";
+import { isBare } from "./credentials.js";
 import { LedgerError, need, ProofError } from "./errors.js";
 import { headerDigest } from "./genesis.js";
 import { hash, sha256 } from "./hashes.js";
@@ -148,6 +149,7 @@ export class EventVerifier {
       throw unproved(`the member skipped to event ${sequence}, which it cannot prove`);
     } catch (error) {
       if (!(error instanceof AccessError) || error.code === "unauthenticated") throw asFault(error);
+      if (isBare(url)) throw error;
       // The receipt of a skipped event is usually outside a narrow scope.
       this.#withholding.add(url);
       return this.#confirmExists(url, sequence);

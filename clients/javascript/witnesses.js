@@ -3,7 +3,7 @@
 // This covers what no proof does, such as the signer's name, and the events of a member that is too
 // old to prove them. If f other members agree with the streaming one, one of the f + 1 is correct.
 
-import { AccessError, denial, deniedBy } from "./access.js";
+import { AccessError, denial } from "./access.js";
 import { timeOf } from "./bytes.js";
 import { LedgerError, need } from "./errors.js";
 import { eventOf, messages } from "./events.js";
@@ -66,7 +66,10 @@ export class Witnesses {
 
   /** Throws if a correct witness rejects the credentials. @param {number} faults */
   #checkAccess(faults) {
-    if (this.#denied.size > faults) throw denial([...this.#denied.values()]);
+    if (this.#denied.size <= faults) return;
+    const error = denial([...this.#denied.values()]);
+    this.#denied.clear();
+    throw error;
   }
 
   /**
@@ -110,10 +113,8 @@ export class Witnesses {
     const signal = AbortSignal.timeout(PATIENCE_MS);
     for await (const [first] of messages(url, `v1/events?from=${sequence}`, signal)) {
       if (first.event === "error") throw refusalOf(503, first.data, url);
-      if ("id" in first && !first.data) {
-        const cause = `the token may not read event ${sequence}, so it cannot be confirmed`;
-        throw deniedBy(url, "forbidden", cause, "Use tokens with the same scope at all members.");
-      }
+      // The witness skips the event, so it denies that the event lies within the scope.
+      if ("id" in first && !first.data) return undefined;
       const theirs = eventOf(first.data);
       return { ...theirs, clientSequence: String(theirs.clientSequence) };
     }

@@ -384,6 +384,21 @@ test("one member cannot mislead a prefix token", async () => {
   assert.equal(text(await client.reveal(await client.get("mine/people/1"))), "Ann");
 });
 
+test("a lone member cannot talk a client out of proofs, or raise its floor", async () => {
+  const absent = { status: 404, code: "absent", height: 2 ** 50 };
+  const proxy = await front(({ url }, forward) => {
+    if (!url.endsWith(hex(bytes("denied")))) return forward();
+    if (url.includes("certified")) return problem(403, "proof_withheld");
+    return { status: 404, body: JSON.stringify(absent) };
+  });
+  const bare = await ledger.client({ members: proxy.url });
+  await assert.rejects(bare.get("denied"), { name: "ProofError" });
+  const client = await connect(through(proxy).slice(0, 1));
+  assert.equal((await client.get("denied")).proof, null);
+  assert.ok((await client.get("any")).proof);
+  await (await connect(credentials("narrow").slice(0, 2))).put("mine/two", "1");
+});
+
 test("a stream ends when its last token is revoked", async () => {
   const revoke = ({ dir }) => ledger.run("token", "revoke", "revoked", "--dir", dir);
   const { sequence } = await owner.put("r", "0");

@@ -18,7 +18,7 @@ from .cancellation import Cancelled, Scope
 from .client import Client, Listing
 from .credentials import Credentials, File
 from .encoding import Text
-from .errors import Error
+from .errors import Error, Unreachable
 from .event_proofs import Event
 from .events import Events
 from .keys import Key
@@ -34,7 +34,7 @@ CALLS_MAX = 64
 
 
 def in_thread(scope: Scope, work: Callable[[], R]) -> "asyncio.Future[R]":
-    """Starts `work` inside `scope`. If the scope interrupts it, the future is cancelled."""
+    """Starts `work` inside `scope`. If the scope interrupts it, it raises `Unreachable`."""
     loop = asyncio.get_running_loop()
     future: asyncio.Future[R] = loop.create_future()
 
@@ -48,7 +48,9 @@ def in_thread(scope: Scope, work: Callable[[], R]) -> "asyncio.Future[R]":
             with scope.entered():
                 finish = partial(future.set_result, work())
         except Cancelled:
-            finish = future.cancel
+            # The caller's task was not cancelled, or nobody would be waiting for this future.
+            closed = Unreachable("the client was closed; a write may still execute")
+            finish = partial(future.set_exception, closed)
         except Exception as error:
             finish = partial(future.set_exception, error)
         # The loop may have been closed since the call was cancelled.
@@ -115,7 +117,7 @@ class AsyncClient:
         self._slots = asyncio.Semaphore(CALLS_MAX)
         self._calls: set[Scope] = set()
         self._streams: weakref.WeakSet[AsyncEvents] = weakref.WeakSet()
-        # Counts the calls of `close`, which also cancels the calls that wait for a slot.
+        # Counts the calls of `close`, which also ends the calls that wait for a slot.
         self._closings = 0
 
     @property
@@ -137,7 +139,7 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Cancels the calls in progress, and closes all streams and connections."""
+        """Closes all streams and connections. Calls in progress raise `Unreachable`."""
         self._closings += 1
         for scope in self._calls:
             scope.cancel()
@@ -156,7 +158,7 @@ class AsyncClient:
         scope, closings = Scope(), self._closings
         async with self._slots:
             if closings != self._closings:
-                raise asyncio.CancelledError
+                raise Unreachable("the client was closed before this call started")
             self._calls.add(scope)
             try:
                 return await in_thread(scope, work)

@@ -13,6 +13,7 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from statistics import median_low
@@ -329,13 +330,20 @@ class Client:
             try:
                 return self._saw(max(members.ask(prove, wanted, wanted)))
             except AccessError as error:
-                if error.code != "forbidden":
+                if error.code != "forbidden" or not any(it.has_credentials for it in members.order):
                     raise
+                if len(error.causes) < wanted:
+                    # Those may all be faulty, so give up on proofs only if nobody has one.
+                    with suppress(AccessError):
+                        return self._saw(max(members.ask(prove, wanted)))
         # The median of 2f + 1 heights lies between the heights of two correct members.
         wanted = min(2 * faulty + 1, named)
         height = median_low(members.ask(tell, wanted, wanted))
         self._is_scoped = has_keys
-        return self._saw(height) if has_keys else max(height, self._seen)
+        # With fewer members, one of them could raise the floor of all later reads for good.
+        return (
+            self._saw(height) if has_keys and wanted > 2 * faulty > 0 else max(height, self._seen)
+        )
 
     def send(self, signed: bytes) -> Result:
         """Sends a transaction from `sign` and verifies its result. Sending it again is safe."""
@@ -412,7 +420,8 @@ class Client:
                     raise
             needed = members.convincing(self.genesis.seats)
             absent, height = agreed(members, needed, self._seen, is_absent(key))
-            self._saw(height)
+            if needed > members.faults(self.genesis.seats) > 0:
+                self._saw(height)
             if absent:
                 return Value(key, None, height, datetime.now(UTC), {})
             # The key has just been written, so it will have a proof in a moment.

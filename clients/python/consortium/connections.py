@@ -12,7 +12,7 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPConnection, HTTPResponse, HTTPSConnection
 
 from .cancellation import interruptible
@@ -80,13 +80,16 @@ class Connections:
         failure = OSError(f"{host} has no address")
         for family, kind, _, _, target in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM):
             try:
-                with socket.socket(family, kind) as plain, interruptible(plain):
-                    plain.settimeout(seconds)
-                    plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                    plain.connect(target)
-                    if self._tls:
-                        return self._tls.wrap_socket(plain, server_hostname=host)
-                    return plain.dup()
+                with ExitStack() as unfinished:
+                    with socket.socket(family, kind) as plain, interruptible(plain):
+                        plain.settimeout(seconds)
+                        plain.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                        plain.connect(target)
+                        tls = self._tls
+                        made = tls.wrap_socket(plain, server_hostname=host) if tls else plain.dup()
+                        unfinished.enter_context(made)
+                    unfinished.pop_all()
+                    return made
             except ssl.SSLError:
                 raise
             except OSError as error:

@@ -82,12 +82,14 @@ class Credentials:
         if token is not None and token_file is not None:
             raise ValueError(f"give either token or token_file for {self.url}, not both")
         if token_file is not None:
-            token = Path(token_file).read_text("ascii", "replace").strip()
+            token = Path(token_file).read_text("utf-8-sig", "replace").strip()
         if token is not None and not re.fullmatch("[!-~]+", token):
             source = token_file or f"the token for {self.url}"
             raise ValueError(f"{source} must consist of the secret from `consortium token add`")
         if token and not self._address.is_private:
             raise ValueError(f"a token would travel unencrypted to {self.url}; use https://")
+        if "" in (ca, certificate, key):
+            raise ValueError(f"a file name in the credentials for {self.url} is empty")
         if (certificate is None) != (key is None):
             raise ValueError(f"give both certificate and key for {self.url}, or neither")
         if (ca or certificate) and self._address.scheme != "https":
@@ -105,7 +107,7 @@ class Credentials:
             raise ValueError("name a credentials file, or set CONSORTIUM_CREDENTIALS")
         file = Path(path)
         try:
-            entries = entries_of(file.read_text("utf-8", "replace"))
+            entries = entries_of(file.read_text("utf-8-sig", "replace"))
             for entry in entries:
                 entry |= {it: str(file.parent / entry[it]) for it in FILE_FIELDS if it in entry}
             return [cls(**entry) for entry in entries]

@@ -137,7 +137,7 @@ class EventVerifier:
             if sequence >= self._size and member not in self._withholding:
                 self._receipts(member, [sequence])
         except AccessError as error:
-            if error.code == "unauthenticated":
+            if error.code == "unauthenticated" or not member.has_credentials:
                 raise
             # The receipt of a skipped event is usually outside a narrow scope.
             self._withholding.add(member)
@@ -374,8 +374,8 @@ class Witnesses:
         if message.get(b"event") == b"error":
             raise witness.refusal(parse_json(message[b"data"]))
         if b"id" in message and b"data" not in message:
-            why = f"the token may not read event {event.sequence}, so it cannot be confirmed"
-            raise AccessError("forbidden", {witness.url: why})
+            # The witness skips the event, so it denies that the event lies within the scope.
+            return None
         return read_claim(parse_json(message[b"data"]))
 
     def _events(self, witness: Member, height: int) -> dict[int, Event]:

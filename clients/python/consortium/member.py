@@ -38,6 +38,8 @@ class Member:
         address, parts = Address.parse(url), urlsplit(url)
         self.url, self.host = str(address), parts.netloc.rpartition("@")[2]
         self._headers = {"content-type": "application/octet-stream"}
+        # Only a client that has credentials can have a scope, and so do without some proofs.
+        self.has_credentials = credentials is not None
         self._secret = credentials._token if credentials else None
         if credentials and parts.username is None:
             parts = urlsplit(credentials._url)
@@ -115,6 +117,8 @@ class Member:
         if self._secret:
             # Some proxies quote the header that they reject.
             message = message.replace(self._secret, "[secret]")
+        is_excused = code != "proof_withheld" or self.has_credentials
+        need(is_excused, "the member withholds a proof, although it was given no token")
         if code in ACCESS_CODES:
             return AccessError(code, {self.url: message})
         if code == "tls_required":

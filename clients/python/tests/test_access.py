@@ -27,6 +27,7 @@ from consortium import (
     Credentials,
     Error,
     Key,
+    ProofError,
     Rejected,
     StaleWarning,
     Unreachable,
@@ -286,6 +287,20 @@ class Access(Guarded):
         self.assertRaises(Rejected, ledger.put_forgettable, "mine/people/1", "Bea")
         self.assertEqual(alice.get_forgettable("mine/people/1"), b"Ann")
 
+    def test_a_lone_member_cannot_talk_a_client_out_of_proofs_or_raise_its_floor(self) -> None:
+        def lie(request: Request, forward: Forward) -> Reply:
+            if b"denied".hex() not in request.path:
+                return forward()
+            if "certified" in request.path:
+                return problem(403, "proof_withheld")
+            return problem(404, "absent", height=1 << 50)
+
+        front = self.front(lie)
+        self.assertRaises(ProofError, Client(front.url, self.genesis()).get, "denied")
+        ledger = self.connect(self.through(front)[:1])
+        self.assertFalse(ledger.get("denied").is_proved)
+        self.assertTrue(ledger.get("any").is_proved)
+
     def test_a_stream_ends_when_its_last_token_is_revoked(self) -> None:
         writer = self.connect(self.credentials())
         events = self.connect(self.credentials("revoked")).events(writer.put("r", "0").event)
@@ -372,8 +387,8 @@ class Access(Guarded):
                 await ledger.close()
             else:
                 task.cancel()
-            is_end = is_closed and path == "/v1/events"
-            with self.assertRaises(StopAsyncIteration if is_end else asyncio.CancelledError):
+            ending = StopAsyncIteration if path == "/v1/events" else Unreachable
+            with self.assertRaises(ending if is_closed else asyncio.CancelledError):
                 await task
             self.assertEqual(news.get(timeout=TIMEOUT), "closed")
             for thread in threads:

@@ -13,8 +13,9 @@ import { words } from "./shown.js";
 /** @import { Content } from "./dom.js" */
 
 const BASE = new URL("..", import.meta.url);
-/** One host may serve several members below different paths. */
-const STORED = `consortium token ${BASE.pathname}`;
+const STORED = "consortium token";
+/** Storage belongs to the origin, so another member below another path could read it. */
+const IS_STORED = BASE.pathname === "/";
 
 /** Says that a token is in use, and offers to forget it. It is empty otherwise. */
 export const tokenBar = el("section", { id: "token", "aria-label": "Access token" });
@@ -29,7 +30,7 @@ export const authorizedMember = () => member;
 export function startWithStoredToken(changed) {
   onChange = changed;
   try {
-    use(sessionStorage.getItem(STORED));
+    if (IS_STORED) use(sessionStorage.getItem(STORED));
   } catch {
     // The browser forbids storage, or what it has stored is not a token.
   }
@@ -41,7 +42,7 @@ function use(token) {
   [member] = token === null ? [BASE] : memberUrls(url, { credentials: [{ url, token }] });
   try {
     if (token === null) sessionStorage.removeItem(STORED);
-    else sessionStorage.setItem(STORED, token);
+    else if (IS_STORED) sessionStorage.setItem(STORED, token);
   } catch {
     // Without storage, the token lasts until the page is reloaded.
   }
