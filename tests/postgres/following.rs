@@ -311,4 +311,9 @@ fn migrations_that_the_first_release_of_share_wrote_are_followed() {
         &[put("table/t/paid", json!({"id": "1", "status": "paid"}))],
     );
     rig.copy_is("carol.t", "(1,due)(1,paid)");
+    // A new key in a transaction that deletes or replaces every row.
+    let replaced = put("table/t/due", json!({"id": "due"}));
+    let rekeyed = put("schema/t", schema(&[("id", "text"), ("status", "text")]));
+    rig.writes("carol", &[rekeyed, replaced, delete("table/t/paid")]);
+    rig.copy_is("carol.t", "(due,)");
 }

@@ -78,6 +78,19 @@ impl<'a> Backlog<'a> {
         self.client.execute_typed(delete, &names).await
     }
 
+    /// Adjusts the entries after all rows of the copy have been deleted.
+    pub(super) async fn on_emptied_copy(&self) -> Result<u64, Error> {
+        let adjust = "WITH done AS (
+                DELETE FROM consortium.backlog WHERE owner = $1 AND name = $2 AND value IS NULL)
+            UPDATE consortium.backlog SET existed = false
+            WHERE owner = $1 AND name = $2 AND existed AND value IS NOT NULL";
+        let names = [
+            (&self.owner as _, Type::TEXT),
+            (&self.table as _, Type::TEXT),
+        ];
+        self.client.execute_typed(adjust, &names).await
+    }
+
     pub(super) fn read(self) -> Reader<'a> {
         Reader {
             backlog: self,

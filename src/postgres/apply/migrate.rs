@@ -107,13 +107,22 @@ impl<'a> Migration<'a> {
         new.columns.iter().filter_map(pair)
     }
 
-    pub(super) async fn has_rows(&self) -> Result<bool, Error> {
-        let ask = format!("SELECT EXISTS (SELECT FROM {})", self.old.name());
-        Ok(self.old.client.query_typed_one(&ask, &[]).await?.get(0))
+    /// Returns whether the copy has a row that the backlog neither deletes nor replaces.
+    pub(super) async fn has_current_rows(&self) -> Result<bool, Error> {
+        let (client, table, key) = (self.old.client, self.old.storage(), self.old.key_text());
+        let ask = format!(
+            "SELECT EXISTS (SELECT convert_to({key}, 'UTF8') FROM {table}
+                EXCEPT SELECT key FROM consortium.backlog WHERE owner = $1 AND name = $2)"
+        );
+        let names = [
+            (&self.old.owner as _, Type::TEXT),
+            (&self.old.table as _, Type::TEXT),
+        ];
+        Ok(client.query_typed_one(&ask, &names).await?.get(0))
     }
 
-    /// Alters the copy, after deleting its rows if `empties` is true. A copy whose key changes must
-    /// end up empty. Returns notes for the operator.
+    /// Alters the copy, after deleting its rows if `empties` is true, which it must be if the
+    /// key changes. Returns notes for the operator.
     pub(super) async fn run(&self, empties: bool) -> Result<Vec<String>, Trouble> {
         let (client, table) = (self.new.client, self.new.name());
         let rows = client
@@ -147,7 +156,7 @@ impl<'a> Migration<'a> {
         }
         let add = self.added().map(|it| format!("ADD {}", definition(it)));
         self.alter(add.collect()).await?;
-        self.retype(&retyped, !empties && !changes_key).await?;
+        self.retype(&retyped, !empties).await?;
         if changes_key {
             client.batch_execute(&add_key(self.new)?).await?;
         }

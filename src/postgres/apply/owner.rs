@@ -261,7 +261,7 @@ impl<'a> Owner<'a> {
         Ok(())
     }
 
-    /// Alters an existing copy, and returns whether its rows had to be deleted.
+    /// Alters an existing copy, and returns whether all rows have to be loaded again.
     async fn alter(
         &mut self,
         name: &str,
@@ -276,11 +276,15 @@ impl<'a> Owner<'a> {
             saves_dropped_values: !self.plan.drops_removed,
         };
         // `share` deletes all rows before it changes a key, and never reuses a field. Its earlier
-        // releases did neither, and the deletions may also still be in the backlog.
-        let empties = table.is_replaced
+        // releases did neither.
+        let needs_rows = table.is_replaced
             || migration.added().any(|it| table.may_hide(new.field(it)))
-            || migration.changes_key() && migration.has_rows().await?;
+            || migration.changes_key() && migration.has_current_rows().await?;
+        let empties = needs_rows || migration.changes_key();
         let notes = migration.run(empties).await?;
+        if empties && !needs_rows {
+            self.backlog(name).on_emptied_copy().await?;
+        }
         if empties {
             table.hidden_fields.clear();
         } else {
@@ -289,7 +293,7 @@ impl<'a> Owner<'a> {
         let owner = self.name;
         let notes = notes.iter().map(|note| format!("{owner}.{name}: {note}"));
         self.notes.extend(notes);
-        Ok(empties)
+        Ok(needs_rows)
     }
 
     /// Replaces the backlog of a table by all its rows after the last complete transaction.
