@@ -66,6 +66,7 @@ pages! {
     use_engines: "docs/use/choose-an-engine.md",
     use_overlays: "docs/use/choose-an-overlay.md",
     operate_install: "docs/operate/install.md",
+    operate_production: "docs/operate/production.md",
     operate_configure: "docs/operate/configure.md",
     operate_access: "docs/operate/access.md",
     operate_members: "docs/operate/members.md",

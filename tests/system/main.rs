@@ -21,6 +21,7 @@ mod ledger;
 mod observers;
 mod operations;
 mod overlay;
+mod production;
 mod proved;
 mod python;
 mod reading;
