@@ -84,6 +84,10 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 /// Prints the help, the version or a usage error, ignoring a closed output.
 fn explain(error: &clap::Error) -> ExitCode {
     let _nobody_reads = error.print();
+    if error.kind() == clap::error::ErrorKind::DisplayVersion {
+        // Scripts parse standard output, so it contains nothing but the name and the version.
+        output::say(concat!("commit ", env!("SOURCE_COMMIT")));
+    }
     ExitCode::from(if error.use_stderr() { 2 } else { 0 })
 }
 

@@ -46,6 +46,16 @@ fn json(output: &Output) -> Value {
 }
 
 #[test]
+fn version_names_the_commit_on_standard_error_only() {
+    let home = tempfile::tempdir().expect("a directory");
+    let output = run(home.path(), &["--version"]);
+    assert_eq!(code(&output), 0);
+    let version = env!("CARGO_PKG_VERSION");
+    assert_eq!(out(&output), format!("consortium {version}\n"));
+    assert_eq!(err(&output), format!("commit {}\n", env!("SOURCE_COMMIT")));
+}
+
+#[test]
 fn help_completions_and_manual_come_from_the_grammar() {
     let home = tempfile::tempdir().expect("a folder");
     for words in [
