@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 /// The status with which the script reports that this machine cannot provide its namespaces.
 const UNAVAILABLE: i32 = 77;
 
-/// Seconds until a scenario that hangs is ended. It normally takes about ten.
+/// Seconds until a scenario that hangs is ended.
 const SECONDS_MAX: &str = "300";
 
 #[test]
