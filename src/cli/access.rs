@@ -194,6 +194,9 @@ pub(crate) fn token(common: &Common, command: &TokenCommand) -> Result<(), Failu
         TokenCommand::Add(args) => add(dir, output, args),
         TokenCommand::List => {
             let all: Vec<Listed> = tokens::list(dir)?.iter().map(Listed::from).collect();
+            if let Some(note) = tokens::missing_file_note(dir) {
+                say(format!("note: {note}"));
+            }
             output.document(&all, |all| Listed::table(all))
         }
         TokenCommand::Revoke { name } => {
@@ -286,8 +289,9 @@ fn require_applied(applied: Applied) -> Result<(), Failure> {
     match applied {
         Applied::Yes => Ok(()),
         Applied::NotYet => Err(Failure::refused(
-            "the change was saved, but the running member has not loaded it yet",
-            "check the member's log output for the reason",
+            "the change was saved, but the running member has not loaded it, so it is not in force",
+            "check the member's log output for the reason. If the member still runs an earlier \
+             release, restart it. A program that embeds it with `api::serve` ignores tokens",
         )),
     }
 }
@@ -310,8 +314,8 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
     let is_set = !settings.api_certificate.as_os_str().is_empty();
     let (certificate, key) = if is_set {
         (
-            dir.join(settings.api_certificate),
-            dir.join(settings.api_key),
+            own_file(dir, &settings.api_certificate)?,
+            own_file(dir, &settings.api_key)?,
         )
     } else {
         (dir.join(CERTIFICATE_FILE), dir.join(KEY_FILE))
@@ -360,6 +364,23 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
         )
     });
     Ok(())
+}
+
+/// Returns the path of the file that a setting names, which must be directly in `dir`. A file
+/// elsewhere is probably from a CA, and root must not write wherever the member's settings say.
+fn own_file(dir: &Path, setting: &Path) -> Result<PathBuf, Failure> {
+    let path = dir.join(setting);
+    let parent = path.parent().and_then(|parent| parent.canonicalize().ok());
+    match path.file_name().zip(parent) {
+        Some((name, parent)) if dir.canonicalize().is_ok_and(|dir| dir == parent) => {
+            Ok(dir.join(name))
+        }
+        Some(_) | None => Err(Failure::refused(
+            format!("{path:?} is not directly in the member's directory, so it is left as it is"),
+            "renew it with your CA. To use a self-signed certificate instead, first remove \
+             api_certificate and api_key from member.toml",
+        )),
+    }
 }
 
 fn checked_host(host: &str) -> Result<String, Failure> {

@@ -8,6 +8,7 @@ use std::convert::Infallible;
 use std::io::{self, IsTerminal, Read};
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -24,8 +25,9 @@ use super::dev::Signals;
 use super::failure::Failure;
 use super::next_step::{NextStep, next, on_member};
 use super::output::{Meter, say};
+use crate::api::access::Gate;
 use crate::bootstrap::Pin;
-use crate::node::access::Exposure;
+use crate::node::access::{self, Exposure};
 use crate::node::config::Settings;
 use crate::node::{self, Config, HttpServer, Launch, Node, NodeError, Options, member_dir};
 use crate::storage::Store;
@@ -70,6 +72,7 @@ pub(crate) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
         pin: args.pin,
         signals,
         parent: parent.map(FutureExt::shared),
+        api: None,
     };
     if is_alone {
         record_pid(dir, |_| Some(me));
@@ -122,6 +125,9 @@ struct Runner<'a> {
     pin: Option<Pin>,
     signals: Signals,
     parent: Option<Shared<oneshot::Receiver<()>>>,
+    /// The API as the first run set it up. Later runs keep its certificate and tokens, so that a
+    /// damaged file cannot stop the member, and also the address for which they were checked.
+    api: Option<(Exposure, Arc<Gate>)>,
 }
 
 impl Runner<'_> {
@@ -129,12 +135,19 @@ impl Runner<'_> {
     fn run_once(&mut self, dir: &Path, mut options: Options) -> Result<Next, Failure> {
         options.config.pin = self.pin.or(options.config.pin);
         let settings = Settings::load(dir)?;
-        let mut exposure = Exposure::check(dir, &settings)?;
+        let (mut exposure, gate) = match self.api.take() {
+            Some((exposure, gate)) => (exposure, Some(gate)),
+            None => (Exposure::at_start(dir, &settings)?, None),
+        };
+        options.config.listen_api = exposure.address;
         let listener = self.runtime.block_on(open(&mut options))?;
         exposure.address = options.config.listen_api;
         print_addresses(dir, &options.config, &exposure)?;
         let idle = settings.api_idle();
-        let launch = Launch::new(&options)?;
+        exposure.warnings.clear();
+        let gate = gate.map_or_else(|| access::start(dir, &settings), Ok)?;
+        let launch = Launch::with_gate(&options, Arc::clone(&gate))?;
+        self.api = Some((exposure, gate));
         let node = self.runtime.block_on(async {
             let server = HttpServer::spawn(listener, launch.entrance(), idle);
             let node = self.run(&launch, options).await;

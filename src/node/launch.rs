@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use consortium_api::access::Gate;
 use consortium_api::{self as api, HostSwitch};
 use consortium_committee::MemberId;
 use tokio::sync::oneshot;
@@ -48,6 +49,15 @@ impl Launch {
     /// Fails if the genesis file or the identity key cannot be read, if the API's certificate or
     /// tokens cannot be used, or if the setting `api_open` forbids the API's address.
     pub fn new(options: &Options) -> Result<Self, NodeError> {
+        Self::with_gate(
+            options,
+            access::start(&options.dir, &settings_of(options)?)?,
+        )
+    }
+
+    /// Like [`Launch::new`], but with a certificate and tokens that are already loaded.
+    #[doc(hidden)]
+    pub fn with_gate(options: &Options, gate: Arc<Gate>) -> Result<Self, NodeError> {
         let genesis = read_genesis(&options.dir, &options.config)?;
         let id = MemberId::of(&keys::identity(&options.dir)?.public());
         let progress = Arc::<Progress>::default();
@@ -59,9 +69,7 @@ impl Launch {
             },
             progress: Arc::clone(&progress),
         };
-        let settings = settings_of(options)?;
-        let gate = access::start(&options.dir, &settings)?;
-        let hosts = api::AllowedHosts::new(settings.api_hosts);
+        let hosts = api::AllowedHosts::new(settings_of(options)?.api_hosts);
         Ok(Self {
             host_switch: Arc::new(HostSwitch::guarded(Arc::new(starting_member), hosts, gate)),
             progress,
@@ -155,7 +163,7 @@ pub async fn run(
     let api_address = listener.local_addr().map_err(named)?;
     let settings = settings_of(&options)?;
     let idle = settings.api_idle();
-    let exposure = Exposure::check(&options.dir, &settings).map_err(ConfigError::from)?;
+    let exposure = Exposure::at_start(&options.dir, &settings).map_err(ConfigError::from)?;
     let launch = Launch::new(&options)?;
     outlive_hangups();
     for warning in exposure.warnings {

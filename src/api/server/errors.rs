@@ -6,7 +6,7 @@ use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 
-use super::access::{Rejection, is_rejection};
+use super::access::{Rejection, UNAUTHENTICATED, is_rejection};
 use crate::Problem;
 
 /// The advice for a submission whose outcome is unknown.
@@ -131,7 +131,7 @@ pub(super) fn respond<T: Serialize>(problem: &Problem, body: &T) -> Response {
     if is_rejection(problem) {
         let rejection = Rejection(problem.message.clone());
         response.extensions_mut().insert(rejection);
-        if status == StatusCode::UNAUTHORIZED {
+        if problem.code == UNAUTHENTICATED {
             let scheme = HeaderValue::from_static("Bearer");
             response.headers_mut().insert(WWW_AUTHENTICATE, scheme);
         }

@@ -17,6 +17,8 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer};
 use tokio::time::{Instant, timeout_at};
 
+use super::access::Pass;
+use super::state::AppState;
 use crate::Problem;
 
 /// The number of bytes that a signed group of transactions (`SignedGroup`) needs in addition to the
@@ -95,13 +97,22 @@ impl Media {
     }
 }
 
-/// Reads a body of at most `bytes_max` bytes within the time `limit`. A body that arrives in one
-/// chunk is not copied.
+/// Reads the body of a write, and then checks the caller's credential again, because it may have
+/// been revoked while the body was arriving.
 pub(super) async fn read_body(
+    state: &AppState,
+    pass: &Pass,
     request: Request,
     bytes_max: usize,
-    limit: Duration,
 ) -> Result<Bytes, Problem> {
+    let body = receive(request, bytes_max, state.limits.body_read).await?;
+    state.switch.gate.confirm(pass)?;
+    Ok(body)
+}
+
+/// Reads a body of at most `bytes_max` bytes within the time `limit`. A body that arrives in one
+/// chunk is not copied.
+async fn receive(request: Request, bytes_max: usize, limit: Duration) -> Result<Bytes, Problem> {
     let length = request
         .headers()
         .get(CONTENT_LENGTH)

@@ -77,7 +77,7 @@ pub(super) async fn put(
         let help = "Send 32 bytes of salt and the value as application/octet-stream.";
         return Err(Problem::media_type().with_help(help));
     }
-    let body = read_body(request, 32 + VALUE_BYTES_MAX, member.state.limits.body_read).await;
+    let body = read_body(&member.state, &pass, request, 32 + VALUE_BYTES_MAX).await;
     let help = "Nothing was stored. Send 32 bytes of salt and a value of at most 128 KiB.";
     let body = body.map_err(|problem| match problem.status {
         413 => problem.with_help(help),

@@ -162,6 +162,9 @@ async fn run(
             }
         };
         let stream = WriteTimeout::new(stream, limits.write_stall);
+        if state.switch.gate.requires_credentials() {
+            slots.make_room();
+        }
         if let Some(slot) = slots.take(Caller::from(address)) {
             let read_timeout = ReadTimeout {
                 idle,
@@ -227,10 +230,12 @@ async fn connection(
         return debug!("connection ended before its TLS handshake was complete");
     };
     let peer = Arc::new(peer);
+    let authenticated = slot.authenticated();
     let router = TowerToHyperService::new(router);
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(Arc::clone(&peer));
+        request.extensions_mut().insert(authenticated.clone());
         router.call(request)
     });
     let serving = http1::Builder::new()

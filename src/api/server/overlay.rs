@@ -38,7 +38,7 @@ pub(super) async fn send(
     request: Request,
 ) -> Result<Json<UserEventOrder>, Problem> {
     let sent = async {
-        let body = read_body(request, ORDER_BYTES_MAX, member.state.limits.body_read).await?;
+        let body = read_body(&member.state, &pass, request, ORDER_BYTES_MAX).await?;
         let order = serde_json::from_slice(&body);
         let order = order.map_err(|why| Problem::malformed(why.to_string()))?;
         member.host.send_user_event(&order)?;

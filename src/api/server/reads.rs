@@ -111,22 +111,28 @@ pub(super) async fn transaction(
         .map_err(|why| Problem::malformed(format!("client: {why}")))?;
     // Only the proof contains the operation, which decides whether a limited caller may see it.
     let needs_operation = pass.limited().is_some() && !pass.has_submitted(client, sequence);
-    let ask = || {
-        let with_proof = query.proof || needs_operation;
+    let with_proof = query.proof || needs_operation;
+    let ask = |with_proof| {
         let found = member.host.transaction(client, sequence, with_proof);
         member.state.read(found)
     };
     let was_behind = member.host.behind().is_some();
-    let mut found = ask().await;
+    let mut found = ask(with_proof).await;
     if was_behind && matches!(&found, Err(problem) if problem.status == 404) {
         // Catch up before responding with 404, because the transaction may be in a block that this
         // member lacks. If the member wrongly responded with 404, the client might submit the
         // operation as a new transaction, and the operation would execute twice.
         member.catch_up().await?;
-        found = ask().await;
+        found = ask(with_proof).await;
+    }
+    // A proof is not found until the transaction is durable. To a caller that asked for no proof,
+    // 404 would wrongly mean that the transaction has not executed.
+    if needs_operation && !query.proof && matches!(&found, Err(problem) if problem.status == 404) {
+        ask(false).await?;
+        return Err(Problem::not_certified_yet());
     }
     let mut found = found?;
-    if needs_operation || query.proof {
+    if with_proof {
         let needed = "the scope read, or read:PREFIX for all keys that were signed together with \
                       this transaction";
         pass.require_that(may_see_group(&member, &pass, found.proof.as_ref()), needed)?;
@@ -143,6 +149,9 @@ fn may_see_group(member: &Member, pass: &Pass, proof: Option<&Proof>) -> bool {
     let Some(Proof::Transaction(proof)) = proof else {
         return false;
     };
+    if pass.has_submitted_group(&member.host.about().chain, &proof.group) {
+        return true;
+    }
     let transactions = proof.group.transactions(&member.host.about().bounds);
     transactions.is_ok_and(|all| {
         all.iter().all(|it| {

@@ -19,8 +19,8 @@ use super::access::Need::{
     self, Credential, Monitor, MonitorForDetails, Nothing, Read, SomeKeys, SomeKeysOrWrite, Submit,
     Write,
 };
-use super::access::{Peer, Rejection};
-use super::slots::Caller;
+use super::access::{Pass, Peer, Rejection};
+use super::slots::{Authenticated, Caller};
 use super::state::{AppState, Member, Phase};
 use super::{events, forgettable, overlay, page, proofs, reads, status, submit};
 use crate::Problem;
@@ -98,11 +98,16 @@ async fn unknown_method(_: Member, request: Request) -> Problem {
 async fn guard(
     State(state): State<Arc<AppState>>,
     Extension(caller): Extension<Caller>,
+    Extension(peer): Extension<Arc<Peer>>,
     request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let allowed_hosts = &state.switch.allowed_hosts;
-    allowed_hosts.check(request.method(), request.headers())?;
+    let (allowed_hosts, gate) = (&state.switch.allowed_hosts, &state.switch.gate);
+    if let Err(problem) = allowed_hosts.check(request.method(), request.headers()) {
+        let pass = gate.identify(request.headers(), &peer).ok();
+        gate.log_rejection(pass.as_ref(), peer.address, "a request", &problem.message);
+        return Err(problem);
+    }
     let is_read = request.method().is_safe();
     let response = next.run(request).await;
     if let Phase::Running(host) = state.switch.phase() {
@@ -121,6 +126,7 @@ async fn guard(
 async fn permit(
     State((state, route, need)): State<(Arc<AppState>, &'static str, Need)>,
     Extension(peer): Extension<Arc<Peer>>,
+    Extension(authenticated): Extension<Authenticated>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -128,7 +134,9 @@ async fn permit(
         return next.run(request).await;
     }
     let (gate, is_read) = (&state.switch.gate, request.method().is_safe());
-    let (pass, response) = match gate.identify(request.headers(), &peer) {
+    let identified = gate.identify(request.headers(), &peer);
+    authenticated.set(identified.as_ref().is_ok_and(Pass::is_authenticated));
+    let (pass, response) = match identified {
         Err(problem) => (None, problem.into_response()),
         Ok(pass) => {
             let response = match pass.check(need) {
@@ -157,7 +165,8 @@ async fn uncached(mut response: Response) -> Response {
     response
 }
 
-/// Builds the router. Each request must have its [`Caller`] and its [`Peer`] as extensions.
+/// Builds the router. Each request must have its [`Caller`], [`Peer`] and [`Authenticated`] as
+/// extensions.
 pub(super) fn router(state: Arc<AppState>) -> Router {
     let permit = |route, need| from_fn_with_state((Arc::clone(&state), route, need), permit);
     ROUTES

@@ -5,9 +5,14 @@
 //! one address. Instead, a caller may take every free slot. When a request finds no free slot, it
 //! gets the newest slot of the caller that has the most. A caller can take slots in this way only
 //! until the two callers have equal shares.
+//!
+//! Addresses are cheap, so a member that requires credentials first gives away the connections that
+//! have not shown one. See [`Slots::make_room`].
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
@@ -36,8 +41,28 @@ pub(super) struct Slots {
 #[derive(Debug, Default)]
 struct State {
     next_id: u64,
-    /// The slots of each caller by id. Dropping a sender revokes its slot.
-    by_caller: BTreeMap<Caller, BTreeMap<u64, watch::Sender<()>>>,
+    /// The slots of each caller by id. Dropping an entry revokes its slot.
+    by_caller: BTreeMap<Caller, BTreeMap<u64, Entry>>,
+}
+
+#[derive(Debug)]
+struct Entry {
+    _revoke_on_drop: watch::Sender<()>,
+    authenticated: Authenticated,
+}
+
+/// Whether the last request on a connection that needed a credential had a valid one.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Authenticated(Arc<AtomicBool>);
+
+impl Authenticated {
+    pub(super) fn set(&self, is_authenticated: bool) {
+        self.0.store(is_authenticated, Ordering::Relaxed);
+    }
+
+    fn get(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
 }
 
 impl State {
@@ -53,6 +78,7 @@ pub(super) struct Slot {
     caller: Caller,
     id: u64,
     revoked: watch::Receiver<()>,
+    authenticated: Authenticated,
 }
 
 impl Slots {
@@ -64,6 +90,25 @@ impl Slots {
     /// Returns the number of free slots.
     pub(super) fn free(&self) -> usize {
         self.capacity - self.state().count()
+    }
+
+    /// If no slot is free, revokes the oldest unauthenticated slot of the caller that has the most
+    /// of them. A new connection thus has as much time as possible to show its credential.
+    pub(super) fn make_room(&self) {
+        let mut state = self.state();
+        if state.count() < self.capacity {
+            return;
+        }
+        let candidates = state.by_caller.values_mut().filter_map(|slots| {
+            let mut unauthenticated = slots.iter().filter(|(_, it)| !it.authenticated.get());
+            let oldest = *unauthenticated.next()?.0;
+            let others = unauthenticated.count();
+            Some((others, oldest, slots))
+        });
+        let chosen = candidates.max_by_key(|(others, oldest, _)| (*others, Reverse(*oldest)));
+        if let Some((_, oldest, slots)) = chosen {
+            slots.remove(&oldest);
+        }
     }
 
     /// Returns a slot, unless none is free and `caller` already has its fair share.
@@ -84,16 +129,18 @@ impl Slots {
         }
         let (id, (sender, revoked)) = (state.next_id, watch::channel(()));
         state.next_id += 1;
-        state
-            .by_caller
-            .entry(caller)
-            .or_default()
-            .insert(id, sender);
+        let authenticated = Authenticated::default();
+        let entry = Entry {
+            _revoke_on_drop: sender,
+            authenticated: authenticated.clone(),
+        };
+        state.by_caller.entry(caller).or_default().insert(id, entry);
         Some(Slot {
             slots: Arc::clone(self),
             caller,
             id,
             revoked,
+            authenticated,
         })
     }
 
@@ -105,6 +152,10 @@ impl Slots {
 impl Slot {
     pub(super) fn caller(&self) -> Caller {
         self.caller
+    }
+
+    pub(super) fn authenticated(&self) -> Authenticated {
+        self.authenticated.clone()
     }
 
     /// Completes when the slot has been given to another caller.
@@ -150,6 +201,25 @@ mod tests {
         drop((first, second));
         assert_eq!(slots.free(), 5);
         assert!(slots.state().by_caller.is_empty());
+    }
+
+    #[test]
+    fn callers_without_a_credential_only_displace_each_other() {
+        let slots = Slots::new(5);
+        let take = |host: u8| {
+            slots.make_room();
+            let slot = slots.take(IpAddr::from([192, 0, 2, host]).into());
+            slot.expect("a slot")
+        };
+        let is_revoked = |slot: &mut Slot| slot.revoked().now_or_never().is_some();
+        let mut valid = [take(1), take(1)];
+        valid.iter().for_each(|slot| slot.authenticated().set(true));
+        let mut many: Vec<Slot> = (1..=10).map(take).collect();
+        assert_eq!(many.iter_mut().position(|it| !is_revoked(it)), Some(7));
+        let mut newcomer = take(20);
+        let _flood: Vec<Slot> = [10; 10].into_iter().map(take).collect();
+        assert!(!is_revoked(&mut newcomer));
+        assert!(!valid.iter_mut().any(is_revoked));
     }
 
     #[test]

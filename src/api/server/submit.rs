@@ -58,7 +58,7 @@ pub(super) async fn submit(
         Media::Json => may_sign(&member, &pass, request.headers())?,
     }
     let bytes_max = host.about().bounds.group_bytes_max() + GROUP_FRAME_BYTES;
-    let body = read_body(request, bytes_max, state.limits.body_read).await?;
+    let body = read_body(state, &pass, request, bytes_max).await?;
     match media {
         Media::Octets => {
             let group = read_group(&body)?;
@@ -109,6 +109,7 @@ fn admit(member: &Member, pass: &Pass, group: &SignedGroup) -> Result<(), Proble
         let needed = "the scope read, or read:PREFIX for the keys that its operations read, \
                       compare or manage";
         pass.require_that(is_permitted, needed)?;
+        pass.remember_group(&member.host.about().chain, group);
     }
     pass.charge(transactions.len())?;
     let sequences = transactions.iter().map(|it| it.sequence);

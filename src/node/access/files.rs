@@ -1,16 +1,21 @@
 //! Writes a member's secrets and certificates, so that the member can read them and nobody else can
 //! change them, even if an administrator runs the command as root.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, lchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::Path;
 
 use consortium_util::fs::{draft_path, sync_parent};
 
 use super::AccessError;
+use crate::keys::IDENTITY_FILE;
 
-/// Durably creates or replaces a file that only the member's user can read.
+/// The permissions of its group that a replaced file keeps, because the member may depend on them.
+const GROUP_MODE: u32 = 0o060;
+
+/// Durably creates or replaces a file that only the member's user can read, unless the file that
+/// it replaces was also open to its group.
 ///
 /// # Errors
 ///
@@ -30,6 +35,12 @@ pub fn replace_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Acces
     let write = || {
         fs::remove_file(&draft).ok(); // a crash may have left one
         let mut file = create_new(&draft, mode)?;
+        if let Some(old) = fs::symlink_metadata(path)
+            .ok()
+            .filter(fs::Metadata::is_file)
+        {
+            inherit(&file, &old, mode)?;
+        }
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&draft, path)?;
@@ -38,22 +49,40 @@ pub fn replace_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Acces
     write().map_err(unwritable(path))
 }
 
+/// Gives `file` the owner, group and permissions of the file that it replaces, as far as this user
+/// can. Apart from its group, nobody gets more than `mode` permits.
+fn inherit(file: &File, old: &fs::Metadata, mode: u32) -> io::Result<()> {
+    let has_group = fchown(file, None, Some(old.gid())).is_ok();
+    let mode = old.mode() & if has_group { mode | GROUP_MODE } else { mode };
+    // A file stays root's only if the member can still read it.
+    let is_shared = mode & 0o004 != 0 || (mode & 0o040 != 0 && old.gid() != 0);
+    if old.uid() != 0 || is_shared {
+        fchown(file, Some(old.uid()), None).ok();
+    }
+    file.set_permissions(Permissions::from_mode(mode))
+}
+
 pub(super) fn create_new(path: &Path, mode: u32) -> io::Result<File> {
     let mut options = OpenOptions::new();
     let file = options.write(true).create_new(true).mode(mode).open(path)?;
-    give_to_member(path)?;
+    give_to_member(&file, path)?;
     Ok(file)
 }
 
-/// If root has just created `path`, passes it to the owner of the directory that contains it.
-/// Otherwise a command run with `sudo` would leave a file that the member cannot read.
-pub(super) fn give_to_member(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-    let owner = fs::metadata(parent.unwrap_or(Path::new(".")))?;
-    if rustix::process::geteuid().is_root() && owner.uid() != 0 {
-        lchown(path, Some(owner.uid()), Some(owner.gid()))?;
+/// If root has just created `file` at `path`, passes it to the owner of the directory that contains
+/// it, or else to the owner of the identity key there. Otherwise a command run with `sudo` would
+/// leave a file that the member cannot read.
+pub(super) fn give_to_member(file: &File, path: &Path) -> io::Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
     }
-    Ok(())
+    let parent = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    let parent = parent.unwrap_or(Path::new("."));
+    let owners = [parent.into(), parent.join(IDENTITY_FILE)].map(fs::metadata);
+    match owners.into_iter().flatten().find(|it| it.uid() != 0) {
+        Some(owner) => fchown(file, Some(owner.uid()), Some(owner.gid())),
+        None => Ok(()),
+    }
 }
 
 pub(super) fn unwritable(path: &Path) -> impl Fn(io::Error) -> AccessError {

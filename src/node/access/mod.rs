@@ -18,7 +18,7 @@ use consortium_api::access::{CertificateInfo, Tls, TlsError, show_time};
 use zeroize::Zeroizing;
 
 use self::tokens::{OPERATOR_FILE, TOKENS_FILE, Token};
-pub(crate) use self::watcher::start;
+pub use self::watcher::start;
 use crate::config::{CONFIG_FILE, ConfigError, Settings};
 use crate::shell_quoting::word;
 
@@ -92,39 +92,45 @@ impl TlsFiles {
         let read = |path: &Path| fs::read(path).map_err(|why| AccessError::unreadable(path, why));
         let (chain, key) = (read(&self.certificate)?, Zeroizing::new(read(&self.key)?));
         let client_ca = self.client_ca.as_deref().map(read).transpose()?;
-        Tls::from_pem(&chain, &key, client_ca.as_deref()).map_err(|error| {
-            let renew = "get a new certificate from your CA, or run `consortium certificate \
-                         create --replace` with the member's --dir and --host";
-            let (path, help) = match &error {
-                TlsError::Key => (&self.key, "set api_key to the certificate's key".into()),
-                TlsError::Mismatch => {
-                    let certificate = self.certificate.display();
-                    (&self.key, format!("use the key of {certificate}"))
-                }
-                TlsError::ClientCa { .. } => (
-                    self.client_ca.as_ref().unwrap_or(&self.certificate),
-                    "set api_client_ca to the certificate of the clients' CA".into(),
-                ),
-                TlsError::Early { .. } => (&self.certificate, "check this machine's clock".into()),
-                TlsError::Expired { .. } | TlsError::Certificate { .. } | _ => {
-                    (&self.certificate, renew.into())
-                }
-            };
-            AccessError::new(path, error, help)
-        })
+        Tls::from_pem(&chain, &key, client_ca.as_deref()).map_err(|error| self.explain(&error))
     }
 
-    /// Returns a warning if the certificate has expired or will soon.
-    fn expiry_warning(&self, expires: SystemTime) -> Option<String> {
-        let verb = match expires.duration_since(SystemTime::now()) {
-            Ok(left) if left > EXPIRY_NOTICE => return None,
-            Ok(_) => "expires",
-            Err(_) => "expired",
+    /// Names the file that caused `error`, and adds a next step.
+    fn explain(&self, error: &TlsError) -> AccessError {
+        let renew = "get a new certificate from your CA. If it is self-signed, run `consortium \
+                     certificate create --replace` with the member's --dir and --host";
+        let (path, help) = match error {
+            TlsError::Key => (&self.key, "set api_key to the certificate's key".into()),
+            TlsError::Mismatch => {
+                let certificate = self.certificate.display();
+                (&self.key, format!("use the key of {certificate}"))
+            }
+            TlsError::ClientCa { .. } => (
+                self.client_ca.as_ref().unwrap_or(&self.certificate),
+                "set api_client_ca to the certificate of the clients' CA".into(),
+            ),
+            TlsError::Early { .. } => (&self.certificate, "check this machine's clock".into()),
+            TlsError::Expired { .. } | TlsError::Certificate { .. } | _ => {
+                (&self.certificate, renew.into())
+            }
         };
-        let (path, at) = (self.certificate.display(), show_time(expires));
-        Some(format!(
-            "the certificate in {path} {verb} at {at}. The member will load a new one"
-        ))
+        AccessError::new(path, error, help)
+    }
+
+    /// Fails if the certificate has expired or is not valid yet.
+    fn check_time(&self, info: &CertificateInfo) -> Result<(), AccessError> {
+        info.check_time().map_err(|error| self.explain(&error))
+    }
+
+    /// Returns a warning if the certificate is not valid now, or will expire soon.
+    fn time_warning(&self, info: &CertificateInfo) -> Option<String> {
+        if let Err(error) = self.check_time(info) {
+            let help = &error.help;
+            return Some(format!("{error}, so clients cannot use the API; {help}"));
+        }
+        let (path, at) = (self.certificate.display(), show_time(info.expires));
+        (info.expires <= SystemTime::now() + EXPIRY_NOTICE)
+            .then(|| format!("the certificate in {path} expires at {at}. Renew it before then"))
     }
 }
 
@@ -162,13 +168,27 @@ pub struct Exposure {
 }
 
 impl Exposure {
-    /// Checks the files of the member in `dir` as a start would, without changing them.
+    /// Checks the files of the member in `dir` for `config check`, without changing them.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Exposure::at_start`], and also if the certificate is not valid now.
+    pub fn check(dir: &Path, settings: &Settings) -> Result<Self, AccessError> {
+        let exposure = Self::at_start(dir, settings)?;
+        if let (Some(files), Some(info)) = (TlsFiles::of(dir, settings), &exposure.certificate) {
+            files.check_time(info)?;
+        }
+        Ok(exposure)
+    }
+
+    /// Checks whether the member in `dir` may start. A certificate that is not valid now is only a
+    /// warning, because time alone causes that, and the others still need this member's votes.
     ///
     /// # Errors
     ///
     /// Fails if a file cannot be used, or if `api_open = false` and the API would be reachable from
     /// other machines without both TLS and credentials.
-    pub fn check(dir: &Path, settings: &Settings) -> Result<Self, AccessError> {
+    pub fn at_start(dir: &Path, settings: &Settings) -> Result<Self, AccessError> {
         let files = TlsFiles::of(dir, settings);
         let tls = files.as_ref().map(TlsFiles::load).transpose()?;
         let mut exposure = Self {
@@ -184,7 +204,7 @@ impl Exposure {
             warnings.extend(settings.config.exposure());
         }
         if let Some((files, info)) = files.zip(exposure.certificate.as_ref()) {
-            warnings.extend(files.expiry_warning(info.expires));
+            warnings.extend(files.time_warning(info));
         }
         let keys = exposure.tokens.iter().map(|token| token.signer(dir));
         warnings.extend(keys.filter_map(Result::err));

@@ -4,14 +4,14 @@
 //!
 //! - Commands hold `tokens.lock` exclusively, so that they do not lose each other's changes.
 //! - A running member holds a shared lock on the version of the file that it has loaded, or on its
-//!   directory while there is no file. A command waits until the version that it replaced is
-//!   unlocked. When `token revoke` returns, the token is therefore already rejected.
+//!   directory while there is no file. A command waits until the version that it wrote is locked,
+//!   unless no member is running. When `token revoke` succeeds, the token is therefore rejected.
 
 use std::collections::HashSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read};
 use std::num::NonZeroU32;
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -19,11 +19,14 @@ use consortium_api::Scopes;
 use consortium_api::access::{Credential, Identity, show_time, token_digest};
 use consortium_blocks::{saved_text, time};
 use consortium_crypto::{Digest, SecretKey};
+use consortium_storage::Store;
+use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use super::AccessError;
 use super::files::{create_new, give_to_member, replace_private, unwritable};
+use crate::config::Settings;
 use crate::keys;
 
 /// The name of the token file in a member's directory.
@@ -58,12 +61,6 @@ pub struct Token {
     pub name: String,
     /// What its holder may do.
     pub may: Scopes,
-    /// The SHA-256 digest of the secret, unless the entry is for a client certificate.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub sha256: Option<Digest>,
-    /// The name in the client certificates that the entry applies to.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub client_certificate: Option<String>,
     /// The time from which the token is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<String>,
@@ -73,6 +70,13 @@ pub struct Token {
     /// Whether the token was revoked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub revoked: bool,
+    // These two are written last, so that a truncated entry is invalid and cannot lose its limits.
+    /// The SHA-256 digest of the secret, unless the entry is for a client certificate.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sha256: Option<Digest>,
+    /// The name in the client certificates that the entry applies to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub client_certificate: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -218,6 +222,11 @@ pub(super) fn read(dir: &Path) -> Result<Version, AccessError> {
     let text = saved_text(&bytes).map_err(|error| unreadable(error.into()))?;
     let help = "correct the file, or restore it from a backup";
     let invalid = |reason: String| AccessError::new(&path, reason, help);
+    if text.trim().is_empty() {
+        // A full disk or an editor that is still writing must not revoke every token.
+        let help = "restore the file from a backup, or delete it and run `consortium token add`";
+        return Err(AccessError::new(&path, "the file is empty", help));
+    }
     let file: TokenFile = toml::from_str(&text).map_err(|error| {
         // Do not quote the line, because somebody may have pasted a secret into it.
         let before = text.get(..error.span().map_or(0, |span| span.start));
@@ -244,6 +253,13 @@ pub fn list(dir: &Path) -> Result<Vec<Token>, AccessError> {
     Ok(read(dir)?.tokens.unwrap_or_default())
 }
 
+/// Returns a note for the operator if the member in `dir` seems to have lost its token file.
+pub fn missing_file_note(dir: &Path) -> Option<&'static str> {
+    let note = "tokens.toml is missing. If it was deleted, a running member still accepts the \
+                tokens that it contained. To end that, restart the member or add a new token";
+    (!dir.join(TOKENS_FILE).exists() && dir.join(OPERATOR_FILE).exists()).then_some(note)
+}
+
 /// Whether a change of the token file is in force.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
@@ -259,7 +275,8 @@ pub enum Applied {
 ///
 /// # Errors
 ///
-/// Fails if a valid token has that name or client certificate, or a file cannot be used.
+/// Fails if a valid token has that name or client certificate, if one signs as the same client with
+/// another key, or if a file cannot be used.
 pub fn add(dir: &Path, token: Token, signer: Option<&SecretKey>) -> Result<Applied, AccessError> {
     change(dir, |tokens| {
         let is_same = |it: &Token| it.name == token.name || it.identity() == token.identity();
@@ -276,6 +293,7 @@ pub fn add(dir: &Path, token: Token, signer: Option<&SecretKey>) -> Result<Appli
             return Err(AccessError::new(&dir.join(TOKENS_FILE), reason, help));
         }
         if let Some((name, key)) = token.may.sign_as().zip(signer) {
+            check_signer(dir, name, key, tokens)?;
             store_signer(dir, name, key)?;
         }
         tokens.push(token);
@@ -295,7 +313,7 @@ pub fn revoke(dir: &Path, name: &str) -> Result<Applied, AccessError> {
                 "to replace the operator's secret, delete operator.token, and the member will \
                  write a new one"
             } else {
-                "`consortium token list` shows the names"
+                missing_file_note(dir).unwrap_or("`consortium token list` shows the names")
             };
             let reason = format!("there is no token called '{}'", without_secret(name));
             return Err(AccessError::new(&dir.join(TOKENS_FILE), reason, help));
@@ -325,14 +343,29 @@ fn change(
     check(&token).map_err(|reason| AccessError::new(&path, reason, help))?;
     let text = toml::to_string(&TokenFile { token }).expect("tokens must be serializable as TOML");
     replace_private(&path, &format!("{HEADING}{text}"))?;
-    let deadline = Instant::now() + APPLY_WAIT_MAX;
-    while matches!(old.handle.try_lock(), Err(TryLockError::WouldBlock)) {
+    let new = File::open(&path).map_err(|error| AccessError::unreadable(&path, error))?;
+    Ok(wait_for_member(dir, &old.handle, &new, APPLY_WAIT_MAX))
+}
+
+/// Waits until the member has locked the `new` version of the token file or is not running.
+fn wait_for_member(dir: &Path, old: &File, new: &File, limit: Duration) -> Applied {
+    let is_locked = |file: &File| {
+        let locked = file
+            .try_lock()
+            .and_then(|()| file.unlock().map_err(TryLockError::Error));
+        matches!(locked, Err(TryLockError::WouldBlock))
+    };
+    // A mistake in the settings must not prevent a revocation.
+    let data = dir.join(Settings::load(dir).unwrap_or_default().config.data);
+    let deadline = Instant::now() + limit;
+    // A starting member has locked only its tokens, and one that ignores tokens only its data.
+    while !is_locked(new) && (is_locked(old) || Store::is_owned(&data)) {
         if Instant::now() >= deadline {
-            return Ok(Applied::NotYet);
+            return Applied::NotYet;
         }
         std::thread::sleep(APPLY_PAUSE);
     }
-    Ok(Applied::Yes)
+    Applied::Yes
 }
 
 /// Returns a new secret and its digest.
@@ -371,11 +404,41 @@ pub fn signer_path(dir: &Path, name: &str) -> PathBuf {
     dir.join(CLIENTS_DIR).join(format!("{name}.key"))
 }
 
+/// Fails if storing `key` would replace a different key that a valid token signs with.
+fn check_signer(
+    dir: &Path,
+    name: &str,
+    key: &SecretKey,
+    tokens: &[Token],
+) -> Result<(), AccessError> {
+    let path = signer_path(dir, name);
+    let differs = keys::read_client(&path).is_ok_and(|stored| stored.public() != key.public());
+    let uses_it = |it: &&Token| it.state() == State::Valid && it.may.sign_as() == Some(name);
+    let Some(user) = tokens.iter().find(uses_it).filter(|_| differs) else {
+        return Ok(());
+    };
+    let reason = format!(
+        "the token '{}' signs with this key, but your own key called '{name}' is a different one",
+        user.name
+    );
+    let help = "to use the member's key, set CONSORTIUM_HOME to an empty directory. To replace it, \
+                first revoke the tokens that use it";
+    Err(AccessError::new(&path, reason, help))
+}
+
 fn store_signer(dir: &Path, name: &str, key: &SecretKey) -> Result<(), AccessError> {
     let clients = dir.join(CLIENTS_DIR);
+    // Do not follow a link, because root must not be led to write a file elsewhere.
+    let flags = (OFlags::DIRECTORY | OFlags::NOFOLLOW).bits().cast_signed();
+    let open = || {
+        OpenOptions::new()
+            .read(true)
+            .custom_flags(flags)
+            .open(&clients)
+    };
     let created = match fs::DirBuilder::new().mode(0o700).create(&clients) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        created => created.and_then(|()| give_to_member(&clients)),
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => open().map(drop),
+        created => created.and_then(|()| give_to_member(&open()?, &clients)),
     };
     created.map_err(unwritable(&clients))?;
     replace_private(&signer_path(dir, name), &keys::client_text(key))
@@ -407,6 +470,7 @@ mod tests {
             ),
             (entry(&format!("{valid}\nrate = 0")), "line 5"),
             (entry(&valid).repeat(2), "listed twice"),
+            (String::new(), "the file is empty"),
             (entry(&format!("sha256 = \"{}\"", *secret)), "line 3"),
             (entry(&format!("may = \"{}\"", *secret)), "line 3"),
         ] {
@@ -415,6 +479,54 @@ mod tests {
             assert!(error.contains(cause), "{error}");
             assert!(!error.contains(&secret[..20]), "{error}");
         }
+    }
+
+    #[test]
+    fn a_truncated_file_never_gives_a_token_more_rights() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut token = Token::new("a".into(), "read".parse().expect("a scope"));
+        (token.sha256, token.revoked) = (Some(Digest::ZERO), true);
+        assert_eq!(add(dir.path(), token.clone(), None), Ok(Applied::Yes));
+        let path = dir.path().join(TOKENS_FILE);
+        let whole = fs::read(&path).expect("read");
+        for length in 0..whole.len() {
+            fs::write(&path, &whole[..length]).expect("written");
+            let left = list(dir.path()).unwrap_or_default();
+            assert!(left.iter().all(|it| *it == token), "{length} bytes");
+        }
+    }
+
+    #[test]
+    fn a_change_is_applied_only_if_a_running_member_has_locked_the_new_file() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let open = |name| File::create(dir.path().join(name)).expect("created");
+        let applied = || wait_for_member(dir.path(), &open("old"), &open("new"), Duration::ZERO);
+        assert_eq!(applied(), Applied::Yes, "no member is running");
+        let data = dir.path().join(Settings::default().config.data);
+        let _running = Store::open(&data, consortium_storage::StoreId([1; 16])).expect("a store");
+        assert_eq!(applied(), Applied::NotYet, "the member ignores tokens");
+        let loaded = open("new");
+        loaded.lock_shared().expect("locked");
+        assert_eq!(applied(), Applied::Yes);
+    }
+
+    #[test]
+    fn a_key_that_a_valid_token_signs_with_is_not_replaced() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let add_with = |name: &str, seed| {
+            let mut token = Token::new(name.into(), "sign-as:shop".parse().expect("a scope"));
+            token.sha256 = Some(new_secret().expect("a secret").1);
+            add(dir.path(), token, Some(&SecretKey::from_seed([seed; 32])))
+        };
+        let link = dir.path().join(CLIENTS_DIR);
+        std::os::unix::fs::symlink(".", &link).expect("a link");
+        add_with("a", 1).expect_err("a link is not followed");
+        fs::remove_file(link).expect("removed");
+        assert_eq!(add_with("a", 1), Ok(Applied::Yes));
+        let error = add_with("b", 2).expect_err("another key");
+        assert!(error.reason.contains("'a' signs with this key"), "{error}");
+        assert_eq!(revoke(dir.path(), "a"), Ok(Applied::Yes));
+        assert_eq!(add_with("b", 2), Ok(Applied::Yes));
     }
 
     #[test]

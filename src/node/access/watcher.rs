@@ -5,6 +5,7 @@
 //!
 //! Invariants:
 //! - If a file cannot be loaded, what was loaded before stays in force.
+//! - Credentials are required as soon as there is a token file, even if it cannot be loaded.
 //! - A problem is logged when it appears, and not again while it lasts.
 
 use std::fs::{self, File};
@@ -12,9 +13,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use consortium_api::access::{Gate, show_time};
+use consortium_api::access::{CertificateInfo, Gate, show_time};
 use tracing::{info, warn};
 
 use super::tokens::{self, OPERATOR_FILE, TOKENS_FILE, Token};
@@ -28,14 +29,18 @@ const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Checks the settings and files of the member in `dir`, and returns the gate for its server. The
 /// gate is kept up to date until it is dropped.
-pub(crate) fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeError> {
-    Exposure::check(dir, settings).map_err(ConfigError::from)?;
+///
+/// # Errors
+///
+/// Fails for the same reasons as [`Exposure::at_start`].
+pub fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeError> {
+    Exposure::at_start(dir, settings).map_err(ConfigError::from)?;
     let gate = Arc::<Gate>::default();
     let mut watcher = Watcher {
         dir: dir.into(),
         tls_files: TlsFiles::of(dir, settings),
         tls_stamps: Vec::new(),
-        expires: None,
+        certificate: None,
         token_stamps: Vec::new(),
         is_required: false,
         tokens: None,
@@ -72,8 +77,8 @@ struct Watcher {
     tls_files: Option<TlsFiles>,
     /// The TLS files as they were last loaded.
     tls_stamps: Vec<Stamp>,
-    /// When the certificate in use expires.
-    expires: Option<SystemTime>,
+    /// The certificate in use.
+    certificate: Option<CertificateInfo>,
     /// The token files as they were last loaded.
     token_stamps: Vec<Stamp>,
     /// Whether credentials are required. Deleting files does not reset it.
@@ -99,10 +104,19 @@ impl Watcher {
             "The previous certificate stays",
             self.load_tls(gate),
         ));
-        warnings.extend(failed("The previous tokens stay", self.load_tokens(gate)));
+        let kept = match self.tokens {
+            Some(_) => "The previous tokens stay",
+            None => "Only the operator's token is",
+        };
+        warnings.extend(failed(kept, self.load_tokens(gate)));
+        // The lock tells commands that this version is in force. Take it in every round, because an
+        // attempt fails while a command is testing it. A file system may also lack locks.
+        if let Some(loaded) = &self.loaded {
+            loaded.try_lock_shared().ok();
+        }
         warnings.extend(self.token_warnings.iter().cloned());
-        if let Some((files, expires)) = self.tls_files.as_ref().zip(self.expires) {
-            warnings.extend(files.expiry_warning(expires));
+        if let Some((files, info)) = self.tls_files.as_ref().zip(self.certificate.as_ref()) {
+            warnings.extend(files.time_warning(info));
         }
         if warnings != self.warnings {
             for warning in warnings.iter().filter(|it| !self.warnings.contains(it)) {
@@ -123,10 +137,14 @@ impl Watcher {
             return Ok(());
         }
         let tls = files.load()?;
-        let expires = tls.info().expires;
+        let new = tls.info().clone();
+        // An expired certificate is better than none, but it does not replace another one.
+        if self.certificate.as_ref().is_some_and(|old| *old != new) {
+            files.check_time(&new)?;
+        }
         gate.set_tls(tls);
-        info!(expires = %show_time(expires), "loaded the API's certificate");
-        (self.tls_stamps, self.expires) = (stamps, Some(expires));
+        info!(expires = %show_time(new.expires), "loaded the API's certificate");
+        (self.tls_stamps, self.certificate) = (stamps, Some(new));
         Ok(())
     }
 
@@ -137,19 +155,23 @@ impl Watcher {
         if stamps[..] == self.token_stamps && self.token_warnings.is_empty() {
             return Ok(());
         }
-        let version = tokens::read(&self.dir)?;
-        // Without locks, commands only return earlier, so a file system may lack them.
-        version.handle.try_lock_shared().ok();
+        self.is_required |= requires_credentials(&self.dir, self.tls_files.as_ref());
+        let version = tokens::read(&self.dir).inspect_err(|_| {
+            if self.is_required {
+                self.require(gate, false);
+            }
+        })?;
         let is_missing = version.tokens.is_none();
         if let Some(tokens) = version.tokens.filter(|it| self.tokens.as_ref() != Some(it)) {
             info!(count = tokens.len(), "loaded the API's tokens");
             self.tokens = Some(tokens);
         }
-        self.is_required |= !is_missing || requires_credentials(&self.dir, self.tls_files.as_ref());
+        self.is_required |= !is_missing;
         if self.is_required {
             self.require(gate, is_missing);
         }
-        // Release the previous version only now that the new one is in force.
+        // Move the lock to the new version only now that it is in force.
+        version.handle.try_lock_shared().ok();
         self.loaded = Some(version.handle);
         self.token_stamps = stamps.into();
         Ok(())

@@ -4,15 +4,14 @@
 //! are added to [`Settings`] instead.
 
 use std::net::Ipv6Addr;
-use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use consortium_util::fs::replace_file;
 use serde::{Deserialize, Serialize};
 
 use super::text::{Scope, explain, merged, refused, with_string};
 use super::{CONFIG_FILE, Config, ConfigError, text_in};
+use crate::access::files::replace_with_mode;
 
 /// The largest allowed idle timeout, which is one day.
 const IDLE_SECONDS_MAX: u64 = 86_400;
@@ -175,13 +174,14 @@ impl Settings {
             text = with_string(&text, key, value);
         }
         let path = dir.join(CONFIG_FILE);
-        let before = std::fs::symlink_metadata(&path);
-        let replaced = replace_file(&path, text.as_bytes());
-        if let Ok(before) = before {
-            // Root must leave the file to the member. For other users this may fail harmlessly.
-            lchown(&path, Some(before.uid()), Some(before.gid())).ok();
+        // Root must not follow a link of the member's user, and replacing it would be a surprise.
+        if path.is_symlink() {
+            let lines = settings.iter().map(|(key, it)| format!("{key} = {it:?}"));
+            let lines = lines.collect::<Vec<_>>().join(" and ");
+            let reason = format!("the file is a symbolic link, so add {lines} to it yourself");
+            return Err(refused(&path.display().to_string(), reason));
         }
-        replaced.map_err(|source| ConfigError::Read { path, source })
+        Ok(replace_with_mode(&path, &text, 0o644)?)
     }
 
     /// Returns [`Settings::api_idle_seconds`] as a duration.

@@ -1,7 +1,11 @@
 //! How a member treats its certificate, its token file and the setting `api_open`.
 
 use std::net::TcpStream;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::time::{Duration, SystemTime};
 
+use rustls::pki_types::UnixTime;
+use rustls::time_provider::TimeProvider;
 use rustls::version::{TLS12, TLS13};
 
 use super::*;
@@ -32,8 +36,15 @@ fn bad_input_is_rejected_with_its_cause() {
         &settings.replace(&local, "192.0.2.1:7200"),
     );
     fails(&place, "start", 1, "has no TLS and requires no credentials");
+    write(&place, "other", "unchanged");
+    symlink("other", place.path(DIR).join("member.toml.tmp")).expect("a link");
     run(&place, "certificate create");
+    assert_eq!(read(&place, "other"), "unchanged");
     fails(&place, "certificate create", 1, "--replace");
+    let key = place.path(DIR).join("api.key");
+    fs::set_permissions(&key, fs::Permissions::from_mode(0o644)).expect("changed");
+    run(&place, "certificate create --replace");
+    assert_eq!(fs::metadata(&key).expect("a key").mode() & 0o777, 0o640);
     fails(&place, "config check", 1, "but it requires no credentials");
     let protected = read(&place, "member.toml");
     write(
@@ -42,6 +53,9 @@ fn bad_input_is_rejected_with_its_cause() {
         &protected.replace("api_open = false", ""),
     );
     assert!(run(&place, "config check").contains("other machines can reach the API"));
+    let outside = protected.replace("\"api.key\"", "\"../api.key\"");
+    write(&place, "member.toml", &outside);
+    fails(&place, "certificate create --replace", 1, "left as it is");
     write(&place, "member.toml", &protected);
     run(&place, "token add a --may read");
     fails(
@@ -60,13 +74,8 @@ fn bad_input_is_rejected_with_its_cause() {
         (&json!(false), &json!(1))
     );
 
-    let (expired, other_key) = Authority::new("old").issue("localhost", 2020);
+    let (_, other_key) = Authority::new("old").issue("localhost", 2020);
     for (file, text, cause) in [
-        (
-            "api.crt",
-            &*expired,
-            "api.crt: the certificate expired at 2020-01-01",
-        ),
         (
             "api.crt",
             "text",
@@ -130,6 +139,7 @@ fn a_running_member_reloads_its_files_and_keeps_the_old_ones_if_that_fails() {
     place.until("both warnings in the status", warned);
     fs::remove_file(place.path(DIR).join("tokens.toml")).expect("removed");
     logged(&place, &["tokens.toml is missing"]);
+    fails(&place, "token revoke reader", 1, "still accepts the tokens");
     reader().get("/v1/status").ok();
     stranger(&place)
         .get("/v1/status")
@@ -157,6 +167,50 @@ fn a_running_member_reloads_its_files_and_keeps_the_old_ones_if_that_fails() {
     operator(&place).get("/v1/status").ok();
 }
 
+/// A clock that stands still.
+#[derive(Debug)]
+struct Stopped(SystemTime);
+
+impl TimeProvider for Stopped {
+    fn current_time(&self) -> Option<UnixTime> {
+        let since_epoch = self.0.duration_since(SystemTime::UNIX_EPOCH).ok();
+        since_epoch.map(UnixTime::since_unix_epoch)
+    }
+}
+
+#[test]
+fn an_expired_certificate_is_reported_but_does_not_keep_a_member_from_starting() {
+    let place = Place::new();
+    place.done(&words("init --names alice --dir ledger"));
+    run(&place, "certificate create --for 1ms");
+    let cause = "api.crt: the certificate expired at";
+    fails(&place, "config check", 1, cause);
+    let _member = place.launch(DIR, &[]);
+    // The certificate was backdated, so a client whose clock is behind accepts it.
+    let mut late = stranger(&place);
+    let clock = Stopped(SystemTime::now() - Duration::from_secs(1_800));
+    Arc::make_mut(late.tls.as_mut().expect("TLS")).time_provider = Arc::new(clock);
+    place.until("a member that is ready", || {
+        let ready = late.try_send("GET", "/readyz", "", &[]).ok()?;
+        (ready.status == 200).then_some(())
+    });
+    logged(&place, &["WARN", cause]);
+    place.until("the warning in the status", || {
+        late.get("/v1/status").text.contains(cause).then_some(())
+    });
+    let status = place.run(&words(&format!("status --dir {DIR}")));
+    assert_ne!(code(&status), 0);
+
+    // The member has been open so far. Its first token file closes it, even if that is damaged.
+    write(&place, "tokens.toml", "");
+    logged(&place, &["the file is empty", "Only the operator's token"]);
+    late.get("/v1/status").is(401, "unauthenticated", "");
+
+    run(&place, "certificate create --replace");
+    let renewed = || operator(&place).try_send("GET", "/v1/status", "", &[]).ok();
+    place.until("the new certificate", renewed).ok();
+}
+
 fn handshakes(place: &Place, secret: &str) {
     let address = stranger(place).address;
     // A client that never starts its handshake delays nobody.
@@ -170,6 +224,7 @@ fn handshakes(place: &Place, secret: &str) {
         caller
             .get("/v1/status")
             .is(403, "not_allowed", "not a name");
+        logged(place, &["rejected a request", "not a name", "token=reader"]);
     }
     let plain = Caller::new(&address, None).get("/v1/status");
     plain.is(400, "tls_required", "HTTPS");

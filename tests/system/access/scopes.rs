@@ -198,7 +198,24 @@ fn results_reveal_only_readable_keys(place: &Place, billing: &mut Caller) {
     let lookup = |sequence| format!("/v1/transactions/{}/{sequence}?proof=true", key().public());
     assert!(writer.get(&lookup(30)).ok()["proof"].is_object());
     writer.get(&lookup(20)).is(403, "forbidden", "'writer'");
+    // Guessing that write does not help, because the guess lacks the signature.
+    let mut forged = signed(place, 30, &[put("z", "1")]);
+    *forged.last_mut().expect("a signature") ^= 1;
+    billing.submit(&forged).is(401, "bad_signature", "");
+    logged(place, &["rejected a write", "signature", "token=billing"]);
     billing.get(&lookup(30)).is(403, "forbidden", "'billing'");
+    // A writer can also look up a write whose result it did not wait for.
+    let (path, group) = (
+        "/v1/transactions?wait=ordered",
+        signed(place, 31, &[put("z", "1")]),
+    );
+    let sent = writer.try_send("POST", path, "application/octet-stream", &group);
+    sent.expect("a response").ok();
+    let found = place.until("a durable transaction", || {
+        let found = writer.get(&lookup(31).replace("?proof=true", ""));
+        (![404, 503].contains(&found.status)).then_some(found)
+    });
+    assert_eq!(found.ok()["persistence"], "durable");
     logged(place, &["received", "token=writer", "sequences=[30]"]);
     logged(
         place,

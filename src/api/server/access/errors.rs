@@ -6,7 +6,7 @@ use super::grant::{Grant, Identity};
 use super::show_time;
 use crate::Problem;
 
-const UNAUTHENTICATED: &str = "unauthenticated";
+pub(in crate::server) const UNAUTHENTICATED: &str = "unauthenticated";
 const FORBIDDEN: &str = "forbidden";
 const PROOF_WITHHELD: &str = "proof_withheld";
 const RATE_LIMITED: &str = "rate_limited";
@@ -18,10 +18,11 @@ const ASK_FOR_TOKEN: &str = "Ask this member's operator for a token from `consor
 #[derive(Clone)]
 pub(in crate::server) struct Rejection(pub(in crate::server) String);
 
-/// Returns whether `problem` rejects a credential or denies it something. A withheld proof does not
-/// count, because clients ask for one routinely before they write.
+/// Returns whether `problem` rejects a credential or a signature, or denies a right. A withheld
+/// proof does not count, because clients ask for one routinely before they write.
 pub(in crate::server) fn is_rejection(problem: &Problem) -> bool {
-    [UNAUTHENTICATED, FORBIDDEN, RATE_LIMITED].contains(&&*problem.code)
+    let code = &*problem.code;
+    code == RATE_LIMITED || (matches!(problem.status, 401 | 403) && code != PROOF_WITHHELD)
 }
 
 impl Problem {
@@ -62,11 +63,10 @@ impl Problem {
         Self::unauthenticated(format!("the token '{name}' expired at {at}"))
     }
 
-    /// Ends a stream whose rights may have changed. The client can open it again.
+    /// Ends a stream or an upload whose rights may have changed. The client can start it again.
     pub(super) fn changed_token(grant: &Grant) -> Self {
         let message = format!("the rights of the token '{}' have changed", grant.name);
-        let help =
-            "Reconnect with Last-Event-ID, or set ?from= to the next sequence that you need.";
+        let help = "Send the request again. Resume a stream with Last-Event-ID or ?from=.";
         Self::new(503, "closing", message, help).retry_after(1_000)
     }
 
@@ -100,6 +100,12 @@ impl Problem {
         let help = "Repeat the request without asking for a proof and compare the answers of \
                     several members, or ask the operator for a token with the scope read.";
         Self::new(403, PROOF_WITHHELD, message, help)
+    }
+
+    pub(in crate::server) fn not_certified_yet() -> Self {
+        let message = "this member cannot show the transaction until it is durable";
+        let help = "Do not submit the operation again. Repeat this request shortly.";
+        Self::new(503, "not_ready", message, help).retry_after(1_000)
     }
 
     pub(super) fn rate_limited(grant: &Grant, wait: Duration) -> Self {

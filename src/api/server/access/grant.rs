@@ -12,9 +12,19 @@ use super::lock;
 use super::rate::Rate;
 use crate::{Problem, Scopes};
 
-/// The number of its own transactions that a credential can look up without being able to read
-/// their keys. Clients fetch a proof right after they submit, so only recent ones are needed.
-const SUBMITTED_MAX: usize = 4096;
+/// The number of [`Submission`]s that are remembered for a credential. That covers at least 4,096
+/// transactions. Clients fetch a proof right after they submit, so only recent ones are needed.
+const SUBMITTED_MAX: usize = 2 * 4096;
+
+/// Something that a caller has submitted, and may look up without being able to read its keys.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Submission {
+    /// The digest of a group together with its signature, whatever became of the request. Nobody
+    /// can match another client's group by guessing, because that takes its signature.
+    Group(Digest),
+    /// A transaction whose result the caller got. It may have executed as part of another group.
+    Answered { client: PublicKey, sequence: u64 },
+}
 
 /// The means by which a caller shows that it holds a credential.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -93,8 +103,8 @@ pub(super) struct Grant {
     pub(super) rate: Option<Rate>,
     /// Limits the log lines about this credential's rejected requests.
     pub(super) rejections: Rate,
-    /// The client keys and sequence numbers of its newest executed transactions.
-    submitted: Mutex<VecDeque<(PublicKey, u64)>>,
+    /// Its newest submissions.
+    submitted: Mutex<VecDeque<Submission>>,
 }
 
 impl Grant {
@@ -119,19 +129,18 @@ impl Grant {
         }
     }
 
-    pub(super) fn remember(&self, transactions: impl Iterator<Item = (PublicKey, u64)>) {
+    pub(super) fn remember(&self, submissions: impl IntoIterator<Item = Submission>) {
         let mut submitted = lock(&self.submitted);
-        for transaction in transactions {
+        for submission in submissions {
             if submitted.len() == SUBMITTED_MAX {
                 submitted.pop_front();
             }
-            submitted.push_back(transaction);
+            submitted.push_back(submission);
         }
     }
 
-    pub(super) fn has_submitted(&self, client: PublicKey, sequence: u64) -> bool {
+    pub(super) fn has_submitted(&self, submission: &Submission) -> bool {
         let submitted = lock(&self.submitted);
-        let mut newest_first = submitted.iter().rev();
-        newest_first.any(|it| it.1 == sequence && it.0 == client)
+        submitted.iter().rev().any(|it| it == submission)
     }
 }

@@ -29,7 +29,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use self::audit::Audit;
-pub(super) use self::errors::{Rejection, is_rejection};
+pub(super) use self::errors::{Rejection, UNAUTHENTICATED, is_rejection};
 use self::grant::Grant;
 pub use self::grant::{Credential, Identity};
 pub(super) use self::pass::{Need, Pass};
@@ -104,6 +104,10 @@ impl Gate {
         self.audit.flush();
     }
 
+    pub(super) fn requires_credentials(&self) -> bool {
+        self.grants.borrow().is_some()
+    }
+
     pub(super) fn warnings(&self) -> Vec<String> {
         lock(&self.warnings).clone()
     }
@@ -143,20 +147,25 @@ impl Gate {
         Ok(Pass::new(Some(Arc::clone(grant)), peer.address))
     }
 
+    /// Fails if the credential of `pass` has been withdrawn or changed since it was identified.
+    pub(super) fn confirm(&self, pass: &Pass) -> Result<(), Problem> {
+        match (&*self.grants.borrow(), pass.grant()) {
+            (None, _) => Ok(()),
+            (Some(_), None) => Err(Problem::no_credential()),
+            (Some(all), Some(held)) => match all.get(&held.credential.identity) {
+                Some(now) if Arc::ptr_eq(now, held) => now.check_valid(),
+                Some(now) => now.check_valid().and(Err(Problem::changed_token(now))),
+                None => Err(Problem::unknown_token()),
+            },
+        }
+    }
+
     /// Completes with the reason when `pass` is no longer valid.
     pub(super) async fn withdrawn(&self, pass: &Pass) -> Problem {
         let mut grants = self.grants.subscribe();
         loop {
-            let checked = match (&*grants.borrow_and_update(), pass.grant()) {
-                (None, _) => Ok(()),
-                (Some(_), None) => Err(Problem::no_credential()),
-                (Some(all), Some(held)) => match all.get(&held.credential.identity) {
-                    Some(now) if Arc::ptr_eq(now, held) => now.check_valid(),
-                    Some(now) => now.check_valid().and(Err(Problem::changed_token(now))),
-                    None => Err(Problem::unknown_token()),
-                },
-            };
-            if let Err(problem) = checked {
+            grants.mark_unchanged();
+            if let Err(problem) = self.confirm(pass) {
                 self.log_rejection(
                     Some(pass),
                     pass.address(),

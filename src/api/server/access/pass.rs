@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use consortium_crypto::{PublicKey, SecretKey};
+use consortium_blocks::SignedGroup;
+use consortium_crypto::{Digest, PublicKey, SecretKey};
 
-use super::grant::Grant;
+use super::grant::{Grant, Submission};
 use crate::{Problem, Scopes, Settled};
 
 /// The least that a caller needs to reach a route's handler.
@@ -131,6 +132,12 @@ impl Pass {
         self.grant.is_some()
     }
 
+    /// Returns whether the caller has presented a credential that is still valid.
+    pub(in crate::server) fn is_authenticated(&self) -> bool {
+        let grant = self.grant.as_ref();
+        grant.is_some_and(|grant| grant.check_valid().is_ok())
+    }
+
     /// Returns the name and key of the client as which the caller writes. Returns `None` if the
     /// caller may use the member's own client key instead.
     pub(in crate::server) fn signer(&self) -> Result<Option<(&str, &SecretKey)>, Problem> {
@@ -152,7 +159,10 @@ impl Pass {
             return;
         };
         grant.remember(transactions.iter().filter_map(|settled| match settled {
-            Settled::Done(it) => it.index.map(|_| (it.client, it.sequence)),
+            Settled::Done(it) => it.index.map(|_| Submission::Answered {
+                client: it.client,
+                sequence: it.sequence,
+            }),
             Settled::Refused(_) => None,
         }));
     }
@@ -160,6 +170,24 @@ impl Pass {
     /// Returns whether this transaction was recently submitted with the caller's credential.
     pub(in crate::server) fn has_submitted(&self, client: PublicKey, sequence: u64) -> bool {
         let grant = self.grant.as_ref();
-        grant.is_some_and(|grant| grant.has_submitted(client, sequence))
+        grant.is_some_and(|grant| grant.has_submitted(&Submission::Answered { client, sequence }))
+    }
+
+    /// Remembers `group`, so that the caller can look up its transactions if it gets no response.
+    pub(in crate::server) fn remember_group(&self, chain: &Digest, group: &SignedGroup) {
+        if let Some(grant) = &self.grant {
+            grant.remember([Submission::Group(group.check(chain).name())]);
+        }
+    }
+
+    /// Returns whether exactly this group was recently submitted with the caller's credential.
+    pub(in crate::server) fn has_submitted_group(
+        &self,
+        chain: &Digest,
+        group: &SignedGroup,
+    ) -> bool {
+        let submission = Submission::Group(group.check(chain).name());
+        let grant = self.grant.as_ref();
+        grant.is_some_and(|grant| grant.has_submitted(&submission))
     }
 }

@@ -105,6 +105,22 @@ impl CertificateInfo {
         })
     }
 
+    /// Checks the certificate's validity against the clock.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the certificate has expired or is not valid yet.
+    pub fn check_time(&self) -> Result<(), TlsError> {
+        let now = SystemTime::now();
+        if self.expires < now {
+            return Err(TlsError::Expired { at: self.expires });
+        }
+        if self.starts > now {
+            return Err(TlsError::Early { at: self.starts });
+        }
+        Ok(())
+    }
+
     /// Returns whether one of the DNS names matches `host`. A wildcard stands for one label.
     pub(super) fn covers(&self, host: &str) -> bool {
         let parent = host.split_once('.').map(|(_, parent)| parent);
@@ -158,18 +174,11 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// Fails if a file is malformed, the certificate is not valid now, or the key does not match.
+    /// Fails if a file is malformed or the key does not match. The certificate may have expired.
     pub fn from_pem(chain: &[u8], key: &[u8], client_ca: Option<&[u8]>) -> Result<Self, TlsError> {
         let malformed = |reason| TlsError::Certificate { reason };
         let chain = certificates(chain).map_err(malformed)?;
         let info = CertificateInfo::parse(&chain[0]).map_err(|why| malformed(why.to_string()))?;
-        let now = SystemTime::now();
-        if info.expires < now {
-            return Err(TlsError::Expired { at: info.expires });
-        }
-        if info.starts > now {
-            return Err(TlsError::Early { at: info.starts });
-        }
         // The parser's error is dropped, because it may quote a line of the key.
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| TlsError::Key)?;
         let provider = Arc::new(ring::default_provider());
