@@ -30,6 +30,9 @@ use crate::crypto::Digest;
 
 /// The timeout per member, chosen so that the whole command takes less than half a second.
 const STATUS_LIMIT: Duration = Duration::from_millis(450);
+/// The timeout for a member with TLS. Such a member is usually far away, and a new connection to it
+/// needs up to four round trips for the first response.
+const TLS_STATUS_LIMIT: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]
 struct Report {
@@ -141,8 +144,13 @@ struct Participation {
 pub(crate) async fn run(common: &Common) -> Result<(), Failure> {
     let targets = Targets::find(common)?;
     let asks = targets.members.iter().map(async |member| {
-        let surroundings = member.api.surroundings(STATUS_LIMIT);
-        tokio::join!(targets.standing(member, STATUS_LIMIT), surroundings)
+        let limit = if member.api.base().starts_with("https:") {
+            TLS_STATUS_LIMIT
+        } else {
+            STATUS_LIMIT
+        };
+        let surroundings = member.api.surroundings(limit);
+        tokio::join!(targets.standing(member, limit), surroundings)
     });
     let (answers, surroundings): (Vec<_>, Vec<_>) = join_all(asks).await.into_iter().unzip();
     let mut report = Report::of(&targets.members, &answers);
