@@ -59,6 +59,9 @@ struct Row {
     /// Why the member did not respond.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
+    /// Whether the error concerns a credential or a certificate, so that the member may be healthy.
+    #[serde(skip)]
+    is_access_denied: bool,
     /// The member's startup progress, if it is still starting.
     #[serde(skip_serializing_if = "Option::is_none")]
     bootstrap: Option<Bootstrap>,
@@ -220,6 +223,7 @@ fn row(target: &Target, answer: &Result<Standing, AskError>, top: Height) -> Row
         api: target.api.base().to_owned(),
         reachable: false,
         error: None,
+        is_access_denied: answer.as_ref().is_err_and(AskError::is_access_denied),
         bootstrap: None,
         position: ChainPosition::default(),
         part: Participation::default(),
@@ -388,6 +392,7 @@ impl Report {
             let notes = row.part.note.iter().chain(&row.part.warnings).cloned();
             let databases = row.part.databases.iter().map(ToString::to_string);
             let remarks = notes
+                .chain(row.error.clone().filter(|_| row.is_access_denied))
                 .chain(databases)
                 .chain(row.bootstrap.iter().map(progress));
             lines.extend(remarks.map(|remark| format!("{}: {remark}", row.name)));
@@ -508,6 +513,7 @@ impl Row {
             Role::Observer => "observer",
         });
         let state = match &self.error {
+            Some(_) if self.is_access_denied => Some("no access".to_owned()),
             Some(_) => Some("unreachable".to_owned()),
             None => match &self.bootstrap {
                 Some(bootstrap) => Some(format!("bootstrapping {}", bootstrap.brief())),

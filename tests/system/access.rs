@@ -14,7 +14,7 @@ use rustls::ClientConfig;
 use serde_json::{Value, json};
 
 use self::wire::{Authority, Caller, trusting};
-use crate::support::{Place, Running, code, err};
+use crate::support::{Place, Running, code, err, out};
 
 mod files;
 mod routes;

@@ -154,6 +154,13 @@ fn tokens_reach_only_their_member(place: &Place, fronts: &[Front; 4]) {
         let is_reachable = |number: usize| status["members"][number]["reachable"] == true;
         (0..4).all(is_reachable).then_some(())
     });
+    let one_wrong = document.replace("s3cret-2", "s3cret+2");
+    fs::write(place.path("one.json"), one_wrong).expect("written");
+    place.until("the status names the rejection", || {
+        let output = place.run(&["status", "--credentials", "one.json"]);
+        let table = String::from_utf8_lossy(&output.stdout);
+        (table.matches("no access").count() == 1 && table.contains("is unknown")).then_some(())
+    });
 
     fs::write(
         place.path("wrong.json"),
