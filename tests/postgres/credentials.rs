@@ -40,7 +40,10 @@ fn share_and_apply_take_a_replaced_token_and_stop_at_a_rejected_one() {
     rig.equal("item");
 
     rig.done(&["token", "revoke", "second", "--dir", "alice"]);
-    let said = rig.stopped("apply");
-    assert!(said.contains("revoked"), "{said}");
-    assert!(said.contains(api.trim_start_matches("--api=")), "{said}");
+    rig.alter("INSERT INTO item VALUES (3)");
+    for name in ["apply", "share"] {
+        let said = rig.stopped(name);
+        assert!(said.contains("revoked"), "{said}");
+        assert!(said.contains(api.trim_start_matches("--api=")), "{said}");
+    }
 }

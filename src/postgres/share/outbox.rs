@@ -344,7 +344,11 @@ impl<'a> Outbox<'a> {
 
     /// Waits until all sent operations are durable.
     pub(super) async fn drain(&mut self) -> Result<(), Halt> {
-        while !self.under_way.is_empty() {
+        while let Some(oldest) = self.under_way.front() {
+            // An operation that has failed stays first in the queue, and has no second result.
+            if oldest.told.is_terminated() {
+                return Err(ClientError::Closed.into());
+            }
             self.settle().await?;
         }
         Ok(())
