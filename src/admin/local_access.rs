@@ -1,12 +1,15 @@
 //! Reaches a member whose directory is on this machine, with the credentials in that directory.
 //!
 //! Whoever can read the directory has the member's keys anyway, so a command that is given the
-//! directory needs no token or certificate of its own.
+//! directory needs no token or certificate of its own. The operator's token has every right, so it
+//! goes only to the address in the member's own settings, and it lasts only until the next start.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use consortium_client::{ClientError, Credentials, Roots};
-use consortium_node::access::tokens::OPERATOR_FILE;
+use consortium_node::access::files::replace_private;
+use consortium_node::access::tokens::{OPERATOR_FILE, new_secret};
 use consortium_node::config::Settings;
 
 /// How to reach the API of a member on this machine.
@@ -15,7 +18,7 @@ pub struct LocalAccess {
     /// The address, which uses `https` if the member has a certificate.
     pub url: String,
     certificate: Option<PathBuf>,
-    token: PathBuf,
+    token: Option<PathBuf>,
 }
 
 impl LocalAccess {
@@ -23,6 +26,9 @@ impl LocalAccess {
     pub fn new(dir: &Path, address: &str) -> Self {
         // Settings that cannot be read are reported by the commands that depend on them.
         let settings = Settings::load(dir).ok();
+        // The address may come from a `cluster.json` that is stale or that another user wrote.
+        let is_own = |it: &Settings| without_scheme(address).parse() == Ok(it.config.listen_api);
+        let is_own = settings.as_ref().is_some_and(is_own);
         let certificate = settings.map(|settings| settings.api_certificate);
         let certificate = certificate.filter(|file| !file.as_os_str().is_empty());
         let certificate = certificate.map(|file| dir.join(file));
@@ -34,7 +40,7 @@ impl LocalAccess {
         Self {
             url: format!("{scheme}://{}", without_scheme(address)),
             certificate,
-            token: dir.join(OPERATOR_FILE),
+            token: is_own.then(|| dir.join(OPERATOR_FILE)),
         }
     }
 
@@ -46,12 +52,69 @@ impl LocalAccess {
         })
     }
 
-    /// Returns the credentials of the member's operator.
+    /// Returns the credentials of the member's operator. They have no token unless the address is
+    /// the member's `listen_api`.
     pub fn credentials(&self) -> Result<Credentials, ClientError> {
-        self.trust()?.with_optional_token_file(&self.token)
+        match &self.token {
+            Some(file) => self.trust()?.with_operator_token_file(file),
+            None => self.trust(),
+        }
+    }
+
+    /// Replaces the operator's token in `dir`, if there is one. A member calls this after binding
+    /// its port, because another process may have held the port and received the old token.
+    pub fn renew_token(dir: &Path) -> io::Result<()> {
+        let path = dir.join(OPERATOR_FILE);
+        if !path.exists() {
+            return Ok(());
+        }
+        let (mut secret, _) = new_secret()?;
+        secret.push('\n');
+        replace_private(&path, &secret).map_err(io::Error::other)
     }
 }
 
 pub(crate) fn without_scheme(address: &str) -> &str {
     address.split_once("://").map_or(address, |(_, rest)| rest)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn the_operators_token_is_only_for_the_address_in_the_members_settings() {
+        let dir = tempfile::tempdir().unwrap();
+        for (settings, address, has_token) in [
+            (
+                "listen_api = '127.0.0.1:7300'",
+                "http://127.0.0.1:7300",
+                true,
+            ),
+            ("listen_api = '[::1]:7300'", "[::1]:7300", true),
+            (
+                "listen_api = '127.0.0.1:7300'",
+                "http://127.0.0.1:9999",
+                false,
+            ),
+            ("unreadable", "http://127.0.0.1:7200", false),
+        ] {
+            fs::write(dir.path().join("member.toml"), settings).unwrap();
+            let credentials = LocalAccess::new(dir.path(), address).credentials().unwrap();
+            assert_eq!(credentials.has_token(), has_token, "{settings} {address}");
+        }
+    }
+
+    #[test]
+    fn renewing_replaces_a_token_but_creates_none() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(OPERATOR_FILE);
+        LocalAccess::renew_token(dir.path()).unwrap();
+        assert!(!path.exists());
+        fs::write(&path, "old").unwrap();
+        LocalAccess::renew_token(dir.path()).unwrap();
+        assert!(fs::read_to_string(path).unwrap().starts_with("consortium_"));
+    }
 }

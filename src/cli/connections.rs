@@ -2,9 +2,12 @@
 //!
 //! A token belongs to one member, which must not be able to use another member's. It comes from the
 //! first of these sources that has one: the member's entry in `--credentials`, `--token-file`,
-//! `CONSORTIUM_TOKEN`, and `operator.token` if the address is that of a member in `--dir`.
+//! `CONSORTIUM_TOKEN`, and `operator.token` if the address is that of a member in `--dir`. The
+//! variable applies only to listed addresses, because it outlives the command that it was set for.
 
 use std::cell::OnceCell;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 use consortium_admin::LocalAccess;
 
@@ -83,7 +86,8 @@ impl<'a> Connections<'a> {
         let entry = self.file.as_ref().and_then(|file| file.get(url));
         let mut credentials = entry.cloned().unwrap_or_default().or(&self.general);
         if let Some(local) = local {
-            let own = if credentials.has_token() {
+            let is_chosen = self.common.dir.is_some() || is_own_directory(Path::new("."));
+            let own = if credentials.has_token() || !is_chosen {
                 local.trust()
             } else {
                 local.credentials()
@@ -124,6 +128,14 @@ impl<'a> Connections<'a> {
     }
 }
 
+/// Returns whether `dir` belongs to this user, and not everybody may write to it. In any other
+/// working directory, another user can leave settings and a link to a member's token.
+fn is_own_directory(dir: &Path) -> bool {
+    let user = rustix::process::geteuid().as_raw();
+    dir.metadata()
+        .is_ok_and(|it| it.uid() == user && it.mode() & 0o002 == 0)
+}
+
 /// Returns the token that was given without an address, and the name of its source.
 fn token(common: &Common) -> Result<(Credentials, Option<&'static str>), Failure> {
     let none = Credentials::default();
@@ -134,7 +146,8 @@ fn token(common: &Common) -> Result<(Credentials, Option<&'static str>), Failure
         let read = read.map_err(|error| Failure::usage(error, next))?;
         return Ok((read, Some("--token-file")));
     }
-    let Some(secret) = std::env::var_os(TOKEN_VARIABLE).filter(|it| !it.is_empty()) else {
+    let secret = std::env::var_os(TOKEN_VARIABLE).filter(|_| common.lists_members());
+    let Some(secret) = secret.filter(|it| !it.is_empty()) else {
         return Ok((none, None));
     };
     let given = none.with_token(&secret.to_string_lossy()).map_err(|_| {
@@ -142,4 +155,21 @@ fn token(common: &Common) -> Result<(Credentials, Option<&'static str>), Failure
         Failure::usage(format!("{TOKEN_VARIABLE} does not contain a token"), next)
     })?;
     Ok((given, Some(TOKEN_VARIABLE)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{Permissions, set_permissions};
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_directory_that_everybody_may_write_to_is_not_the_users_own() {
+        let dir = tempfile::tempdir().unwrap();
+        for (mode, is_own) in [(0o755, true), (0o1777, false)] {
+            set_permissions(dir.path(), Permissions::from_mode(mode)).unwrap();
+            assert_eq!(is_own_directory(dir.path()), is_own, "{mode:o}");
+        }
+    }
 }

@@ -13,7 +13,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use consortium_admin::Cluster;
+use consortium_admin::{Cluster, LocalAccess};
 use futures_util::future::{FutureExt, Shared};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
@@ -229,7 +229,8 @@ fn record_pid(dir: &Path, change: impl Fn(Option<u32>) -> Option<u32>) {
 /// Binds the peer and HTTP addresses, and waits until no other process has locked the data.
 ///
 /// A killed process keeps its ports and its lock until its last disk write completes. Waiting
-/// briefly lets an immediate restart succeed.
+/// briefly lets an immediate restart succeed. The operator's token is renewed once the HTTP port is
+/// bound, because no other process can receive the new one.
 async fn open(options: &mut Options) -> Result<TcpListener, Failure> {
     let config = &mut options.config;
     let deadline = Instant::now() + RELEASE_WAIT_MAX;
@@ -241,6 +242,9 @@ async fn open(options: &mut Options) -> Result<TcpListener, Failure> {
     let data = options.dir.join(&config.data);
     while Store::is_owned(&data) && Instant::now() < deadline {
         sleep(PAUSE).await;
+    }
+    if let Err(error) = LocalAccess::renew_token(&options.dir) {
+        say(format!("warning: cannot renew operator.token: {error}"));
     }
     let p2p = p2p.into_std();
     options.p2p = Some(p2p.map_err(|error| Failure::refused(error, "start the member again"))?);

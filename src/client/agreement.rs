@@ -48,13 +48,13 @@ struct ListedSpace {
 }
 
 impl Members {
-    /// Returns the answer to `question` that enough members give. `is_same` compares two answers.
+    /// Returns the answers to `question` of enough members that agree, as `is_same` judges.
     async fn agreed<T, F: Future<Output = Result<T, AskError>>>(
         &self,
         faults: usize,
         question: impl Fn(Api) -> F,
         is_same: impl Fn(&T, &T) -> bool,
-    ) -> Result<T, AskError> {
+    ) -> Result<Vec<T>, AskError> {
         let (start, listed) = (Instant::now(), self.apis.len());
         let needed = listed.min(faults.max(Sizes::of(listed.max(1)).f) + 1);
         loop {
@@ -66,7 +66,9 @@ impl Members {
                 match answer.unwrap_or(Err(AskError::Silent)) {
                     Ok(answer) => {
                         if answers.iter().filter(|it| is_same(it, &answer)).count() + 1 >= needed {
-                            return Ok(answer);
+                            answers.retain(|it| is_same(it, &answer));
+                            answers.push(answer);
+                            return Ok(answers);
                         }
                         answers.push(answer);
                     }
@@ -89,7 +91,7 @@ impl Members {
         }
     }
 
-    /// Returns one member's response if enough members report that `key` is absent, and `None` if
+    /// Returns the oldest response if enough members report that `key` is absent, and `None` if
     /// they report that it exists. `known` is the greatest height that the client has seen.
     #[doc(hidden)]
     pub async fn agreed_absence(
@@ -104,7 +106,8 @@ impl Members {
         };
         let is_same = |a: &Value, b: &Value| a.value.is_none() == b.value.is_none();
         let agreed = self.agreed(faults, question, is_same).await?;
-        Ok(agreed.value.is_none().then_some(agreed))
+        let oldest = agreed.into_iter().min_by_key(|it| it.height);
+        Ok(oldest.filter(|it| it.value.is_none()))
     }
 
     /// Returns the forgettable spaces that overlap `prefix`, as enough members list them.
@@ -116,7 +119,8 @@ impl Members {
     ) -> Result<Vec<ForgettableSpace>, AskError> {
         let limit = self.limit;
         let question = |api: Api| async move { listed_spaces(&api, prefix, known, limit).await };
-        self.agreed(faults, question, PartialEq::eq).await
+        let agreed = self.agreed(faults, question, PartialEq::eq).await?;
+        Ok(agreed.into_iter().next().unwrap_or_default())
     }
 }
 
@@ -145,7 +149,8 @@ impl Client {
     }
 }
 
-/// Repeats the request `ask` for a moment while its answer is from a state below `known`.
+/// Repeats the request `ask` for a moment while its answer is from a state below `known`, and
+/// then fails. A member that lags could otherwise confirm the outdated answer of a faulty one.
 async fn since<T, F: Future<Output = Result<T, AskError>>>(
     known: Height,
     ask: impl Fn() -> F,
@@ -154,8 +159,14 @@ async fn since<T, F: Future<Output = Result<T, AskError>>>(
     let start = Instant::now();
     loop {
         let answer = ask().await?;
-        if height(&answer) >= known || start.elapsed() > SETTLED_WITHIN {
+        let height = height(&answer);
+        if height >= known {
             return Ok(answer);
+        }
+        if start.elapsed() > SETTLED_WITHIN {
+            return Err(AskError::Broken(format!(
+                "a member is at height {height}, but this client has already seen height {known}"
+            )));
         }
         sleep(RETRY).await;
     }
@@ -199,4 +210,23 @@ async fn listed_spaces(
         }
     }
     Err(malformed("the member lists too many spaces"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_from_below_the_known_height_is_not_a_vote() {
+        let answer = |height| {
+            since(
+                Height(5),
+                move || async move { Ok(Height(height)) },
+                |it| *it,
+            )
+        };
+        assert_eq!(answer(5).await.ok(), Some(Height(5)));
+        let error = answer(4).await.expect_err("the member lags").to_string();
+        assert!(error.contains("at height 4"), "{error}");
+    }
 }

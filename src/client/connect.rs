@@ -102,8 +102,12 @@ impl ConnectionPool {
         &self.base
     }
 
-    /// Returns whether requests carry a token or a client certificate, whose scopes may be narrow.
-    pub(super) fn has_credentials(&self) -> bool {
+    /// Returns whether requests carry a token or a client certificate whose scopes may be narrow.
+    pub(super) fn may_be_scoped(&self) -> bool {
+        self.has_certificate || self.token().is_some_and(|token| !token.has_every_scope)
+    }
+
+    fn has_credentials(&self) -> bool {
         self.has_certificate || self.token().and_then(Token::header).is_some()
     }
 

@@ -63,7 +63,7 @@ impl Credentials {
     ///
     /// [`ClientError::Refused`] if `secret` is empty or has a character that no token has.
     pub fn with_token(self, secret: &str) -> Result<Self, ClientError> {
-        Ok(self.with(Some(bearer(secret).map_err(invalid)?), None))
+        Ok(self.with(bearer(secret).map_err(invalid)?, None))
     }
 
     /// Like [`Credentials::with_token`], but reads the token from a file. Whenever the member
@@ -74,23 +74,26 @@ impl Credentials {
     /// [`ClientError::Home`] if the file cannot be read or does not contain exactly one token.
     pub fn with_token_file(self, path: impl AsRef<Path>) -> Result<Self, ClientError> {
         let path = path.as_ref();
-        Ok(self.with(Some(read_token(path)?), Some(path)))
+        Ok(self.with(read_token(path)?, Some(path)))
     }
 
-    /// Like [`Credentials::with_token_file`], for a file that may be created only later.
+    /// Like [`Credentials::with_token_file`], for the token of a member's operator. That token has
+    /// every scope, and its file may be created only later.
     #[doc(hidden)]
-    pub fn with_optional_token_file(self, path: &Path) -> Result<Self, ClientError> {
-        if path.exists() {
-            self.with_token_file(path)
-        } else {
-            Ok(self.with(None, Some(path)))
-        }
+    pub fn with_operator_token_file(self, path: &Path) -> Result<Self, ClientError> {
+        let token = Some(Arc::new(Token {
+            header: Mutex::new(path.exists().then(|| read_token(path)).transpose()?),
+            file: Some(path.to_owned()),
+            has_every_scope: true,
+        }));
+        Ok(Self { token, ..self })
     }
 
-    fn with(self, header: Option<HeaderValue>, file: Option<&Path>) -> Self {
+    fn with(self, header: HeaderValue, file: Option<&Path>) -> Self {
         let token = Some(Arc::new(Token {
-            header: Mutex::new(header),
+            header: Mutex::new(Some(header)),
             file: file.map(Path::to_owned),
+            has_every_scope: false,
         }));
         Self { token, ..self }
     }
@@ -171,6 +174,7 @@ pub(super) struct Token {
     /// The value of the `Authorization` header, or `None` while an optional file is missing.
     header: Mutex<Option<HeaderValue>>,
     file: Option<PathBuf>,
+    pub(super) has_every_scope: bool,
 }
 
 impl Token {
@@ -231,6 +235,23 @@ fn read_text(path: &Path, what: &str) -> Result<Zeroizing<String>, ClientError> 
 mod tests {
     use super::*;
     use crate::Api;
+    use crate::connect::ConnectionPool;
+
+    #[test]
+    fn only_a_token_that_may_be_narrow_excuses_a_missing_proof() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("token");
+        std::fs::write(&path, "s3cret").unwrap();
+        let none = Credentials::default;
+        for (credentials, may_be_scoped) in [
+            (none(), false),
+            (none().with_operator_token_file(&path).unwrap(), false),
+            (none().with_token_file(&path).unwrap(), true),
+        ] {
+            let pool = ConnectionPool::new("http://127.0.0.1:7200", &credentials).unwrap();
+            assert_eq!(pool.may_be_scoped(), may_be_scoped, "{credentials:?}");
+        }
+    }
 
     #[test]
     fn a_token_file_is_read_however_it_was_saved() {

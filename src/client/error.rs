@@ -27,7 +27,8 @@ pub enum ClientError {
     },
     /// The request was rejected. Either the client's own validation failed, or so many members
     /// rejected the request that at least one of them must be correct, or every member denied
-    /// access (see [`ClientError::is_access_denied`]).
+    /// access (see [`ClientError::is_access_denied`]). A faulty member can deny access and still
+    /// pass a transaction on, so repeat a denied write with the same id.
     #[error("refused: {}", problem.message)]
     Refused {
         /// The reason for the rejection.

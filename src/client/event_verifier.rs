@@ -13,7 +13,6 @@
 //! none of them disagrees.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -27,6 +26,7 @@ use consortium_crypto::PublicKey;
 use super::denial::{PROOF_WITHHELD, is_denial};
 use super::error::malformed;
 use super::event_check::{CheckedEvent, EventChecker, Fact};
+use super::freshness::first_proof;
 use super::hedge::Hedge;
 use super::lock;
 use super::witnesses::{Tally, Vote, contains, events_of, poll};
@@ -187,15 +187,8 @@ impl EventVerifier {
     }
 
     async fn batch_proof(&self, sequences: &[u64]) -> Result<Vec<Fact>, AskError> {
-        let withholders = &AtomicUsize::new(0);
         let prove = |member: usize, limit| async move {
-            let proof = self.apis[member].event_proof(sequences, limit).await;
-            let withholds = |it: &AskError| it.is_proof_withheld() || it.is_access_denied();
-            withholders.fetch_add(
-                proof.as_ref().is_err_and(withholds).into(),
-                Ordering::Relaxed,
-            );
-            let proof = proof?;
+            let proof = self.apis[member].event_proof(sequences, limit).await?;
             if self.rules.is_behind(proof.certificate.ballot.view) {
                 views::follow(&self.rules, &Doors(self.apis.to_vec()), member).await?;
             }
@@ -203,15 +196,7 @@ impl EventVerifier {
             self.note_events_count(proof.headers.last().map_or(0, |it| it.receipts.size));
             Ok(facts)
         };
-        let proved = self.hedge.first(EVIDENCE_LIMIT, prove).await;
-        let are_few = withholders.load(Ordering::Relaxed) < self.apis.len().min(self.faults() + 1);
-        match proved {
-            // A withheld proof ends the stream, so faulty members alone must not decide that.
-            Err(error) if error.is_proof_withheld() && are_few => {
-                Err(AskError::Broken(error.to_string()))
-            }
-            proved => Ok(proved?.1),
-        }
+        first_proof(&self.hedge, EVIDENCE_LIMIT, self.faults(), prove).await
     }
 
     /// Verifies the leading events in `claims` that belong to one block, by fetching that block

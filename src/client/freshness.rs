@@ -9,14 +9,15 @@
 //!
 //! [`Freshest`] implements this rule without I/O, and `read` sends the requests.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use consortium_blocks::proof::Proof;
 use consortium_blocks::{Header, Step};
 use consortium_committee::{Height, Sizes};
 use consortium_util::Backoff;
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt, TryFutureExt};
 use tokio::time::{Instant, sleep_until};
 
 use super::AskError;
@@ -181,8 +182,8 @@ where
     C: Future<Output = bool>,
 {
     let State::Newest(known) = options.state else {
-        let first = options.hedge.first(options.limit, prove).await;
-        return first.map(|(_, found)| found).map_err(|error| vec![error]);
+        let first = first_proof(options.hedge, options.limit, options.faults, prove);
+        return first.await.map_err(|error| vec![error]);
     };
     let mut freshest = Freshest::new(options.hedge.count(), options.faults, known);
     let Gathered { member, mut errors } = gather(options, &mut freshest, prove).await;
@@ -217,6 +218,34 @@ where
         newest.set_stale_for(now.saturating_sub(made));
     }
     Ok(newest)
+}
+
+/// Returns the first answer that `prove` verifies. A withheld proof is reported as such only if
+/// f + 1 members (or all) refuse it, because faulty members alone must not decide that.
+pub(super) async fn first_proof<T, F>(
+    hedge: &Hedge,
+    limit: Duration,
+    faults: usize,
+    prove: impl Fn(usize, Duration) -> F,
+) -> Result<T, AskError>
+where
+    F: Future<Output = Result<T, AskError>>,
+{
+    let withholders = &AtomicUsize::new(0);
+    let counted = |member, limit| {
+        prove(member, limit).inspect_err(move |error| {
+            let withholds = error.is_proof_withheld() || error.is_access_denied();
+            withholders.fetch_add(withholds.into(), Ordering::Relaxed);
+        })
+    };
+    let proved = hedge.first(limit, counted).await;
+    let are_few = withholders.load(Ordering::Relaxed) < hedge.count().min(faults + 1);
+    match proved {
+        Err(error) if error.is_proof_withheld() && are_few => {
+            Err(AskError::Broken(error.to_string()))
+        }
+        proved => Ok(proved?.1),
+    }
 }
 
 struct Gathered {

@@ -319,7 +319,7 @@ impl Api {
         let stream = EventStream::new(from, pieces.boxed());
         Ok(if !filter.takes_all() {
             stream.filtered()
-        } else if self.pool.has_credentials() {
+        } else if self.pool.may_be_scoped() {
             stream.scoped_by(self.base())
         } else {
             stream
@@ -466,10 +466,10 @@ impl Api {
                 sleep(pause).await;
             } else if let Some(said) = said.filter(|it| it.code == denial::PROOF_WITHHELD) {
                 // Otherwise any member could make a client do without proofs.
-                return Err(if self.pool.has_credentials() {
+                return Err(if self.pool.may_be_scoped() {
                     AskError::Problem(denial::withheld(self.base(), &said, secret))
                 } else {
-                    malformed("the member withheld a proof from a client without credentials")
+                    malformed("the member withheld a proof from a client without a narrow token")
                 });
             } else {
                 return Ok(Reply::Failure(status, text));

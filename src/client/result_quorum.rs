@@ -44,6 +44,8 @@ pub(crate) struct ResultQuorum<'a> {
     /// this digest.
     group: Digest,
     members_count: usize,
+    /// The number of those members that deny access.
+    excluded_count: usize,
     pending: Vec<Pending>,
 }
 
@@ -93,6 +95,7 @@ impl<'a> ResultQuorum<'a> {
             submission,
             group: submission.group.digest(),
             members_count,
+            excluded_count: 0,
             pending: pending.collect(),
         }
     }
@@ -101,7 +104,7 @@ impl<'a> ResultQuorum<'a> {
     /// confirmed by signed replies from f + 1 members. If the client knows fewer members than that,
     /// it asks for a block certificate instead.
     pub(crate) fn wait(&self) -> Wait {
-        let are_few = self.members_count < self.faults_and_one();
+        let are_few = self.members_count < self.excluded_count + self.faults_and_one();
         match self.submission.wait {
             Wait::Executed if are_few => Wait::Durable,
             Wait::Ordered | Wait::Executed | Wait::Durable => self.submission.wait,
@@ -116,10 +119,16 @@ impl<'a> ResultQuorum<'a> {
         }
     }
 
-    /// Stops counting on one member, because it denies access. The client then behaves as if it did
-    /// not know that member's address.
+    /// Stops counting on one member for a result, because it denies access. A rejection needs as
+    /// many members as before, because the members that remain may be the faulty ones.
     pub(crate) fn exclude_member(&mut self) {
-        self.members_count = self.members_count.saturating_sub(1);
+        self.excluded_count += 1;
+    }
+
+    /// Returns whether `member` has rejected every transaction that has no outcome yet.
+    pub(crate) fn is_rejected_by(&self, member: usize) -> bool {
+        let is_done = |it: &Pending| it.outcome.is_some() || it.refused.contains(&member);
+        self.pending.iter().all(is_done)
     }
 
     /// Returns the number of members that must reject a transaction.

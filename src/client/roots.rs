@@ -3,6 +3,7 @@
 //! TLS only protects the connection. What a response proves about the ledger depends on the genesis
 //! file alone (see `rules`).
 
+use std::borrow::Cow;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,6 +19,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
 };
+use x509_cert::Certificate;
+use x509_cert::der::Decode;
+use x509_cert::ext::pkix::BasicConstraints;
 
 use super::ClientError;
 use super::error::bad_file;
@@ -29,7 +33,8 @@ const DER: &[u8] = &[0x30, 0x82];
 #[derive(Clone)]
 pub struct Roots {
     trusted: RootCertStore,
-    /// The certificates that came from the user's files, which a server may present as its own.
+    /// The certificates that a server may present as its own: those from the user's files, and
+    /// those of the system that are not authorities.
     listed: Vec<CertificateDer<'static>>,
     /// The certificate file of a member on this machine, see [`Roots::pinned`].
     pinned: Option<PathBuf>,
@@ -40,7 +45,9 @@ impl Roots {
     pub fn system() -> Self {
         let mut roots = Self::none();
         let found = rustls_native_certs::load_native_certs();
-        roots.trusted.add_parsable_certificates(found.certs);
+        let (servers, authorities) = found.certs.into_iter().partition(is_no_authority);
+        roots.listed = servers;
+        roots.trusted.add_parsable_certificates(authorities);
         roots
     }
 
@@ -77,15 +84,18 @@ impl Roots {
     }
 
     /// Adds the certificates in a file, for example those of a private certificate authority. The
-    /// file may contain any number of certificates in PEM, or one in DER as Windows exports it.
+    /// file may contain any number of certificates in PEM, or one in DER as Windows exports it. A
+    /// certificate that is marked `CA:FALSE` is trusted only for the server that presents it.
     ///
     /// # Errors
     ///
     /// [`ClientError::Home`] if the file cannot be read or contains no valid certificate.
     pub fn and_file(mut self, path: &Path) -> Result<Self, ClientError> {
         for certificate in read_certificates(path)? {
-            let added = self.trusted.add(certificate.clone());
-            added.map_err(|error| bad_file(path, error))?;
+            if !is_no_authority(&certificate) {
+                let added = self.trusted.add(certificate.clone());
+                added.map_err(|error| bad_file(path, error))?;
+            }
             self.listed.push(certificate);
         }
         Ok(self)
@@ -113,6 +123,15 @@ impl Roots {
             None => config.with_no_client_auth(),
         }
     }
+}
+
+/// Returns whether `certificate` is marked `CA:FALSE`. rustls does not check this for a trust
+/// anchor, so one member could otherwise sign a certificate for the name of another.
+fn is_no_authority(certificate: &CertificateDer<'_>) -> bool {
+    Certificate::from_der(certificate).is_ok_and(|parsed| {
+        let constraints = parsed.tbs_certificate.get::<BasicConstraints>();
+        matches!(constraints, Ok(Some((_, constraints))) if !constraints.ca)
+    })
 }
 
 /// Returns the certificates in a file, of which there is at least one.
@@ -153,7 +172,11 @@ impl ServerCertVerifier for Verifier {
             }
             return Err(CertificateError::ApplicationVerificationFailure.into());
         }
-        let (leaf, trusted) = (ParsedCertificate::try_from(leaf)?, &self.roots.trusted);
+        let mut trusted = Cow::Borrowed(&self.roots.trusted);
+        if is_listed {
+            trusted.to_mut().add(leaf.clone())?;
+        }
+        let (leaf, trusted) = (ParsedCertificate::try_from(leaf)?, &*trusted);
         let all = self.algorithms.all;
         match verify_server_cert_signed_by_trust_anchor(&leaf, trusted, intermediates, now, all) {
             // `openssl req -x509` marks a self-signed certificate as an authority. rustls rejects
@@ -196,7 +219,44 @@ impl fmt::Debug for Roots {
 
 #[cfg(test)]
 mod tests {
+    use rcgen::{CertificateParams, DnType, IsCa, Issuer, KeyPair};
+
     use super::*;
+
+    #[test]
+    fn a_members_certificate_vouches_only_for_itself() {
+        let key = KeyPair::generate().expect("a key");
+        let params = |name: &str| {
+            let mut params = CertificateParams::new([name.to_owned()]).expect("a name");
+            params.distinguished_name.push(DnType::CommonName, name);
+            params.is_ca = IsCa::ExplicitNoCa;
+            params
+        };
+        let mut expired = params("old.example");
+        expired.not_after = rcgen::date_time_ymd(2000, 1, 1);
+        let expired = expired.self_signed(&key).expect("signed");
+        let bob = params("bob.example").self_signed(&key).expect("signed");
+        let issuer = Issuer::new(params("bob.example"), &key);
+        let forged = params("alice.example").signed_by(&key, &issuer);
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("members.pem");
+        std::fs::write(&path, bob.pem() + &expired.pem()).expect("written");
+        let verifier = Verifier {
+            roots: Roots::from_file(&path).expect("two certificates"),
+            algorithms: ring::default_provider().signature_verification_algorithms,
+        };
+        for (leaf, name, is_valid) in [
+            (&bob, "bob.example", true),
+            (&bob, "alice.example", false),
+            (&expired, "old.example", false),
+            (&forged.expect("signed"), "alice.example", false),
+        ] {
+            let server = ServerName::try_from(name).expect("a name");
+            let (chain, now) = ([bob.der().clone()], UnixTime::now());
+            let verified = verifier.verify_server_cert(leaf.der(), &chain, &server, &[], now);
+            assert_eq!(verified.is_ok(), is_valid, "{name}: {verified:?}");
+        }
+    }
 
     #[test]
     fn certificates_are_taken_however_they_were_saved() {

@@ -266,12 +266,17 @@ impl<'a> Routing<'a> {
         })
     }
 
-    /// Returns whether it is pointless to go on, because every member denies access or is down. The
-    /// client still waits for those that are down if only f deny, since these may be faulty.
+    /// Returns whether it is pointless to go on, because every member denies access, rejects the
+    /// transactions or is down. The client still waits for those that are down if only f deny,
+    /// since these may be faulty.
     fn has_too_few_members(&self) -> bool {
-        let (listed, denied) = (self.stats.member_order().len(), self.denied.len());
-        denied >= self.result_quorum.faults_and_one().min(listed)
-            && denied + self.unreachable.len() >= listed
+        let listed = self.stats.member_order().len();
+        let is_denied = self.denied.len() >= self.result_quorum.faults_and_one().min(listed);
+        (0..listed).all(|member| {
+            self.denied.contains(&member)
+                || self.result_quorum.is_rejected_by(member)
+                || is_denied && self.unreachable.contains(&member)
+        })
     }
 
     /// Returns when the next round should start.

@@ -345,15 +345,17 @@ impl Tail {
 
     /// Drops the current stream, because the events that `member` sent on it failed verification.
     async fn reject(&mut self, member: usize, rejected: Rejected) -> Result<(), AskError> {
-        if matches!(rejected, Rejected::Denied(_)) {
-            self.current = None;
-            return Err(rejected.into());
-        }
         if matches!(rejected, Rejected::False(_)) {
             self.liars[member] = Some(rejected.clone().into());
         }
         let was_stalled = self.is_stalled();
         self.unproved[member] = true;
+        // One faulty member can stream an event that the token may not read, whose proof the
+        // others rightly withhold. The denial is final only if enough members stream such an event.
+        if self.is_stalled() && matches!(rejected, Rejected::Denied(_)) {
+            self.current = None;
+            return Err(rejected.into());
+        }
         if self.is_stalled() && !was_stalled {
             // Restart the timeout a last time, because a faulty member may have started it long
             // ago, while the ledger was idle.

@@ -41,6 +41,8 @@ enum Acts {
     Silent,
     /// Refuses with a status.
     Refuses(u16, Option<u64>),
+    /// Rejects the client's token.
+    Denies,
     /// Cannot be reached.
     Gone,
     /// Gives a certificate that nobody signed.
@@ -360,6 +362,10 @@ impl Transport for World {
                 }
                 Acts::Silent | Acts::Hangs => std::future::pending().await,
                 Acts::Gone => return Err(AskError::Broken("connection refused".into())),
+                Acts::Denies => {
+                    let problem = Problem::new(401, "unauthenticated", "expired", "help");
+                    return Err(AskError::Problem(problem));
+                }
                 Acts::Refuses(status, retry_after_ms) => {
                     return Err(AskError::Problem(Problem {
                         retry_after_ms,
@@ -382,6 +388,7 @@ impl Transport for World {
         let found = match acts {
             Acts::After(_) | Acts::Old => self.transaction_of(member, sequence),
             Acts::Hangs => return Box::pin(std::future::pending()),
+            Acts::Denies => None,
             Acts::Silent | Acts::Refuses(..) | Acts::Gone | Acts::Forges | Acts::Lies(_) => None,
         };
         let none = || AskError::Problem(Problem::new(404, "not_found", "unknown", "help"));

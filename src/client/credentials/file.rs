@@ -121,7 +121,7 @@ impl Entry {
         let none = Credentials::default();
         let mut credentials = match (text("token"), path("token_file")) {
             (Some(_), Some(_)) => return Err("give either token or token_file, not both".into()),
-            (Some(secret), None) => Ok(none.with(Some(super::bearer(secret)?), None)),
+            (Some(secret), None) => Ok(none.with(super::bearer(secret)?, None)),
             (None, Some(file)) => none.with_token_file(file),
             (None, None) => Ok(none),
         };

@@ -34,8 +34,9 @@ enum Member {
     Down,
     Forges,
     Refuses,
+    Withholds,
 }
-use Member::{At, Down, Forges, Frozen, Refuses, Slow};
+use Member::{At, Down, Forges, Frozen, Refuses, Slow, Withholds};
 
 async fn answer(member: Member) -> Result<Answer, AskError> {
     let height = match member {
@@ -46,6 +47,10 @@ async fn answer(member: Member) -> Result<Answer, AskError> {
         }
         Frozen => pending().await,
         Down => return Err(AskError::Broken("down".into())),
+        Withholds => {
+            let problem = Problem::new(403, "proof_withheld", "no", "");
+            return Err(AskError::Problem(problem));
+        }
         Forges => return Err(malformed("forged")),
         Refuses => return Err(AskError::Problem(Problem::new(422, "invalid", "no", ""))),
     };
@@ -136,4 +141,24 @@ async fn a_failed_proof_is_reported_before_other_errors() {
     let errors = read_from(&[Down, Refuses, Forges, Down], 0, true).await;
     let errors = errors.expect_err("nothing is proved");
     assert_eq!(errors[0], malformed("forged"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_member_cannot_decide_that_the_proof_of_a_pinned_state_is_withheld() {
+    let cases: [(&[Member], bool); 3] = [
+        (&[Withholds, Frozen, Frozen, Frozen], false),
+        (&[Withholds, Withholds, Frozen, Frozen], true),
+        (&[Withholds], true),
+    ];
+    for (members, is_withheld) in cases {
+        let how = Read {
+            hedge: &Hedge::new(members.len()),
+            limit: Duration::from_secs(30),
+            faults: 1,
+            state: State::Pinned,
+        };
+        let found = read(how, |at, _| answer(members[at]), |_| ready(true)).await;
+        let errors = found.expect_err("no member proves it");
+        assert_eq!(errors[0].is_proof_withheld(), is_withheld, "{members:?}");
+    }
 }

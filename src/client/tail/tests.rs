@@ -365,3 +365,16 @@ async fn an_old_lie_does_not_shorten_the_wait_for_a_late_proof() {
     read(&mut tail, 1).await;
     assert!(!tail.is_stalled());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_withheld_proof_ends_a_stream_only_after_enough_members_have_streamed_the_event() {
+    let withheld = || Rejected::Denied(problem(403));
+    let mut tail = World::new(&[(1, Waits); 4]).tail(0);
+    for (member, is_final) in [(0, false), (1, true)] {
+        tail.open().await.expect("every member streams");
+        assert_eq!(tail.current.as_ref().map(|it| it.member), Some(member));
+        assert_eq!(tail.reject(member, withheld()).await.is_err(), is_final);
+    }
+    let mut alone = World::new(&[(1, Waits)]).tail(0);
+    assert!(alone.reject(0, withheld()).await.is_err());
+}

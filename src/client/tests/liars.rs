@@ -256,3 +256,22 @@ async fn a_proof_comes_from_another_member_where_the_first_one_hangs() {
     assert!(matches!(proof, Ok(Proof::Transaction(_))), "{proof:?}");
     assert!(start.elapsed() <= Duration::from_millis(200));
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_rejection_leaves_the_outcome_open_even_if_the_other_members_deny_access() {
+    for (listed, liar) in [(4, 0), (4, 1), (4, 2), (4, 3), (2, 0), (2, 1)] {
+        let mut acts = [Acts::Denies; 4];
+        acts[liar] = Acts::Refuses(409, None);
+        let world = World::rotated(acts, 0, |world| world.listed = listed);
+        let client = world.client(Options::default());
+        let result = client.submit(OPERATION, Wait::Durable).await;
+        let Err(ClientError::TimedOut { last, .. }) = result else {
+            panic!("member {liar} of {listed}: {result:?}");
+        };
+        assert!(
+            last.contains("refused") && last.contains("expired"),
+            "{last}"
+        );
+        assert_eq!(world.sent().len(), listed, "no member is asked twice");
+    }
+}
