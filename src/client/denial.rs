@@ -132,7 +132,10 @@ impl Denials {
             error @ (AskError::Broken(_) | AskError::Silent) if !self.0.is_empty() => {
                 AskError::Broken(self.after(&error.to_string()))
             }
-            error => error,
+            error @ (AskError::Broken(_)
+            | AskError::Silent
+            | AskError::Problem(_)
+            | AskError::Malformed(_)) => error,
         }
     }
 

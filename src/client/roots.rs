@@ -19,9 +19,6 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
 };
-use x509_cert::Certificate;
-use x509_cert::der::Decode;
-use x509_cert::ext::pkix::BasicConstraints;
 
 use super::ClientError;
 use super::error::bad_file;
@@ -127,11 +124,18 @@ impl Roots {
 
 /// Returns whether `certificate` is marked `CA:FALSE`. rustls does not check this for a trust
 /// anchor, so one member could otherwise sign a certificate for the name of another.
+///
+/// Searching for the extension's encoding spares every client an X.509 parser. A false match can
+/// only make a certificate less trusted.
 fn is_no_authority(certificate: &CertificateDer<'_>) -> bool {
-    Certificate::from_der(certificate).is_ok_and(|parsed| {
-        let constraints = parsed.tbs_certificate.get::<BasicConstraints>();
-        matches!(constraints, Ok(Some((_, constraints))) if !constraints.ca)
-    })
+    const BASIC_CONSTRAINTS: &[u8] = b"\x06\x03\x55\x1d\x13";
+    const CRITICAL: &[u8] = b"\x01\x01\xff";
+    // DER omits a field that has its default value, but some tools write `FALSE` anyway.
+    const NOT_A_CA: [&[u8]; 2] = [b"\x04\x02\x30\x00", b"\x04\x05\x30\x03\x01\x01\x00"];
+    (0..certificate.len())
+        .filter_map(|start| certificate[start..].strip_prefix(BASIC_CONSTRAINTS))
+        .map(|rest| rest.strip_prefix(CRITICAL).unwrap_or(rest))
+        .any(|value| NOT_A_CA.iter().any(|form| value.starts_with(form)))
 }
 
 /// Returns the certificates in a file, of which there is at least one.

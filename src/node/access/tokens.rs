@@ -348,6 +348,10 @@ fn change(
 }
 
 /// Waits until the member has locked the `new` version of the token file or is not running.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "another process takes the lock, and no event announces that"
+)]
 fn wait_for_member(dir: &Path, old: &File, new: &File, limit: Duration) -> Applied {
     let is_locked = |file: &File| {
         let locked = file

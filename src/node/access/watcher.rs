@@ -33,6 +33,10 @@ const INTERVAL: Duration = Duration::from_millis(200);
 /// # Errors
 ///
 /// Fails for the same reasons as [`Exposure::at_start`].
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the thread polls files, and shutdown does not wait for it"
+)]
 pub fn start(dir: &Path, settings: &Settings) -> Result<Arc<Gate>, NodeError> {
     Exposure::at_start(dir, settings).map_err(ConfigError::from)?;
     let gate = Arc::<Gate>::default();

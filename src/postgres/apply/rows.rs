@@ -52,9 +52,9 @@ pub(super) fn merge(changes: Vec<Change>) -> BTreeMap<String, Rows> {
 /// [`invalid`].
 pub(super) fn sanitize(row: &[u8]) -> String {
     let is_text = |value: &Value| value.as_str().is_some_and(|text| !text.contains('\0'));
-    let is_valid = |(field, value): (&String, &Value)| match value {
+    let is_valid = |(field, value): (&String, &Value)| match value.as_array() {
         // The field with the empty name lists the columns that were left out.
-        Value::Array(left_out) if field.is_empty() => left_out.iter().all(is_text),
+        Some(left_out) if field.is_empty() => left_out.iter().all(is_text),
         _ => !field.is_empty() && !field.contains('\0') && (value.is_null() || is_text(value)),
     };
     match serde_json::from_slice::<Object>(row) {
