@@ -76,7 +76,7 @@ fn migrations_reach_the_copy_and_a_newcomer_with_history() {
     rig.share(&["--schema", "public"]);
     rig.apply(&[]);
     rig.equal("t0");
-    for step in 0..2 {
+    for step in [0, 1] {
         rig.alter(&for_all_tables(|n| MIGRATIONS[n][step]));
         for n in 0..MIGRATIONS.len() {
             same_as_source(&mut rig, &format!("t{n}"), &format!("alice.t{n}"));
