@@ -173,7 +173,8 @@ fn readers_of_the_first_format_reject_exactly_the_schemas_that_they_would_misrea
         key: Vec<String>,
     }
     let plain = schema(&[("id", "text"), ("a", "text")], &["id"]).expect("a schema");
-    let changes: [(fn(&mut Schema), bool); 5] = [
+    type Change = fn(&mut Schema);
+    let changes: [(Change, bool); 5] = [
         (|it| it.origin = Some(json!({"oid": 7})), true),
         (|it| it.converting.extend(["a".into()]), true),
         (|it| it.fields.extend([("a".into(), "b".into())]), false),

@@ -272,8 +272,10 @@ mod tests {
             ("0.0.0.0:7200", Some(true), Some(0)),
             ("0.0.0.0:7200", None, Some(1)),
         ] {
-            let mut settings = Settings::default();
-            settings.api_open = api_open;
+            let mut settings = Settings {
+                api_open,
+                ..Settings::default()
+            };
             settings.config.listen_api = address.parse().expect("an address");
             let checked = Exposure::check(dir.path(), &settings);
             let found = checked.ok().map(|exposure| exposure.warnings.len());
