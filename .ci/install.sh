@@ -31,7 +31,8 @@ servers=$PWD/target/servers
 # Creates the virtual environment $1 with the listed packages, unless it has the program $2.
 python_with() {
     [ -x "$servers/$1/bin/$2" ] && return
-    python3 -c 'import ensurepip' 2>/dev/null || as_root apt-get install -y python3-venv
+    python3 -c 'import ensurepip' 2>/dev/null ||
+        { as_root apt-get update && as_root apt-get install -y python3-venv; }
     python3 -m venv "$servers/$1"
     "$servers/$1/bin/pip" install --quiet --disable-pip-version-check "${@:3}"
 }

@@ -12,7 +12,7 @@ machines=()
 # has only one user.
 enter_namespaces() {
     local namespaces=(--net --mount --pid --fork --kill-child --mount-proc)
-    [ "${IN_NAMESPACES-}" != yes ] || return 0
+    [ "${IN_NAMESPACES-}" != yes ] || [ "$$" -ne 1 ] || return 0
     [ "$(id -u)" -eq 0 ] || namespaces+=(--map-root-user)
     PATH=$PATH:/usr/sbin:/sbin
     if ! unshare "${namespaces[@]}" sh -c 'ip link add type bridge && nft add table inet probe'; then
