@@ -14,7 +14,7 @@ use rustls::ClientConfig;
 use serde_json::{Value, json};
 
 use self::wire::{Authority, Caller, trusting};
-use crate::support::{Place, Running, code, err, out};
+use crate::support::{Place, Running, code, err};
 
 mod files;
 mod routes;

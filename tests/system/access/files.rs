@@ -199,7 +199,8 @@ fn an_expired_certificate_is_reported_but_does_not_keep_a_member_from_starting()
         late.get("/v1/status").text.contains(cause).then_some(())
     });
     let status = place.run(&words(&format!("status --dir {DIR}")));
-    assert!(out(&status).contains(cause), "{}", err(&status));
+    let table = String::from_utf8_lossy(&status.stdout);
+    assert!(table.contains(cause), "{table}{}", err(&status));
 
     // The member has been open so far. Its first token file closes it, even if that is damaged.
     write(&place, "tokens.toml", "");
