@@ -338,7 +338,8 @@ pub(crate) fn certificate(common: &Common, command: &CertificateCommand) -> Resu
     }
     if !is_set {
         let files = [("api_certificate", CERTIFICATE_FILE), ("api_key", KEY_FILE)];
-        Settings::save_strings(dir, &files)?;
+        let text = Settings::text_with(dir, &files)?;
+        replace_with_mode(&dir.join(CONFIG_FILE), &text, 0o644)?;
     }
     let created = Created {
         certificate,

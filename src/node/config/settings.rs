@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::text::{Scope, explain, merged, refused, with_string};
 use super::{CONFIG_FILE, Config, ConfigError, text_in};
-use crate::access::files::replace_with_mode;
 
 /// The largest allowed idle timeout, which is one day.
 const IDLE_SECONDS_MAX: u64 = 86_400;
@@ -167,8 +166,9 @@ impl Settings {
         Ok(settings)
     }
 
-    /// Saves settings whose values are strings in the file in `dir`, and changes no other line.
-    pub fn save_strings(dir: &Path, settings: &[(&str, &str)]) -> Result<(), ConfigError> {
+    /// Returns the text of the file in `dir` with these string settings, and no other line changed.
+    /// Fails if the file is a symbolic link, which the caller must not replace.
+    pub fn text_with(dir: &Path, settings: &[(&str, &str)]) -> Result<String, ConfigError> {
         let (_, mut text) = text_in(dir)?;
         for (key, value) in settings.iter().rev() {
             text = with_string(&text, key, value);
@@ -181,7 +181,7 @@ impl Settings {
             let reason = format!("the file is a symbolic link, so add {lines} to it yourself");
             return Err(refused(&path.display().to_string(), reason));
         }
-        Ok(replace_with_mode(&path, &text, 0o644)?)
+        Ok(text)
     }
 
     /// Returns [`Settings::api_idle_seconds`] as a duration.
