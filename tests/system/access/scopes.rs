@@ -216,7 +216,8 @@ fn results_reveal_only_readable_keys(place: &Place, billing: &mut Caller) {
         (![404, 503].contains(&found.status)).then_some(found)
     });
     assert_eq!(found.ok()["persistence"], "durable");
-    logged(place, &["received", "token=writer", "sequences=[30]"]);
+    // The line can also list transaction 31, because writes are logged in batches.
+    logged(place, &["received", "token=writer", "sequences=[30"]);
     logged(
         place,
         &["rejected a write to /v1/transactions", "token=writer"],
