@@ -883,9 +883,17 @@ fn a_listener_with_a_self_made_certificate_is_refused() {
 }
 
 #[test]
-fn only_tls_1_3_is_compiled_in() {
-    let versions: Vec<_> = rustls::ALL_VERSIONS.iter().map(|v| v.version).collect();
-    assert_eq!(versions, [rustls::ProtocolVersion::TLSv1_3]);
+fn members_reject_tls_1_2_although_the_api_accepts_it() {
+    let (_member, address) = alone(|_| {});
+    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        .with_protocol_versions(&[&rustls::version::TLS12])
+        .expect("the provider supports TLS 1.2")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(Gullible))
+        .with_no_client_auth();
+    let mut client = raw_dial(address, Arc::new(config));
+    let error = client.read(&mut [0]).expect_err("the handshake fails");
+    assert!(error.to_string().contains("ProtocolVersion"), "{error}");
 }
 
 #[test]

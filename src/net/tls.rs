@@ -265,7 +265,7 @@ impl Expected {
     }
 }
 
-/// Rejects TLS 1.2, in case support for it is ever compiled in.
+/// Rejects TLS 1.2, which only the HTTP API and its clients accept.
 fn refuse_old() -> Result<HandshakeSignatureValid, Error> {
     Err(Error::General("TLS 1.2 is not supported".into()))
 }

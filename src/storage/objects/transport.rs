@@ -274,7 +274,7 @@ impl Service {
             )
         } else {
             format!(
-                "the endpoint must support TLS 1.3; to use an http:// endpoint, set {}=true",
+                "the endpoint must support TLS 1.2 or 1.3; to use an http:// endpoint, set {}=true",
                 self.permission
             )
         };
