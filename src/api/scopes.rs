@@ -105,6 +105,7 @@ impl Scopes {
 
     /// Returns whether the result of an operation of `kv` or `records` reveals only what the
     /// credential may read.
+    #[cfg(any(test, feature = "server"))]
     pub(crate) fn may_learn_result(&self, operation: &[u8]) -> bool {
         self.read || all_keys(operation, |key, used| used == Use::Write || self.reads(key))
     }

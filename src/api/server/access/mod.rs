@@ -2,7 +2,7 @@
 //!
 //! The [`Gate`] holds the current credentials and the TLS configuration. It never touches a file:
 //! the member loads both and replaces them when their files change. Each request presents its
-//! credential to the gate and gets a [`Pass`], which the handlers then consult.
+//! credential to the gate and gets a `Pass`, which the handlers then consult.
 //!
 //! Invariants:
 //! - Once a gate requires credentials, it never stops requiring them.
