@@ -76,6 +76,8 @@ test("a prefix token checks its keys, and is told which scope it lacks", async (
   await browser.sees(/lack a scope.*read/s);
   await browser.picture("token-scope");
   await enter("chain", ledger.chain);
+  // The reloaded view takes the focus, so wait for it before typing.
+  await browser.sees(/You trust the chain id.*lack a scope/s);
   await enter("search", "mine/17");
   await browser.sees(/paid.*Only the whole key was tried/s);
   await browser.click("mine/17");
