@@ -18,7 +18,7 @@ const PREFIXES_MAX: usize = 64;
 /// The maximum length of the name in `sign-as:NAME`, which is also that of a client's key file.
 const NAME_BYTES_MAX: usize = 64;
 
-/// What a credential permits. As text, it is a list such as `read:invoices/,submit`.
+/// The permissions of a credential. As text, they are a list such as `read:invoices/,submit`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Scopes {

@@ -67,7 +67,7 @@ Example:  consortium token add billing --may read:invoices/,submit --for 90days 
 pub(crate) struct AddArgs {
     /// The name under which the token appears in the member's log.
     name: String,
-    /// What the token permits, as scopes separated by commas.
+    /// The token's permissions, as scopes separated by commas.
     #[arg(long, value_name = "SCOPES", required = true)]
     may: Vec<String>,
     /// How long the token is valid, such as 90days or 12h [default: until it is revoked].

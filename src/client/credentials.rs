@@ -1,4 +1,4 @@
-//! What a client presents to one member, and how it recognises that member.
+//! The token and certificates that a client uses for one member.
 //!
 //! Each organisation issues its own tokens and certificates, so credentials belong to one address.
 //! A member that received another member's token could use it there.

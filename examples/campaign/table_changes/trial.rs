@@ -11,7 +11,7 @@ use super::site::Site;
 use super::statements::{Generator, SETUP, TABLES};
 use super::verdict::{self, Failure};
 
-/// What a seed has done so far.
+/// The progress of one seed.
 #[derive(Default)]
 pub(super) struct Record {
     pub(super) transcript: Vec<String>,

@@ -59,7 +59,7 @@ const HEADING: &str = "# The credentials that this member's API accepts. Change 
 pub struct Token {
     /// The name that appears in the log.
     pub name: String,
-    /// What its holder may do.
+    /// The permissions of its holder.
     pub may: Scopes,
     /// The time from which the token is rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]

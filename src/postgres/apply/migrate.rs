@@ -27,7 +27,7 @@ const COLUMN_NUMBERS: &str = "SELECT attname::text, attnum FROM pg_attribute \
 const PRIMARY_KEY: &str =
     "SELECT conname::text FROM pg_constraint WHERE conrelid = $1::regclass AND contype = 'p'";
 
-/// What the database has under the name of a copy.
+/// The database object that has the name of a copy.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Found {
     Nothing,

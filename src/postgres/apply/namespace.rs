@@ -30,7 +30,7 @@ const USES: &str = r#"
             ) paths(path), regexp_matches(path, '"((?:[^"]|"")*)"|([^,\s]+)', 'g') element
             WHERE coalesce(replace(element[1], '""', '"'), lower(element[2])) = $1)"#;
 
-/// What a name is already used for in the database.
+/// The existing use of a name in the database.
 struct Uses {
     is_schema: bool,
     is_role: bool,

@@ -11,7 +11,7 @@ use tokio_postgres::{Client, Statement};
 
 use super::super::Halt;
 
-/// What the catalogs say about one table.
+/// The catalog information for one table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub(super) struct Definition {
     pub(super) oid: u32,

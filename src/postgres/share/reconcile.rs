@@ -22,7 +22,7 @@ use super::table::Table;
 /// The shortest interval between comparisons for updates that the stream does not carry.
 const UPDATES_EVERY: Duration = Duration::from_secs(5);
 
-/// What the last poll found.
+/// The result of the last poll.
 #[derive(Default)]
 pub(super) struct Overview {
     /// Whether this connection has handled a poll.

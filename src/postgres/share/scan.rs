@@ -53,7 +53,7 @@ const REST_FACTOR: u32 = 9;
 /// removed avoids sharing the table without a key in between.
 const CLEARING_DELAY: Duration = Duration::from_secs(2);
 
-/// What a [`Scanner`] is asked to do.
+/// A task for a [`Scanner`].
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Job {
     /// Wait for the transactions that have written to the table, and then report [`Found::Ready`].
@@ -106,7 +106,7 @@ pub(super) struct Chunk {
 /// A row's `ctid` and `xmin`, followed by its shared values.
 pub(super) struct ScannedRow(SimpleQueryRow);
 
-/// What all scanners of a process have in common.
+/// The state that all scanners of a process share.
 pub(super) struct Scanners {
     source: Source,
     ledger: Ledger,

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// What a member should make of a caller.
+/// The expected treatment of a caller.
 enum Expected {
     /// It rejects the credential, and its message contains this text.
     Rejected(&'static str),

@@ -19,7 +19,7 @@ use super::*;
 
 const ADDRESS: &str = "https://door/openapi.json";
 
-/// What a healthy member with room never answers; `api::tests` and `access` bring these about.
+/// Responses that only `api::tests` and `access` provoke, because they need a fault or a limit.
 const BEYOND: [&str; 16] = [
     "behind",
     "bootstrapping",

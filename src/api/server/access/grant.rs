@@ -44,7 +44,7 @@ pub struct Credential {
     pub name: String,
     /// How a caller shows that it holds this credential.
     pub identity: Identity,
-    /// What the caller may do.
+    /// The caller's permissions.
     pub scopes: Arc<Scopes>,
     /// The time from which the credential is rejected.
     pub expires: Option<SystemTime>,

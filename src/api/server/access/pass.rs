@@ -1,4 +1,4 @@
-//! What a route requires of a caller, and the rights of one request.
+//! Defines the scope that a route requires, and the permissions of one request.
 
 use std::net::IpAddr;
 use std::sync::Arc;
