@@ -55,7 +55,7 @@ export function statement(tag, chain, fields) {
 /** Reads the text of `genesis.json`. @param {string} json @returns {Genesis} */
 export function readGenesis(json) {
   const document = parseExactly(json.replace(/^\uFEFF/, ""));
-  need([1, 2].includes(document.version), "the genesis document has an unknown version");
+  need([1, 2, 3].includes(document.version), "the genesis document has an unknown version");
   const parameters = { ...PARAMETERS, ...document.parameters };
   const chain = hex(hash("chain", statement("genesis", ZERO, fieldsOf(document, parameters))));
   const nothing = { height: 0, digest: ZERO };

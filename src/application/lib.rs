@@ -31,7 +31,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-pub use consortium_blocks::{Outcome, Signer, Signers};
+pub use consortium_blocks::{LedgerRules, Outcome, Signer, Signers};
 use consortium_crypto::Digest;
 use serde_json::Value;
 
@@ -145,11 +145,19 @@ pub trait Application: Send + Sync {
         self.check(operation)
     }
 
+    /// Like [`Application::check`], but also accepts the operations that were added up to `rules`.
+    /// `check` itself must go on accepting exactly the operations of format 2.
+    fn check_under(&self, rules: LedgerRules, operation: &[u8]) -> Result<(), CheckError> {
+        let _ = rules;
+        self.check(operation)
+    }
+
     /// Executes one block, whose height must be greater than [`Application::height`].
     fn execute(&mut self, block: &Block<'_>) -> Executed;
 
     /// Like [`Application::execute`], but also receives the signer of each operation. Members call
-    /// this method, so override it to implement access control.
+    /// this method, so override it to implement access control. [`Signers::rules`] says which
+    /// format is in effect for the block.
     fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
         let _ = signers;
         self.execute(block)

@@ -24,8 +24,9 @@ use super::transaction::{GROUP_OVERHEAD_BYTES, GROUP_TRANSACTIONS_MAX};
 use super::view_rules::{ViewRules, ViewRulesError};
 
 /// The genesis version of new ledgers. Version 2 adds named clients and member votes on application
-/// operations. Both versions use [`FORMAT_VERSION`] for headers and frames.
-pub const GENESIS_VERSION: u8 = 2;
+/// operations, and version 3 adds quotas. All versions use [`FORMAT_VERSION`] for headers and
+/// frames.
+pub const GENESIS_VERSION: u8 = 3;
 
 /// The upper limit for the parameter `ahead_max`. A lagging member must receive all blocks up to
 /// the next certified block in a single catch-up response. The limit is low enough that those
@@ -217,7 +218,7 @@ pub struct Founder {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Genesis {
-    /// The version of the ledger's rules, from 1 to [`GENESIS_VERSION`]. It never changes.
+    /// The format with which the ledger was founded, from 1 to [`GENESIS_VERSION`].
     pub version: u8,
     /// The ledger's human-readable name. It is part of the chain ID, so the same founders can
     /// create distinct ledgers.

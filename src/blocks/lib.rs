@@ -21,6 +21,7 @@ pub mod genesis;
 mod header;
 #[doc(hidden)]
 pub mod json;
+mod ledger_rules;
 mod outcome;
 mod predecessor;
 pub mod proof;
@@ -54,6 +55,7 @@ pub use genesis::{
     LISTED_CLIENTS_MAX, NAME_BYTES_MAX, Parameters, is_address, is_name,
 };
 pub use header::{Header, Link, LinkError, ReceiptRoot};
+pub use ledger_rules::LedgerRules;
 pub use outcome::{OUTCOME_BYTES_MAX, Outcome};
 pub use predecessor::Predecessor;
 pub use proposal::{FORMAT_VERSION, INLINE_BYTES_MAX, PROPOSAL_BYTES_MAX, Proposal, ProposalError};

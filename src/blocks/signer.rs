@@ -9,6 +9,8 @@ use std::sync::Arc;
 
 use consortium_crypto::PublicKey;
 
+use super::ledger_rules::LedgerRules;
+
 /// The origin of one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -62,18 +64,36 @@ impl Signer {
     }
 }
 
-/// The signers of a block's operations, and the names of the voting members.
+/// The signers of a block's operations, the names of the voting members, and the rules under which
+/// the block executes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Signers {
     each: Vec<Signer>,
     members: Arc<BTreeSet<Arc<str>>>,
+    rules: LedgerRules,
 }
 
 impl Signers {
     /// Creates the list from one signer for each operation, in order, and the names of the voting
-    /// members.
+    /// members. The rules are those of format 2.
     pub fn new(each: Vec<Signer>, members: Arc<BTreeSet<Arc<str>>>) -> Self {
-        Self { each, members }
+        Self {
+            each,
+            members,
+            ..Self::default()
+        }
+    }
+
+    /// Sets the rules under which the block executes.
+    #[must_use]
+    pub fn under(self, rules: LedgerRules) -> Self {
+        Self { rules, ..self }
+    }
+
+    /// Returns the rules under which the block executes. They can rise between two blocks, so an
+    /// application should ask for each block.
+    pub fn rules(&self) -> LedgerRules {
+        self.rules
     }
 
     /// Returns the signer of the operation at `index`, or an all-zero key if none was supplied.

@@ -24,8 +24,8 @@ pub(crate) struct FoundingArgs {
     /// Application that the ledger runs [default: records, or kv with --format 1].
     #[arg(long)]
     application: Option<String>,
-    /// Format of the ledger. Format 1 works with older programs, but has no named clients and no
-    /// ballots on application operations.
+    /// Format of the ledger. Formats 1 and 2 work with older programs, but have no quotas. Format 1
+    /// also has no named clients and no ballots on application operations.
     #[arg(
         long,
         value_name = "VERSION",

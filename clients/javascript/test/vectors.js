@@ -59,7 +59,7 @@ test("the chain id is of what a document says, with all 64 bits", () => {
     chainOf(golden("genesis.json").replace(/("one_in": )\d+/, `$1${digits}`));
   assert.notEqual(risking("18446744073709551614"), risking("18446744073709551615"));
   assert.notEqual(chainOf(JSON.stringify({ ...document, version: 2 })), vectors.chain);
-  for (const wrong of ["", "null", "{}", JSON.stringify({ ...document, version: 3 })]) {
+  for (const wrong of ["", "null", "{}", JSON.stringify({ ...document, version: 4 })]) {
     assert.throws(() => new Verifier(wrong), ProofError);
   }
   assert.throws(() => new Verifier(golden("genesis.json"), "00".repeat(32)), /another ledger/);

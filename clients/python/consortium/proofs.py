@@ -216,7 +216,7 @@ CHECKPOINTS = {"every_blocks": 100000, "every_bytes": 1 << 30, "segment_bytes": 
 
 def chain_of(genesis: Json) -> bytes:
     """Returns the chain id, which is the digest of the document's fields including defaults."""
-    need(genesis["version"] in (1, 2), "the genesis document has an unknown version")
+    need(genesis["version"] in (1, 2, 3), "the genesis document has an unknown version")
     p = PARAMETERS | genesis.get("parameters", {})
     views, due = VIEWS | p.get("views", {}), CHECKPOINTS | p.get("checkpoints", {})
     risk = RISK | views.get("risk", {})

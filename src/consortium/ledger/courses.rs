@@ -46,7 +46,7 @@ pub(super) fn sort(ledger: &Ledger, height: Height, fresh: &[Fresh]) -> (Vec<Byt
         }
     }
     let (signers, drafted) = (
-        Signers::new(signers, Arc::clone(&ledger.voters)),
+        Signers::new(signers, Arc::clone(&ledger.voters)).under(ledger.register.rules_in_effect()),
         draft.finish(),
     );
     (operations, signers, Own { places, drafted })

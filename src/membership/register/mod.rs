@@ -40,7 +40,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_blocks::{Bounds, Clients, Genesis, Outcome, ViewRules};
+use consortium_blocks::{Bounds, Clients, Genesis, LedgerRules, Outcome, ViewRules};
 use consortium_committee::{Height, KeyProof, MemberId, SeatKey, ViewId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
 
@@ -195,6 +195,10 @@ pub struct Register {
     /// version 1 ledger.
     roster: Option<Arc<Roster>>,
     founders: Founders,
+    /// The format and application revision under which the next block executes.
+    rules_in_effect: LedgerRules,
+    /// The first height under `rules_in_effect`, or 0 if the ledger was founded with them.
+    since: Height,
 }
 
 impl Register {
@@ -237,6 +241,8 @@ impl Register {
             audit: Audit::default(),
             roster: None,
             founders: Founders::default(),
+            rules_in_effect: LedgerRules::new(genesis.version, 0),
+            since: Height(0),
         };
         register.recall(&genesis.founders);
         register.roster = genesis.knows_acts().then(|| {
@@ -315,6 +321,18 @@ impl Register {
     /// Returns the chain id.
     pub fn chain(&self) -> &Digest {
         &self.chain
+    }
+
+    /// Returns the format and application revision under which the next block executes. Everything
+    /// that depends on the format asks here, and not in the genesis document.
+    pub fn rules_in_effect(&self) -> LedgerRules {
+        self.rules_in_effect
+    }
+
+    /// Puts `rules` into effect for the blocks from the height `since`.
+    #[doc(hidden)]
+    pub fn switch_to(&mut self, rules: LedgerRules, since: Height) {
+        (self.rules_in_effect, self.since) = (rules, since);
     }
 
     /// Returns the current view.
@@ -417,6 +435,7 @@ impl Register {
     pub fn is_touched(&self) -> bool {
         let has_named = |roster: &Arc<Roster>| roster.names.is_touched();
         self.audit.count() > 0
+            || self.since > Height(0)
             || self.frozen.is_some()
             || self.roster.as_ref().is_some_and(has_named)
     }

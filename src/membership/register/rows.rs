@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consortium_blocks::ViewRules;
 use consortium_blocks::codec::{self, DecodeError, ENCODED_BYTES_MAX};
-use consortium_committee::{KeyProof, MemberId, SeatKey, ViewId};
+use consortium_blocks::{LedgerRules, ViewRules};
+use consortium_committee::{Height, KeyProof, MemberId, SeatKey, ViewId};
 use consortium_crypto::{Digest, Hasher, PublicKey};
 use consortium_util::{Malformed, Reader};
 use serde::{Deserialize, Serialize};
@@ -46,6 +46,9 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// The first byte of the clients row on a version 2 ledger. On version 1 it is 0 or 1.
 const WITH_ROSTER: u8 = 2;
+/// The first byte of the clients row from format 3 on. The format (u8), the application's revision
+/// (u32) and their first height (u64) follow, and then the row as it is in format 2.
+const WITH_RULES: u8 = 3;
 
 /// The first database row of the membership state. It contains everything except the large parts,
 /// which have their own rows.
@@ -134,7 +137,13 @@ impl Register {
             return clients;
         };
         let (names, ballots) = (codec::encode(&roster.names), codec::encode(&roster.ballots));
-        let mut row = vec![WITH_ROSTER];
+        let (mut row, rules) = (Vec::new(), self.rules_in_effect);
+        if rules.format() >= 3 {
+            row.extend([WITH_RULES, rules.format()]);
+            row.extend(rules.revision().to_le_bytes());
+            row.extend(self.since.0.to_le_bytes());
+        }
+        row.push(WITH_ROSTER);
         for part in [clients, names, ballots] {
             let length = u32::try_from(part.len()).expect("an encoding must be shorter than 4 GiB");
             row.extend_from_slice(&length.to_le_bytes());
@@ -151,6 +160,7 @@ impl Register {
     pub fn from_rows(chain: &Digest, rows: [&[u8]; 5]) -> Result<Self, RowsError> {
         let [core, clients, frozen, generation, threshold] = rows;
         let core: Core = codec::decode(core, ENCODED_BYTES_MAX)?;
+        let (rules_in_effect, since, clients) = split_rules(clients)?;
         let (clients, roster) = split_roster(clients)?;
         let clients: Option<BTreeSet<PublicKey>> = codec::decode(clients, ENCODED_BYTES_MAX)?;
         let frozen: Option<Slate> = codec::decode(frozen, ENCODED_BYTES_MAX)?;
@@ -178,6 +188,8 @@ impl Register {
             audit: core.audit,
             roster: roster.map(Arc::new),
             founders: Founders::default(),
+            rules_in_effect,
+            since,
         })
     }
 
@@ -239,6 +251,30 @@ impl Register {
         if let Some(roster) = &self.roster {
             roster.hash_into(&mut out);
         }
+        let rules = self.rules_in_effect;
+        if rules.format() >= 3 {
+            out.number(rules.format().into());
+            out.number(rules.revision().into()).number(self.since.0);
+        }
+    }
+}
+
+/// Splits the clients row into the rules in effect, their first height, and the rest of the row.
+fn split_rules(row: &[u8]) -> Result<(LedgerRules, Height, &[u8]), DecodeError> {
+    let read = |mut reader: Reader<'_>| -> Result<_, Malformed> {
+        let rules = LedgerRules::new(reader.u8()?, reader.u32()?);
+        let since = Height(reader.u64()?);
+        Malformed::unless(rules.format() >= 3)?;
+        Ok((rules, since, &row[row.len() - reader.rest().len()..]))
+    };
+    match row {
+        [WITH_RULES, rest @ ..] => {
+            read(Reader::new(rest)).map_err(|Malformed| DecodeError::Malformed {
+                reason: "the database row that stores the clients has an invalid format".into(),
+            })
+        }
+        [WITH_ROSTER, ..] => Ok((LedgerRules::new(2, 0), Height(0), row)),
+        _ => Ok((LedgerRules::new(1, 0), Height(0), row)),
     }
 }
 
