@@ -54,6 +54,18 @@ pub fn is_name(text: &str) -> bool {
     !text.is_empty() && text.len() <= NAME_BYTES_MAX && !text.chars().any(char::is_control)
 }
 
+/// Returns whether `text` is valid as the name of a member or client in applications. It must be a
+/// valid name without `/`, `,`, `#` or surrounding spaces, and must not be `everybody` or 64 hex
+/// digits.
+pub fn is_signer_name(text: &str) -> bool {
+    let is_key = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_name(text)
+        && !text.contains(['/', ',', '#'])
+        && text.trim_ascii() == text
+        && !text.eq_ignore_ascii_case("everybody")
+        && !is_key
+}
+
 /// Returns whether `text` is allowed in an address field: at most [`ADDRESS_BYTES_MAX`] bytes
 /// without whitespace or control characters. An empty address is allowed.
 pub fn is_address(text: &str) -> bool {

@@ -26,6 +26,7 @@ mod outcome;
 mod predecessor;
 pub mod proof;
 mod proposal;
+pub mod quota;
 pub mod receipts;
 mod reconfiguration;
 mod saved;
@@ -52,7 +53,7 @@ pub use checkpoint::CheckpointError;
 pub use checkpoint_rules::{CheckpointRules, SEGMENT_BYTES_MAX};
 pub use genesis::{
     ADDRESS_BYTES_MAX, Bounds, Clients, Founder, GENESIS_VERSION, Genesis, GenesisError,
-    LISTED_CLIENTS_MAX, NAME_BYTES_MAX, Parameters, is_address, is_name,
+    LISTED_CLIENTS_MAX, NAME_BYTES_MAX, Parameters, is_address, is_name, is_signer_name,
 };
 pub use header::{Header, Link, LinkError, ReceiptRoot};
 pub use ledger_rules::LedgerRules;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use consortium_crypto::PublicKey;
 
 use super::ledger_rules::LedgerRules;
+use super::quota::{Division, Resource, Shares, UNNAMED};
 
 /// The origin of one operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,6 +55,11 @@ impl Signer {
         }
     }
 
+    /// Returns the account to which the signer's use of shared resources is charged.
+    pub fn account(&self) -> &str {
+        self.member().unwrap_or(UNNAMED)
+    }
+
     /// Returns `alice` for a member, `alice/billing` for one of its clients, and `None` otherwise.
     pub fn name(&self) -> Option<String> {
         match self {
@@ -71,6 +77,7 @@ pub struct Signers {
     each: Vec<Signer>,
     members: Arc<BTreeSet<Arc<str>>>,
     rules: LedgerRules,
+    shares: Arc<Shares>,
 }
 
 impl Signers {
@@ -94,6 +101,22 @@ impl Signers {
     /// application should ask for each block.
     pub fn rules(&self) -> LedgerRules {
         self.rules
+    }
+
+    /// Sets the shares that the members have voted for.
+    #[must_use]
+    pub fn with_shares(self, shares: Arc<Shares>) -> Self {
+        Self { shares, ..self }
+    }
+
+    /// Returns the division of `resource` between the accounts, if the ledger has `limit` of it.
+    pub fn division(&self, resource: Resource, limit: u64) -> Division<'_> {
+        Division::new(limit, &self.members).voted(&self.shares, resource)
+    }
+
+    /// Returns the names of the voting members.
+    pub fn members(&self) -> &BTreeSet<Arc<str>> {
+        &self.members
     }
 
     /// Returns the signer of the operation at `index`, or an all-zero key if none was supplied.

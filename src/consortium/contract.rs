@@ -206,8 +206,8 @@ pub enum Verdict {
     Conflict,
     /// The transaction's expiry height has passed, or is too far in the future.
     Expired,
-    /// The table in which executed transactions are remembered to detect duplicates is full. The
-    /// client should retry later.
+    /// The table in which executed transactions are remembered to detect duplicates has no room for
+    /// this client. The client should retry later.
     Busy,
     /// The ledger accepts transactions only from clients on its allowlist, and this client is not
     /// on it.

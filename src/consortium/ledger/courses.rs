@@ -46,7 +46,9 @@ pub(super) fn sort(ledger: &Ledger, height: Height, fresh: &[Fresh]) -> (Vec<Byt
         }
     }
     let (signers, drafted) = (
-        Signers::new(signers, Arc::clone(&ledger.voters)).under(ledger.register.rules_in_effect()),
+        Signers::new(signers, Arc::clone(&ledger.voters))
+            .under(ledger.register.rules_in_effect())
+            .with_shares(Arc::clone(&ledger.shares)),
         draft.finish(),
     );
     (operations, signers, Own { places, drafted })

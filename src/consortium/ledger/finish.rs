@@ -13,6 +13,7 @@ use consortium_crypto::Digest;
 use consortium_machine::mutants::{self, Mutant};
 use consortium_membership::register::{self, Register};
 
+use super::memory_shares::remembered_most;
 use super::verdicts::{Fate, Fresh, Judgement};
 use super::{Effect, Ledger, Name, UnderWay};
 use crate::OUTCOME_BYTES_MAX;
@@ -73,6 +74,7 @@ impl Ledger {
         let outcomes = self.merge(&block, execution.outcomes);
         if !Arc::ptr_eq(&before, &self.register) {
             self.voters = Arc::new(self.register.voters_names());
+            self.shares = Arc::new(self.register.shares());
         }
         let mut forgotten = self
             .memory
@@ -87,10 +89,11 @@ impl Ledger {
         for (name, expiry) in &block.judgement.extended {
             self.memory.extend(name, *expiry);
         }
+        self.charge_memory(&before, &block.judgement.reserved, block.height);
         forgotten.retain(|name| self.memory.get(name).is_none());
         let answers = self.answers(&block.judgement, executed);
         assert!(
-            self.memory.len() <= self.parameters.remembered_max as usize,
+            self.memory.len() <= remembered_most(&self.parameters, &self.register),
             "the table that detects duplicate transactions must stay within its size limit"
         );
         let (block, effect) = self.extend_chain(block, execution.state);

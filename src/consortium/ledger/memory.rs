@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::{mem, vec};
 
 use consortium_committee::Height;
+use consortium_crypto::PublicKey;
 
 #[doc(hidden)]
 pub use self::by_place::ByPlace;
@@ -87,6 +88,11 @@ impl Memory {
         self.number(name).map(|number| &self.entries[number])
     }
 
+    /// Returns the number of a client's entries, and the highest of their expiry heights.
+    pub(super) fn of_client(&self, client: &PublicKey) -> (u64, Height) {
+        self.common.of_client(client)
+    }
+
     /// Unpacks an entry.
     pub(super) fn executed(&self, entry: &Entry) -> Executed {
         self.common.executed(entry)
@@ -133,6 +139,7 @@ impl Memory {
         }
         self.lent.clear();
         let before = mem::replace(&mut entry.expiry, expiry);
+        self.common.note_expiry(entry);
         self.by_expiry.entry(expiry).or_default().count += 1;
         let ending = self.by_expiry.get_mut(&before);
         let ending = ending.expect(

@@ -18,6 +18,7 @@ mod courses;
 pub(crate) mod digest;
 mod finish;
 mod memory;
+mod memory_shares;
 mod parts;
 mod remembered;
 mod snapshot_schedule;
@@ -31,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::quota::Shares;
 use consortium_blocks::{Body, Genesis, Group, Header, Parameters, Transaction};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
@@ -40,6 +42,7 @@ pub use self::finish::FinishError;
 #[doc(hidden)]
 pub use self::memory::ByPlace;
 pub use self::memory::{Entries, Memory};
+pub use self::memory_shares::{RESERVE, Remembered};
 pub use self::parts::{Parts, RestoreError};
 pub use self::snapshot_schedule::{Base, Snapshots};
 use self::verdicts::{Judgement, judge};
@@ -124,6 +127,8 @@ pub struct Ledger {
     register: Arc<Register>,
     /// The names of the members that can vote on governance proposals (ballots).
     voters: Arc<BTreeSet<Arc<str>>>,
+    /// The shares that were set by vote, in the form that is passed on with each block.
+    shares: Arc<Shares>,
     parts: Parts,
     tip_digest: Digest,
     memory: Memory,
@@ -152,6 +157,7 @@ impl Ledger {
             parameters: genesis.parameters.clone(),
             verifier: Verifier::ed25519(),
             voters: Arc::new(register.voters_names()),
+            shares: Arc::new(register.shares()),
             register: Arc::new(register),
             tip_digest: parts.tip.digest(),
             parts,
@@ -204,7 +210,7 @@ impl Ledger {
         let belongs = |executed: &Executed| {
             executed.height <= tip && executed.expiry >= tip && executed.sequence < receipts.size
         };
-        let most = genesis.parameters.remembered_max as usize;
+        let most = memory_shares::remembered_most(&genesis.parameters, &register);
         let memory = entries.into_memory(most, belongs);
         let memory =
             memory.map_err(|(client, sequence)| RestoreError::Entry { client, sequence })?;

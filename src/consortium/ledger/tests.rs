@@ -1,6 +1,7 @@
 //! The ledger agrees with a naive one that keeps everything in lists.
 
 mod own;
+mod shares;
 mod signers;
 mod views;
 

@@ -15,6 +15,7 @@ use consortium_machine::mutants::{self, Mutant};
 use super::super::contract::Verdict;
 use super::super::lookup::Lookup;
 use super::memory::Entry;
+use super::memory_shares::MemoryRoom;
 use super::{Ledger, Name};
 
 /// The decision for one transaction.
@@ -55,6 +56,8 @@ pub(super) struct Judgement {
     /// The already executed transactions that appear again in this block with a later expiry
     /// height. Each is paired with its new expiry height.
     pub(super) extended: Vec<(Name, Height)>,
+    /// The expiry heights of the transactions that use each member's reserve for governance.
+    pub(super) reserved: BTreeMap<u32, Vec<Height>>,
 }
 
 impl Ledger {
@@ -83,7 +86,10 @@ impl Ledger {
 
 /// Decides the fate of each transaction in `groups`, for the next block at `height`.
 pub(super) fn judge(ledger: &Ledger, height: Height, groups: Vec<Group>) -> Judgement {
+    let has_quotas = ledger.register.rules_in_effect().has_quotas();
+    let count = groups.iter().map(|group| group.transactions.len()).sum();
     let mut bench = Bench {
+        room: has_quotas.then(|| MemoryRoom::new(ledger, count)),
         ledger,
         height,
         most: height.plus(ledger.parameters.expiry_blocks_max.into()),
@@ -103,6 +109,7 @@ pub(super) fn judge(ledger: &Ledger, height: Height, groups: Vec<Group>) -> Judg
             bench.judgement.fates.push((name, fate));
         }
     }
+    bench.judgement.reserved = bench.room.map(|room| room.reserved).unwrap_or_default();
     bench.judgement
 }
 
@@ -113,6 +120,8 @@ struct Bench<'a> {
     most: Height,
     /// A running count of the transactions that will be remembered after this block.
     held: usize,
+    /// The room that each account has. Below format 3, only `held` limits the transactions.
+    room: Option<MemoryRoom<'a>>,
     /// The index in [`Judgement::fresh`] of each transaction that executes in this block.
     places: Lookup<Name, usize>,
     judgement: Judgement,
@@ -146,11 +155,18 @@ impl Bench<'_> {
             // later height. Otherwise the ledger would forget the first execution while the
             // duplicate is still valid, and could execute the transaction again.
             if expiry > before.expiry {
+                if self.room.as_mut().is_some_and(|room| !room.extend(&name.0)) {
+                    return Fate::Refused(Verdict::Busy);
+                }
                 self.judgement.extended.push((name, expiry));
             }
             return Fate::Repeats;
         }
-        if self.held >= self.ledger.parameters.remembered_max as usize {
+        let has_room = match &mut self.room {
+            Some(room) => room.take(&name.0, &transaction.operation, expiry),
+            None => self.held < self.ledger.parameters.remembered_max as usize,
+        };
+        if !has_room {
             return Fate::Refused(Verdict::Busy);
         }
         self.held += 1;

@@ -12,22 +12,23 @@
 //! capacity, so both classes together need less than 3/8.
 //!
 //! Invariants:
-//! - The admitted transactions never exceed the capacity.
+//! - The admitted transactions never exceed the capacity, apart from those in reserved lanes.
 //! - A client within its fair share is never rejected because of other clients.
 //! - Each submission is counted once, from its admission until it is released.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use consortium_blocks::{CheckedBatch, Group, SignedGroup};
 use consortium_committee::Height;
-use consortium_crypto::{Digest, PublicKey, Verified};
+use consortium_crypto::{Digest, PublicKey};
 
 use super::fair_queue::{Class, Queue, Queued};
 use super::known_clients::KnownClients;
 use super::open_batch::OpenBatch;
+use super::reserved_lanes::Lane;
 use super::weight::{GROUP_EXTRA_BYTES, Weight, cost};
-use super::{BATCH_BYTES_TARGET, CLIENT_SHARE, CROWDED, FAIR_SHARE, NEW_SHARE, RETRY_AFTER_MS};
-use crate::Denied;
+use super::{BATCH_BYTES_TARGET, CLIENT_SHARE, CROWDED, FAIR_SHARE, NEW_SHARE};
 
 /// Returns the last height at which any of these transactions can execute.
 pub(super) fn expiry(group: &Group) -> Height {
@@ -56,6 +57,8 @@ struct Tally {
 #[derive(Clone, Copy, Debug)]
 struct Account {
     class: Class,
+    /// The reserved lane that the group uses, if its class is [`Class::Reserved`].
+    lane: Option<Lane>,
     weight: Weight,
     /// Whether these transactions are still in the queue, and not in a batch yet.
     waits: bool,
@@ -70,6 +73,9 @@ pub(super) struct Admitted {
     groups: BTreeMap<GroupName, Account>,
     known: Tally,
     new: Tally,
+    reserved: Tally,
+    /// The load in each reserved lane that is in use.
+    lanes: BTreeMap<Lane, Weight>,
     queue: Queue,
     known_clients: KnownClients,
     /// The maximum size of a batch. A batch may be larger only if it consists of a single
@@ -85,6 +91,8 @@ impl Admitted {
             groups: BTreeMap::new(),
             known: Tally::default(),
             new: Tally::default(),
+            reserved: Tally::default(),
+            lanes: BTreeMap::new(),
             queue: Queue::default(),
             known_clients: KnownClients::default(),
             batch_bytes: batch_bytes_max.min(BATCH_BYTES_TARGET),
@@ -92,7 +100,10 @@ impl Admitted {
     }
 
     pub(super) fn total(&self) -> Weight {
-        self.known.total.plus(self.new.total)
+        self.known
+            .total
+            .plus(self.new.total)
+            .plus(self.reserved.total)
     }
 
     pub(super) fn contains(&self, group: &Group) -> bool {
@@ -138,6 +149,7 @@ impl Admitted {
         match class {
             Class::Known => &self.known,
             Class::New => &self.new,
+            Class::Reserved => &self.reserved,
         }
     }
 
@@ -145,6 +157,7 @@ impl Admitted {
         match class {
             Class::Known => &mut self.known,
             Class::New => &mut self.new,
+            Class::Reserved => &mut self.reserved,
         }
     }
 
@@ -164,7 +177,7 @@ impl Admitted {
         let used = tally.clients.get(client).copied();
         let with = used.unwrap_or_default().plus(weight);
         let clients = tally.clients.len() + usize::from(used.is_none());
-        let total = self.total().plus(weight);
+        let total = self.known.total.plus(self.new.total).plus(weight);
         if with.fits(&self.bound.share(1, FAIR_SHARE * clients)) {
             return total.fits(&self.bound);
         }
@@ -181,15 +194,9 @@ impl Admitted {
         is_little && has_class_room && total.fits(&self.bound.share(parts, of))
     }
 
-    /// Queues a transaction group, which must not have been admitted already. Fails with
-    /// [`Denied::Busy`] if there is no room for it.
-    pub(super) fn admit(
-        &mut self,
-        checked: Verified<(SignedGroup, Group)>,
-        read_bytes: usize,
-    ) -> Result<(), Denied> {
-        let (signed, group) = checked.into_inner();
-        let queued = Queued { signed, group };
+    /// Queues a transaction group, which must not have been admitted already. Gives the group back
+    /// if there is no room for it.
+    pub(super) fn admit(&mut self, queued: Queued, read_bytes: usize) -> Option<Queued> {
         let (class, mut weight) = (self.class(&queued.group.client), queued.weight());
         // The bytes that the transactions are expected to read count against the pool's capacity.
         // Cap that amount, so that an empty pool has room for any submission.
@@ -200,21 +207,39 @@ impl Admitted {
         // stay in the queue until they reach its front.
         let has_place = self.unsent().plus(weight).fits(&self.bound);
         if !has_place || !self.has_room(class, &queued.group.client, weight) {
-            return Err(Denied::Busy {
-                retry_after_ms: RETRY_AFTER_MS,
-            });
+            return Some(queued);
         }
-        let waits = true;
-        self.account(
-            name(&queued.group),
-            Account {
-                class,
-                weight,
-                waits,
-            },
-        );
+        self.enqueue(queued, class, None, weight);
+        None
+    }
+
+    /// Queues a transaction group in `lane`, and returns whether there was room. `members` is the
+    /// number of members that have lanes.
+    pub(super) fn admit_reserved(&mut self, queued: Queued, lane: Lane, members: usize) -> bool {
+        let (client, weight) = (&queued.group.client, queued.weight());
+        // A client that has transactions here is not shut out, and must not overtake them.
+        let tallies = [&self.known, &self.new, &self.reserved];
+        let is_served = tallies.iter().any(|it| it.clients.contains_key(client));
+        let used = self.lanes.get(&lane).copied().unwrap_or_default();
+        let has_room = used.plus(weight).fits(&Lane::size(self.bound, members))
+            && (!is_served || matches!(lane, Lane::Governance(_)))
+            && self.queue.count(Class::Reserved) < self.bound.transactions;
+        if has_room {
+            self.lanes.insert(lane, used.plus(weight));
+            self.enqueue(queued, Class::Reserved, Some(lane), weight);
+        }
+        has_room
+    }
+
+    fn enqueue(&mut self, queued: Queued, class: Class, lane: Option<Lane>, weight: Weight) {
+        let held = Account {
+            class,
+            lane,
+            weight,
+            waits: true,
+        };
+        self.account(name(&queued.group), held);
         self.queue.push(class, queued);
-        Ok(())
     }
 
     fn account(&mut self, name: GroupName, held: Account) {
@@ -237,6 +262,7 @@ impl Admitted {
             if !self.contains(group) {
                 let held = Account {
                     class: self.class(&group.client),
+                    lane: None,
                     weight,
                     waits: false,
                 };
@@ -261,9 +287,21 @@ impl Admitted {
     /// ignored.
     pub(super) fn release(&mut self, groups: &[Group]) {
         for group in groups {
-            let Some(Account { class, weight, .. }) = self.groups.remove(&name(group)) else {
+            let Some(Account {
+                class,
+                lane,
+                weight,
+                ..
+            }) = self.groups.remove(&name(group))
+            else {
                 continue;
             };
+            if let Some(Entry::Occupied(mut used)) = lane.map(|lane| self.lanes.entry(lane)) {
+                used.get_mut().subtract(weight);
+                if *used.get() == Weight::default() {
+                    used.remove();
+                }
+            }
             let tally = self.tally_mut(class);
             tally.total.subtract(weight);
             let used = tally.clients.get_mut(&group.client);

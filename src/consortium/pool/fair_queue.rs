@@ -7,7 +7,8 @@
 //!
 //! Keys are free to create, so one flooding client could pose as many clients. We therefore put
 //! clients without a recently executed transaction in a separate class, and serve the two classes
-//! equally. A flood from fresh keys can then take at most half of the throughput.
+//! equally. A flood from fresh keys can then take at most half of the throughput. A third
+//! class has the groups that were admitted into the members' reserved lanes.
 
 use std::collections::BTreeMap;
 
@@ -23,6 +24,13 @@ pub(super) enum Class {
     Known,
     /// Any other client. Its key may have been created a moment ago.
     New,
+    /// The group was admitted into a reserved lane.
+    Reserved,
+}
+
+impl Class {
+    /// All classes, in the order in which they are served if they have had equal turns.
+    const ALL: [Self; 3] = [Self::Reserved, Self::Known, Self::New];
 }
 
 /// A queued group of transactions, in its signed and its decoded form.
@@ -52,7 +60,7 @@ struct Turn {
     end: u64,
 }
 
-/// The queue for one class of clients, either known or new.
+/// The queue for one class of clients.
 #[derive(Clone, Debug, Default)]
 struct Flow {
     /// The transaction groups, ordered by virtual start time and then by arrival.
@@ -117,69 +125,68 @@ impl Flow {
     }
 }
 
-/// The queues for both classes of clients, known and new.
+/// The queues for all classes of clients.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Queue {
-    known: Flow,
-    new: Flow,
+    /// One queue for each [`Class`].
+    flows: [Flow; Class::ALL.len()],
     arrivals: u64,
     weight: Weight,
 }
 
 impl Queue {
-    fn flows(&self, class: Class) -> (&Flow, &Flow) {
-        match class {
-            Class::Known => (&self.known, &self.new),
-            Class::New => (&self.new, &self.known),
-        }
+    fn flow(&self, class: Class) -> &Flow {
+        &self.flows[class as usize]
     }
 
     /// Queues a transaction group behind the earlier ones from the same client.
     pub(super) fn push(&mut self, class: Class, queued: Queued) {
-        let (flow, other) = match class {
-            Class::Known => (&mut self.known, &self.new),
-            Class::New => (&mut self.new, &self.known),
-        };
+        let served = self.flows.iter().map(|flow| flow.served);
+        let latest = served.max().unwrap_or_default();
+        let current = self.turn().map_or(latest, |turn| self.flow(turn).served);
+        let flow = &mut self.flows[class as usize];
         if flow.waiting.is_empty() {
             // A class of clients earns no credit for the time in which its queue was empty.
-            flow.served = flow.served.max(other.served);
+            flow.served = flow.served.max(current);
         }
         self.weight.add(queued.weight());
         flow.push(self.arrivals, queued);
         self.arrivals += 1;
     }
 
-    fn turn(&self) -> Class {
-        let is_new = match (self.known.waiting.is_empty(), self.new.waiting.is_empty()) {
-            (false, false) => self.new.served < self.known.served,
-            (is_without_known, _) => is_without_known,
-        };
-        if is_new { Class::New } else { Class::Known }
+    /// Returns the class that is served next, unless nothing is queued.
+    fn turn(&self) -> Option<Class> {
+        let classes = Class::ALL.into_iter();
+        let waiting = classes.filter(|class| !self.flow(*class).waiting.is_empty());
+        waiting.min_by_key(|class| self.flow(*class).served)
     }
 
     /// Returns the transaction group that is served next.
     pub(super) fn first(&self) -> Option<&Queued> {
-        let (flow, _) = self.flows(self.turn());
+        let flow = self.flow(self.turn()?);
         flow.waiting.first_key_value().map(|(_, queued)| queued)
     }
 
     /// Removes and returns the transaction group that is served next.
     pub(super) fn pop(&mut self) -> Option<Queued> {
-        let queued = match self.turn() {
-            Class::Known => self.known.pop(),
-            Class::New => self.new.pop(),
-        }?;
+        let queued = self.flows[self.turn()? as usize].pop()?;
         self.weight.subtract(queued.weight());
         Some(queued)
     }
 
     /// Estimates how much work must be dequeued to finish a new submission from `client`. The
-    /// estimate covers the queues of both known and new clients. `cost` is the work for the
+    /// estimate covers the queues of all classes. `cost` is the work for the
     /// submission itself.
     pub(super) fn before(&self, class: Class, client: &PublicKey, cost: u64) -> u64 {
-        let (flow, other) = self.flows(class);
-        let own = flow.before(client, cost);
-        own.saturating_add(own.min(other.cost))
+        let own = self.flow(class).before(client, cost);
+        let others = Class::ALL.into_iter().filter(|other| *other != class);
+        let others = others.map(|other| own.min(self.flow(other).cost));
+        others.fold(own, u64::saturating_add)
+    }
+
+    /// Returns the number of queued groups of this class.
+    pub(super) fn count(&self, class: Class) -> usize {
+        self.flow(class).waiting.len()
     }
 
     /// Returns the total size and number of the queued transactions.
@@ -188,6 +195,6 @@ impl Queue {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.known.waiting.is_empty() && self.new.waiting.is_empty()
+        self.turn().is_none()
     }
 }

@@ -14,6 +14,7 @@
 //! | Resource | Limit | When it is full |
 //! |---|---|---|
 //! | Admitted groups | [`POOL_BYTES_MAX`], [`POOL_TRANSACTIONS_MAX`] | The client gets `Busy`. |
+//! | A member's reserved lane | 256 KiB, 256 transactions | The client gets `Busy`. |
 //! | Predicted wait of a group | Half the progress timeout | The client gets `Busy`. |
 //! | One origin's bytes | A share of [`ORIGINS_BYTES_MAX`] | The batch is dropped. |
 //! | One origin's transactions | A share of [`ORIGINS_TRANSACTIONS_MAX`] | The batch is dropped. |
@@ -39,6 +40,7 @@ mod overtaken;
 mod queries;
 mod ready_batches;
 mod recent_digests;
+mod reserved_lanes;
 mod unheld;
 mod weight;
 
@@ -53,6 +55,9 @@ mod fair_queue_tests;
 
 #[cfg(test)]
 mod overtaken_tests;
+
+#[cfg(test)]
+mod reserved_lanes_tests;
 
 #[cfg(test)]
 mod tests;
@@ -72,6 +77,7 @@ use self::client_shares::Admitted;
 pub use self::duplicates::Adopted;
 use self::duplicates::Dropped;
 use self::expected_wait::ExpectedWait;
+use self::fair_queue::Queued;
 use self::flow_control::FlowControl;
 use self::group_index::GroupIndex;
 use self::open_proposals::OpenProposals;
@@ -80,6 +86,7 @@ pub use self::overtaken::Overtaken;
 use self::overtaken::{OvertakenBatches, Passing};
 use self::ready_batches::{ReadyBatches, Waiting};
 use self::recent_digests::RecentDigests;
+use self::reserved_lanes::Lane;
 use self::unheld::Unheld;
 use self::weight::{Weight, cost};
 use super::{Denied, Ledger};
@@ -265,7 +272,8 @@ impl Pool {
     ///   transactions.
     /// - [`Denied::Busy`] if the pool is full and the client already has its fair share, or if the
     ///   expected wait is longer than `patience`. The expected wait is ignored while this member
-    ///   has little in flight, so that a wrong estimate cannot lock clients out.
+    ///   has little in flight, so that a wrong estimate cannot lock clients out. Neither
+    ///   applies to a group that fits into its member's reserved lane.
     pub fn admit(
         &mut self,
         group: Verified<(SignedGroup, Group)>,
@@ -301,14 +309,24 @@ impl Pool {
         // flight. The flow control limit grows only while transactions are queued, so without this
         // surplus we would never discover that the ledger can handle more.
         let is_idle = self.own.total() == Weight::default() || own <= 2 * self.flow_control.limit();
-        if wait > patience && !is_idle {
-            let late = Span(wait.0 - patience.0).as_ms();
-            return Err(Denied::Busy {
-                retry_after_ms: late.clamp(RETRY_AFTER_MS, RETRY_AFTER_MS_MAX),
-            });
+        let (signed, group) = group.into_inner();
+        let queued = Queued { signed, group };
+        let (rejected, late_ms) = if wait > patience && !is_idle {
+            (Some(queued), Span(wait.0 - patience.0).as_ms())
+        } else {
+            (self.own.admit(queued, read_bytes), 0)
+        };
+        let Some(queued) = rejected else {
+            return Ok(None);
+        };
+        let register = ledger.register();
+        let (lane, members) = (Lane::of(&queued.group, register), register.members().len());
+        if lane.is_some_and(|lane| self.own.admit_reserved(queued, lane, members)) {
+            return Ok(None);
         }
-        self.own.admit(group, read_bytes)?;
-        Ok(None)
+        Err(Denied::Busy {
+            retry_after_ms: late_ms.clamp(RETRY_AFTER_MS, RETRY_AFTER_MS_MAX),
+        })
     }
 
     /// Returns how long to collect transactions before building a batch.

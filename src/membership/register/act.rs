@@ -16,6 +16,7 @@ use super::names::is_signer_name;
 use super::operation::{
     MalformedError, Motion, OWN, Writer, is_own, read_bytes, read_public, read_text,
 };
+use super::quotas::ShareChange;
 
 /// The maximum size of an application operation that is put to a vote.
 pub const MOVED_BYTES_MAX: usize = 16 << 10;
@@ -44,6 +45,9 @@ pub enum Act {
     /// is the evidence that the member does not respond. If the ballot is already open, this only
     /// casts the vote.
     MoveAbsence(Absence),
+    /// Proposes to change an account's shares, and casts the signer's vote in favour. If the ballot
+    /// is already open, this only casts the vote. It requires format 3.
+    MoveShares(ShareChange),
 }
 
 /// A client's signed consent to being registered. It is valid only for one client name, one
@@ -83,6 +87,16 @@ impl Act {
             Act::StrikeClient(_) => "strike_client",
             Act::MoveApplication(_) => "application",
             Act::MoveAbsence(_) => "gone",
+            Act::MoveShares(_) => "shares",
+        }
+    }
+
+    /// Returns the lowest format in which this operation exists.
+    pub const fn first_format(&self) -> u8 {
+        if matches!(self, Act::MoveShares(_)) {
+            3
+        } else {
+            2
         }
     }
 
@@ -90,7 +104,9 @@ impl Act {
     pub fn ballot(&self) -> Option<Digest> {
         match self {
             Act::ListClient(..) | Act::StrikeClient(_) => None,
-            Act::MoveApplication(_) => Some(Digest::of(Domain::Operation, &self.to_bytes())),
+            Act::MoveApplication(_) | Act::MoveShares(_) => {
+                Some(Digest::of(Domain::Operation, &self.to_bytes()))
+            }
             Act::MoveAbsence(absence) => Some(Motion::Exclude(absence.member()).ballot()),
         }
     }
@@ -107,6 +123,7 @@ impl Act {
             Act::StrikeClient(name) => out.u8(20).bytes(name.as_bytes()),
             Act::MoveApplication(operation) => out.u8(21).bytes(operation),
             Act::MoveAbsence(absence) => absence.write(out.u8(22)),
+            Act::MoveShares(change) => change.write(out.u8(32)),
         };
         out.0
     }
@@ -134,6 +151,7 @@ impl Act {
                 Self::MoveApplication(Bytes::copy_from_slice(operation))
             }
             [OWN, 22] => Self::MoveAbsence(Absence::read(reader)?),
+            [OWN, 32] => Self::MoveShares(ShareChange::read(reader)?),
             _ => return Err(Malformed),
         };
         Malformed::unless(reader.is_empty())?;

@@ -27,6 +27,7 @@ pub fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Val
         }
         Act::StrikeClient(name) => shown["name"] = name.into(),
         Act::MoveApplication(moved) => shown["moved"] = to_json(&moved),
+        Act::MoveShares(change) => shown["name"] = change.account.into(),
         Act::MoveAbsence(absence) => {
             let accusers = absence.accusations().map(|one| one.accuser.to_string());
             shown["member"] = absence.member().to_string().into();
@@ -46,6 +47,9 @@ pub fn operation_keys(operation: &[u8], keys: impl Fn(&[u8]) -> Vec<Bytes>) -> V
     }
     match Act::from_bytes(operation) {
         Ok(Act::MoveApplication(moved)) => keys(&moved),
-        Ok(Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_)) | Err(_) => Vec::new(),
+        Ok(
+            Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_) | Act::MoveShares(_),
+        )
+        | Err(_) => Vec::new(),
     }
 }

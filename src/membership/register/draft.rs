@@ -105,6 +105,9 @@ impl<'a> Draft<'a> {
         }
         self.last = None;
         let course = match Act::from_bytes(operation) {
+            Ok(act) if act.first_format() > self.register.rules_in_effect().format() => {
+                Ok(Course::Register)
+            }
             Ok(act) => self.act(key, act),
             Err(_) => match Operation::from_bytes(operation) {
                 Ok(Operation::Approve(id)) if self.open(&id).is_some() => self.vote(key, &id, true),
@@ -172,6 +175,18 @@ impl<'a> Draft<'a> {
                     .expect("a proposal to vote on an application operation must have a ballot id");
                 if self.open(&id).is_none() {
                     self.propose(member.number, id, operation)?;
+                    self.note(key, id, Say::Opened);
+                }
+                return self.vote(key, &id, true);
+            }
+            Act::MoveShares(change) => {
+                let id = ballot.expect("a proposal to change shares must have a ballot id");
+                if self.open(&id).is_none() {
+                    self.roster()
+                        .quotas
+                        .changed(&change, &self.roster().names)?;
+                    let operation = Act::MoveShares(change).to_bytes();
+                    self.propose(member.number, id, operation.into())?;
                     self.note(key, id, Say::Opened);
                 }
                 return self.vote(key, &id, true);
@@ -265,6 +280,14 @@ impl<'a> Draft<'a> {
         if other.contains(&number) || !is_new && !is_over {
             return Err(Refusal::AlreadyVoted.into());
         }
+        let quotas = match Act::from_bytes(&ballot.operation) {
+            Ok(Act::MoveShares(change)) if is_over && is_approval => Some(
+                self.roster()
+                    .quotas
+                    .changed(&change, &self.roster().names)?,
+            ),
+            Ok(_) | Err(_) => None,
+        };
         if is_new {
             self.note(key, *id, say);
         }
@@ -280,6 +303,10 @@ impl<'a> Draft<'a> {
         }
         self.roster_mut().ballots.remove(id);
         self.note(key, *id, if is_approval { Say::Passed } else { Say::Fell });
+        if let Some(quotas) = quotas {
+            self.roster_mut().quotas = quotas;
+            return Ok(settled(Done::Effective));
+        }
         Ok(if is_approval {
             Course::Application(ballot.operation, Signer::Vote)
         } else {

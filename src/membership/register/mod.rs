@@ -25,6 +25,7 @@ mod member;
 mod names;
 mod next_view;
 mod operation;
+mod quotas;
 mod refusal;
 mod roster;
 mod rows;
@@ -63,6 +64,10 @@ use self::names::{Founders, Names};
 pub use self::operation::{
     Complaint, EVIDENCE_MAX, MalformedError, Motion, OWN, Operation, Request, Step, is_own,
 };
+#[doc(hidden)]
+pub use self::quotas::Charge;
+use self::quotas::Quotas;
+pub use self::quotas::{ShareChange, VOTED_SHARES_MAX};
 pub use self::refusal::Refusal;
 pub use self::roster::ApplicationBallot;
 use self::roster::Roster;
@@ -247,7 +252,12 @@ impl Register {
         register.recall(&genesis.founders);
         register.roster = genesis.knows_acts().then(|| {
             let (names, ballots) = (Names::genesis(&register.members), BTreeMap::new());
-            Arc::new(Roster { names, ballots })
+            let quotas = Quotas::default();
+            Arc::new(Roster {
+                names,
+                ballots,
+                quotas,
+            })
         });
         register.base = register.footing();
         register
@@ -433,7 +443,8 @@ impl Register {
 
     /// Returns whether the register has changed since genesis.
     pub fn is_touched(&self) -> bool {
-        let has_named = |roster: &Arc<Roster>| roster.names.is_touched();
+        let has_named =
+            |roster: &Arc<Roster>| roster.names.is_touched() || !roster.quotas.is_empty();
         self.audit.count() > 0
             || self.since > Height(0)
             || self.frozen.is_some()

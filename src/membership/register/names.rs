@@ -12,7 +12,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use consortium_blocks::{Founder, Signer, is_name};
+pub use consortium_blocks::is_signer_name;
+use consortium_blocks::{Founder, Signer};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
@@ -30,18 +31,6 @@ pub const FORMER_NAMES_MAX: usize = 4096;
 /// The maximum number of self-chosen member names over a ledger's lifetime. After that, new members
 /// are named `member#NUMBER`.
 const NAMES_MAX: usize = 8192;
-
-/// Returns whether `text` is valid as the name of a member or client in applications. It must be a
-/// valid name without `/`, `,`, `#` or surrounding spaces, and must not be `everybody` or 64 hex
-/// digits.
-pub fn is_signer_name(text: &str) -> bool {
-    let is_key = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_name(text)
-        && !text.contains(['/', ',', '#'])
-        && text.trim_ascii() == text
-        && !text.eq_ignore_ascii_case("everybody")
-        && !is_key
-}
 
 /// A key that currently has a name.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use consortium_crypto::Digest;
 use serde::{Deserialize, Serialize};
 
 use super::names::Names;
+use super::quotas::Quotas;
 use super::rows::Fields;
 use super::{BALLOT_BLOCKS_MAX, Register};
 
@@ -17,6 +18,7 @@ use super::{BALLOT_BLOCKS_MAX, Register};
 pub(super) struct Roster {
     pub(super) names: Names,
     pub(super) ballots: BTreeMap<Digest, ApplicationBallot>,
+    pub(super) quotas: Quotas,
 }
 
 impl Roster {
@@ -35,6 +37,9 @@ impl Roster {
                 }
             }
         }
+        if !self.quotas.is_empty() {
+            self.quotas.hash_into(out);
+        }
     }
 }
 
@@ -42,7 +47,8 @@ impl Roster {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ApplicationBallot {
-    /// The operation that the application executes if the ballot passes.
+    /// The operation that the application executes if the ballot passes. For a ballot on shares,
+    /// it is the encoded [`Act::MoveShares`](super::Act::MoveShares), which the ledger executes.
     pub operation: Bytes,
     /// The height at which the ballot was opened.
     pub opened: Height,

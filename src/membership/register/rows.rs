@@ -15,6 +15,7 @@ use consortium_util::{Malformed, Reader};
 use serde::{Deserialize, Serialize};
 
 use super::names::Founders;
+use super::quotas::Quotas;
 use super::roster::Roster;
 use super::{Asked, Audit, Ballot, Footing, Generation, Member, Register, Slate, ThresholdKey};
 
@@ -144,7 +145,8 @@ impl Register {
             row.extend(self.since.0.to_le_bytes());
         }
         row.push(WITH_ROSTER);
-        for part in [clients, names, ballots] {
+        let quotas = (!roster.quotas.is_empty()).then(|| codec::encode(&roster.quotas));
+        for part in [clients, names, ballots].into_iter().chain(quotas) {
             let length = u32::try_from(part.len()).expect("an encoding must be shorter than 4 GiB");
             row.extend_from_slice(&length.to_le_bytes());
             row.extend_from_slice(&part);
@@ -293,13 +295,18 @@ fn split_roster(row: &[u8]) -> Result<(&[u8], Option<Roster>), DecodeError> {
                 reason: "the database row that stores the clients is truncated".into(),
             })?;
     }
-    if !reader.is_empty() {
+    let quotas = (!reader.is_empty()).then(|| reader.prefixed()).transpose();
+    let quotas = quotas.or(Err(DecodeError::NotCanonical))?;
+    let quotas = quotas.map(|part| codec::decode::<Quotas>(part, ENCODED_BYTES_MAX));
+    let quotas = quotas.transpose()?;
+    if !reader.is_empty() || quotas.as_ref().is_some_and(Quotas::is_empty) {
         return Err(DecodeError::NotCanonical);
     }
     let [clients, names, ballots] = parts;
     let roster = Roster {
         names: codec::decode(names, ENCODED_BYTES_MAX)?,
         ballots: codec::decode(ballots, ENCODED_BYTES_MAX)?,
+        quotas: quotas.unwrap_or_default(),
     };
     Ok((clients, Some(roster)))
 }

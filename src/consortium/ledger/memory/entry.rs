@@ -44,6 +44,9 @@ pub(super) struct Common {
     clients: Shared<PublicKey>,
     /// The outcomes, encoded by [`pack`].
     outcomes: Shared<Vec<u8>>,
+    /// The highest expiry among each client's entries, indexed by the client's number. Entries are
+    /// removed in order of expiry, so it never has to be lowered while the client has any.
+    last_expiries: Vec<Height>,
 }
 
 impl Entry {
@@ -64,7 +67,7 @@ impl Common {
     /// Packs a transaction into an entry, which must later be passed to [`Common::release`].
     pub(super) fn entry(&mut self, name: &Name, executed: &Executed) -> Entry {
         let (client, sequence) = name;
-        Entry {
+        let entry = Entry {
             operation: executed.operation,
             expiry: executed.expiry,
             place: executed.sequence,
@@ -74,7 +77,31 @@ impl Common {
             client: self.clients.hold(client),
             outcome: self.outcomes.hold(pack(executed, &mut [0; _])),
             next: None,
+        };
+        self.note_expiry(&entry);
+        entry
+    }
+
+    /// Records the expiry of an entry that was just added or extended.
+    pub(super) fn note_expiry(&mut self, entry: &Entry) {
+        let index = entry.client.index();
+        if self.last_expiries.len() <= index {
+            self.last_expiries.resize(index + 1, Height(0));
         }
+        let last = &mut self.last_expiries[index];
+        if self.clients.count(entry.client) == 1 || *last < entry.expiry {
+            *last = entry.expiry;
+        }
+    }
+
+    /// Returns the number of a client's entries, and the highest of their expiry heights.
+    pub(super) fn of_client(&self, client: &PublicKey) -> (u64, Height) {
+        self.clients.find(client).map_or((0, Height(0)), |number| {
+            (
+                self.clients.count(number).into(),
+                self.last_expiries[number.index()],
+            )
+        })
     }
 
     /// Releases an entry's references to its client and outcome.

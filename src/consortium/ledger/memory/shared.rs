@@ -29,6 +29,11 @@ impl<T> Shared<T> {
         &self.things[number].0
     }
 
+    /// Returns the reference count of the value with this number.
+    pub(super) fn count(&self, number: Number) -> u32 {
+        self.things[number].1.get()
+    }
+
     /// Returns the number of a value, if the value is interned.
     pub(super) fn find<Q: Eq + Hash + ?Sized>(&self, thing: &Q) -> Option<Number>
     where

@@ -23,9 +23,14 @@ impl Number {
         Self(number.expect("a slab must have fewer than 2^32 slots"))
     }
 
+    /// Returns the slot's position in the whole slab, counting from 0.
+    pub(super) fn index(self) -> usize {
+        self.0.get() as usize - 1
+    }
+
     /// Returns the page index and the slot within that page.
     pub(super) fn split(self) -> (usize, usize) {
-        let number = self.0.get() as usize - 1;
+        let number = self.index();
         (number / PAGE, number % PAGE)
     }
 }

@@ -9,7 +9,7 @@ use consortium_membership::register::{Done, Motion, Operation, Refusal, Status};
 
 use super::*;
 
-const WORLD: Digest = Digest([0xee; 32]);
+pub(super) const WORLD: Digest = Digest([0xee; 32]);
 
 pub(super) fn secret(number: u8) -> SecretKey {
     simulated_key([number; 32], WORLD)

@@ -1,0 +1,217 @@
+//! Divides the table of remembered transactions between the members, from format 3.
+//!
+//! A transaction counts for the account under whose name its key signs *now*. The counts therefore
+//! follow from the table and the register, and are the same however a member reached a height.
+//! Two things do not follow from the table, so the register stores them as *charges*:
+//!
+//! - When a key changes its account, its transactions go on using up the old account's share until
+//!   they expire. Otherwise a member could fill its share, revoke the client, and start again.
+//! - A member that has no room left can still execute [`RESERVE`] of the ledger's own operations,
+//!   such as votes. Each member has its own reserve, so it does not matter whether the operations
+//!   of one member are meant seriously.
+//!
+//! Invariants:
+//! - An account that is within its share is not rejected because of other accounts.
+//! - The table never has more than [`remembered_ceiling`] entries.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use consortium_blocks::Parameters;
+use consortium_blocks::quota::{Division, Resource, UNNAMED};
+use consortium_committee::{Height, MEMBERS_MAX, MemberId};
+use consortium_crypto::PublicKey;
+use consortium_membership::register::{Charge, Register, is_own};
+
+use super::Ledger;
+
+/// The number of governance transactions that a member can have remembered beyond its room.
+pub const RESERVE: u64 = 256;
+/// Charges end at multiples of the longest expiry divided by this number. Rounding bounds the
+/// number of charges that the register stores for one member.
+const ENDS_PER_EXPIRY: u64 = 8;
+
+/// Returns the size at which the table accepts only governance transactions, whatever the shares
+/// are. A ledger gets there only if the members vote for shares that far exceed the limit.
+fn ordinary_ceiling(parameters: &Parameters) -> usize {
+    2 * parameters.remembered_max as usize
+}
+
+/// Returns the size that the table never exceeds.
+fn remembered_ceiling(parameters: &Parameters) -> usize {
+    ordinary_ceiling(parameters) + RESERVE as usize * MEMBERS_MAX
+}
+
+/// One account's use of the table of remembered transactions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Remembered {
+    /// The member's name, or [`UNNAMED`].
+    pub account: String,
+    /// The number of remembered transactions of the account's keys.
+    pub count: u64,
+    /// The number of transactions that use up the account's share although their keys have left it.
+    pub departed: u64,
+}
+
+/// The room in the table while the transactions of one block are judged.
+pub(super) struct MemoryRoom<'a> {
+    ledger: &'a Ledger,
+    /// The size of the table, including the transactions that have been accepted so far.
+    held: usize,
+    /// The unused part of the common room.
+    free: u64,
+    /// The unused part of each account's share, by the member's serial number. It is empty if the
+    /// whole block fits into the common room.
+    unused: BTreeMap<Option<u32>, u64>,
+    /// The expiry heights of the transactions that use each member's reserve.
+    pub(super) reserved: BTreeMap<u32, Vec<Height>>,
+}
+
+impl<'a> MemoryRoom<'a> {
+    /// Measures the room for the next block, which has `transactions` transactions.
+    pub(super) fn new(ledger: &'a Ledger, transactions: usize) -> Self {
+        let (division, held) = (ledger.memory_division(), ledger.memory.len());
+        let mut room = Self {
+            ledger,
+            held,
+            free: division.common().saturating_sub(held as u64),
+            unused: BTreeMap::new(),
+            reserved: BTreeMap::new(),
+        };
+        // Counting by account visits every named key, so it is skipped while there is ample room.
+        if room.free < transactions as u64 {
+            let accounts = ledger.remembered_by_number();
+            room.free = division.free(accounts.values().map(|it| (&*it.account, it.count)));
+            for (number, it) in accounts {
+                let used = it.count.saturating_add(it.departed);
+                let unused = division.share(&it.account).saturating_sub(used);
+                room.unused.insert(number, unused);
+            }
+        }
+        room
+    }
+
+    /// Takes the room for a new transaction, and returns whether there was any.
+    pub(super) fn take(&mut self, client: &PublicKey, operation: &[u8], expiry: Height) -> bool {
+        let is_taken =
+            self.take_ordinary(client) || is_own(operation) && self.reserve(client, expiry);
+        self.held += usize::from(is_taken);
+        is_taken
+    }
+
+    /// Returns whether a remembered transaction of `client` may get a later expiry. In an overfull
+    /// table this needs room like a new transaction, because the transactions of a revoked client
+    /// could otherwise be kept alive after the charge for them has ended.
+    pub(super) fn extend(&mut self, client: &PublicKey) -> bool {
+        self.held <= self.ledger.parameters.remembered_max as usize || self.take_ordinary(client)
+    }
+
+    fn take_ordinary(&mut self, client: &PublicKey) -> bool {
+        if self.held >= ordinary_ceiling(&self.ledger.parameters) {
+            return false;
+        }
+        let is_counted = !self.unused.is_empty();
+        let account = is_counted.then(|| self.ledger.register.account_of(client));
+        let own = account.and_then(|account| self.unused.get_mut(&account));
+        let room = own.filter(|own| **own > 0).unwrap_or(&mut self.free);
+        room.checked_sub(1).map(|less| *room = less).is_some()
+    }
+
+    /// Uses the reserve of the member whose identity key is `client`. Members without a vote have
+    /// one too, because an invited member must be able to join.
+    fn reserve(&mut self, client: &PublicKey, expiry: Height) -> bool {
+        let Ledger {
+            register,
+            parameters,
+            ..
+        } = self.ledger;
+        let Some(member) = register.get(&MemberId::of(client)) else {
+            return false;
+        };
+        let charged = register.charged(Charge::Reserve(member.number), self.ledger.height().next());
+        let taken = self.reserved.entry(member.number).or_default();
+        let has_room =
+            charged + (taken.len() as u64) < RESERVE && self.held < remembered_ceiling(parameters);
+        taken.extend(has_room.then_some(expiry));
+        has_room
+    }
+}
+
+impl Ledger {
+    /// Returns each account's use of the table of remembered transactions, with [`UNNAMED`] first.
+    pub fn remembered_by_account(&self) -> Vec<Remembered> {
+        self.remembered_by_number().into_values().collect()
+    }
+
+    fn remembered_by_number(&self) -> BTreeMap<Option<u32>, Remembered> {
+        let of = |number: Option<u32>, account: &str| Remembered {
+            account: account.to_owned(),
+            count: 0,
+            departed: (self.register).charged(Charge::Departed(number), self.height().next()),
+        };
+        let (mut accounts, mut unnamed) = (BTreeMap::new(), of(None, UNNAMED));
+        unnamed.count = self.memory.len() as u64;
+        for (key, number, name) in self.register.accounts() {
+            let (count, _) = self.memory.of_client(key);
+            let account = accounts.entry(Some(number));
+            account.or_insert_with(|| of(Some(number), name)).count += count;
+            unnamed.count -= count;
+        }
+        accounts.insert(None, unnamed);
+        accounts
+    }
+
+    fn memory_division(&self) -> Division<'_> {
+        let division = Division::new(self.parameters.remembered_max.into(), &self.voters);
+        division.voted(&self.shares, Resource::Transactions)
+    }
+
+    /// Records the charges that arose in the block at `height`. `before` is the register at the
+    /// start of that block, and `reserved` comes from its [`MemoryRoom`].
+    pub(super) fn charge_memory(
+        &mut self,
+        before: &Arc<Register>,
+        reserved: &BTreeMap<u32, Vec<Height>>,
+        height: Height,
+    ) {
+        let step = u64::from(self.parameters.expiry_blocks_max).div_ceil(ENDS_PER_EXPIRY);
+        let mut charges: BTreeMap<(Charge, Height), u64> = BTreeMap::new();
+        let mut add = |charge, count, until: Height| {
+            let until = Height(until.0.next_multiple_of(step.max(1)));
+            *charges.entry((charge, until)).or_default() += count;
+        };
+        for (member, expiries) in reserved {
+            for expiry in expiries {
+                add(Charge::Reserve(*member), 1, *expiry);
+            }
+        }
+        if before.rules_in_effect().has_quotas() && !Arc::ptr_eq(before, &self.register) {
+            let after = &self.register;
+            let named = before
+                .accounts()
+                .map(|(key, number, _)| (key, Some(number)));
+            let unnamed = after.accounts().map(|(key, ..)| (key, None));
+            let unnamed = unnamed.filter(|(key, _)| before.account_of(key).is_none());
+            for (key, old) in named.chain(unnamed) {
+                if after.account_of(key) != old
+                    && let (count @ 1.., last) = self.memory.of_client(key)
+                {
+                    add(Charge::Departed(old), count, last);
+                }
+            }
+        }
+        for ((charge, until), count) in charges {
+            Arc::make_mut(&mut self.register).charge(charge, count, until, height);
+        }
+    }
+}
+
+/// Returns the most transactions that a ledger with this register can remember.
+pub(super) fn remembered_most(parameters: &Parameters, register: &Register) -> usize {
+    if register.rules_in_effect().has_quotas() {
+        remembered_ceiling(parameters)
+    } else {
+        parameters.remembered_max as usize
+    }
+}
