@@ -52,6 +52,9 @@ export function statement(tag, chain, fields) {
   return join([bytes(`consort/${tag}`.padEnd(16, "\0")), [1], unhex(chain, 32), ...fields]);
 }
 
+/** The entry of the list of clients that admits every client that a member has named. */
+const MEMBERS = new TextEncoder().encode("every client that a member names");
+
 /** Reads the text of `genesis.json`. @param {string} json @returns {Genesis} */
 export function readGenesis(json) {
   const document = parseExactly(json.replace(/^\uFEFF/, ""));
@@ -101,6 +104,7 @@ function fieldsOf(document, given) {
   out.push(u32(views.rotation_blocks), u32(views.assemble_blocks));
   out.push(u32(risk.byzantine_ppm), u32(risk.crashed_ppm), u64(risk.one_in));
   if (given.clients === "open") out.push([0]);
+  else if (given.clients === "members") out.push([1], u32(1), MEMBERS);
   else out.push([1], u32(given.clients.listed.length), join(given.clients.listed.map(key)));
   need(Array.isArray(document.founders), "the genesis document has no founders");
   out.push(u32(document.founders.length));

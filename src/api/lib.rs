@@ -25,6 +25,7 @@ mod scopes;
 #[cfg(feature = "server")]
 mod server;
 mod startup;
+mod upgrade;
 
 pub use self::checkpoints::*;
 #[doc(hidden)]
@@ -42,3 +43,4 @@ pub use self::scopes::{ScopeError, Scopes};
 #[cfg(feature = "server")]
 pub use self::server::*;
 pub use self::startup::*;
+pub use self::upgrade::*;

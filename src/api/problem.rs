@@ -153,7 +153,9 @@ impl From<Refusal> for Problem {
                 403,
                 "not_listed",
                 "Sign with a key that is on the ledger's allowlist (--key), or ask the members \
-                 to add your key by voting with `consortium member client admit KEY`.",
+                 to add your key by voting with `consortium member client admit KEY`. If the \
+                 ledger admits its members' clients, one member can add it with `consortium \
+                 client add NAME`.",
             ),
             Refusal::NotFound { .. } => (
                 404,

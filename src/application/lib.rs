@@ -31,6 +31,7 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use consortium_blocks::GENESIS_VERSION;
 pub use consortium_blocks::{LedgerRules, Outcome, Signer, Signers};
 use consortium_crypto::Digest;
 use serde_json::Value;
@@ -136,6 +137,16 @@ pub trait Application: Send + Sync {
     /// checks on a separate instance, in parallel with execution.
     fn check(&self, operation: &[u8]) -> Result<(), CheckError>;
 
+    /// Returns the newest revision of its own rules that this release of the application supports.
+    /// It must support all earlier ones too.
+    ///
+    /// Raise it in a release that changes results, and apply the change only if
+    /// [`Signers::rules`] gives that revision or a later one. The members then move a
+    /// running ledger to it with `consortium upgrade`.
+    fn revision(&self) -> u32 {
+        0
+    }
+
     /// Like [`Application::check`], but for an operation that a client submits directly to this
     /// member.
     ///
@@ -147,6 +158,9 @@ pub trait Application: Send + Sync {
 
     /// Like [`Application::check`], but also accepts the operations that were added up to `rules`.
     /// `check` itself must go on accepting exactly the operations of format 2.
+    ///
+    /// From format 3, an operation that fails this check gets the result code 256 and is not
+    /// executed. For given rules, the result must therefore be the same in every release.
     fn check_under(&self, rules: LedgerRules, operation: &[u8]) -> Result<(), CheckError> {
         let _ = rules;
         self.check(operation)
@@ -215,7 +229,7 @@ pub trait Application: Send + Sync {
         let bytes = bytes.ok_or_else(|| CheckError {
             reason: "an operation must be a string of hex digits".to_owned(),
         })?;
-        self.check(&bytes)?;
+        self.check_under(newest_rules(self), &bytes)?;
         Ok(bytes)
     }
 
@@ -270,6 +284,11 @@ pub trait Application: Send + Sync {
     /// Replaces the state with the entries that the member stored at `height`, which may come in
     /// any order. After an error, the state is unchanged.
     fn load(&mut self, entries: TableEntries<'_>, height: u64) -> Result<(), RestoreError>;
+}
+
+/// Returns the newest rules that a program with `application` can execute.
+pub fn newest_rules(application: &(impl Application + ?Sized)) -> LedgerRules {
+    LedgerRules::new(GENESIS_VERSION, application.revision())
 }
 
 /// The bytes of a snapshot, in chunks. The chunk boundaries may differ from those with which the

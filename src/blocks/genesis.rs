@@ -75,7 +75,7 @@ pub fn is_address(text: &str) -> bool {
 
 /// The policy for which clients may submit transactions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
+#[serde(from = "ClientsText", into = "ClientsText")]
 pub enum Clients {
     /// Any key may submit.
     Open,
@@ -83,7 +83,46 @@ pub enum Clients {
     Listed(Vec<PublicKey>),
 }
 
+/// The form of [`Clients`] in a genesis file.
+#[derive(Serialize, Deserialize)]
+#[serde(rename = "Clients", rename_all = "snake_case")]
+enum ClientsText {
+    Open,
+    Listed(Vec<PublicKey>),
+    Members,
+}
+
+impl From<ClientsText> for Clients {
+    fn from(text: ClientsText) -> Self {
+        match text {
+            ClientsText::Open => Self::Open,
+            ClientsText::Listed(keys) => Self::Listed(keys),
+            ClientsText::Members => Self::members(),
+        }
+    }
+}
+
+impl From<Clients> for ClientsText {
+    fn from(clients: Clients) -> Self {
+        match clients {
+            Clients::Open => Self::Open,
+            Clients::Listed(keys) if keys == [Clients::MEMBERS] => Self::Members,
+            Clients::Listed(keys) => Self::Listed(keys),
+        }
+    }
+}
+
 impl Clients {
+    /// The list entry that, from format 3, admits every client that a member has named. It is text
+    /// instead of a real key, so nobody can sign with it.
+    pub const MEMBERS: PublicKey = PublicKey(Digest(*b"every client that a member names"));
+
+    /// Returns the policy that admits exactly the members and the clients that they name. It needs
+    /// format 3, and is written as `"members"` in a genesis file.
+    pub fn members() -> Self {
+        Self::Listed(vec![Self::MEMBERS])
+    }
+
     fn is_canonical(&self) -> bool {
         match self {
             Clients::Open => true,
@@ -423,6 +462,7 @@ impl Genesis {
             }
         }
         self.parameters.check()?;
+        self.check_format()?;
         if self.founded_us > FOUNDED_US_MAX {
             let why = "a time before the year 10000, in microseconds since 1970";
             return Err(GenesisError::Parameter {
@@ -458,6 +498,26 @@ impl Genesis {
             }),
             None => Ok(()),
         }
+    }
+
+    /// Rejects the parameters that the document's format does not support.
+    fn check_format(&self) -> Result<(), GenesisError> {
+        let (field, why) = if self.version >= 3 {
+            return Ok(());
+        } else if self.parameters.clients == Clients::members() {
+            (
+                "clients",
+                "open or listed, because `members` needs format 3",
+            )
+        } else if self.rules().revision() > 0 {
+            (
+                "application",
+                "a name without a revision, which needs format 3",
+            )
+        } else {
+            return Ok(());
+        };
+        Err(GenesisError::Parameter { field, why })
     }
 
     fn check_founders(&self) -> Result<(), GenesisError> {

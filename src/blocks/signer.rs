@@ -125,6 +125,14 @@ impl Signers {
         self.each.get(index).unwrap_or(&NOBODY)
     }
 
+    /// Returns a copy that has only the signers of the operations at `indexes`.
+    #[doc(hidden)]
+    pub fn only(&self, indexes: impl Iterator<Item = usize>) -> Self {
+        let mut only = self.clone();
+        only.each = indexes.map(|index| self.of(index).clone()).collect();
+        only
+    }
+
     /// Returns whether `name` is the name of a voting member.
     pub fn is_member(&self, name: &str) -> bool {
         self.members.contains(name)

@@ -107,6 +107,11 @@ fn for_node(error: &NodeError) -> NextStep {
              machine, with ports above 1023"
                 .into()
         }
+        NodeError::System { source, .. } if source.kind() == io::ErrorKind::Unsupported => {
+            "install a release that supports these rules, then start the member again. Its data \
+             is not damaged"
+                .into()
+        }
         NodeError::System { .. } => {
             "fix the problem above, then start the member again. Its data is not damaged".into()
         }

@@ -15,7 +15,7 @@ use super::archive::ArchiveArgs;
 use super::checkpoint::{CheckpointCommand, CheckpointsOfGenesis};
 use super::engines::{EngineArgs, EnginesArgs};
 use super::failure::Failure;
-use super::founding::FoundingArgs;
+use super::founding::{ClientPolicy, FoundingArgs};
 use super::member::MemberCommand;
 use super::member::clients::ClientCommand;
 use super::member::rejoin::RejoinArgs;
@@ -26,6 +26,7 @@ use super::restore::RestoreArgs;
 use super::signing::Signing;
 use super::start::StartArgs;
 use super::tables::TablesCommand;
+use super::upgrade::UpgradeCommand;
 #[cfg(feature = "lab")]
 use super::{bench::BenchArgs, lab::LabCommand, simulate::SimulateArgs};
 use crate::application::records::Moment;
@@ -203,6 +204,12 @@ pub(crate) enum Command {
         after_help = "Example:  consortium client add billing --dir ledger/alice"
     )]
     Client(ClientCommand),
+    /// Move a running ledger to a newer format or application revision.
+    #[command(
+        subcommand,
+        after_help = "Example:  consortium upgrade consent --dir ledger/alice"
+    )]
+    Upgrade(UpgradeCommand),
     /// List, create or verify snapshots of the ledger's state.
     #[command(
         subcommand,
@@ -492,6 +499,9 @@ pub(crate) struct InitArgs {
     /// Allow only this public key to submit (repeatable) [default: any key may submit].
     #[arg(long, value_name = "KEY")]
     pub(crate) client: Vec<String>,
+    /// Who may submit, besides the keys in --client [default: open, unless --client is given].
+    #[arg(long, value_enum, value_name = "POLICY")]
+    pub(crate) clients: Option<ClientPolicy>,
     #[command(flatten)]
     pub(crate) engines: EngineArgs,
     #[command(flatten)]

@@ -119,7 +119,7 @@ fn first_steps(cluster: &Cluster, dir: &Path) -> String {
     let operation = genesis.and_then(|genesis| {
         let plugin = Registry::standard()
             .ok()?
-            .get(&genesis.parameters.application);
+            .get(genesis.parameters.application_name());
         (plugin.ok()?.make)().first_operation()
     });
     match operation {

@@ -3,17 +3,32 @@
 
 use std::collections::BTreeSet;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 use super::failure::Failure;
 use super::tools;
-use crate::application::{kv, records};
-use crate::blocks::{GENESIS_VERSION, Genesis};
+use crate::application::{Registry, kv, records};
+use crate::blocks::{Clients, GENESIS_VERSION, Genesis, Parameters};
 use crate::node::init::Founding;
 use crate::node::member_dir::is_dir_name;
 
 /// The maximum number of names in `--names`.
 const NAMES_MAX: usize = 64;
+
+/// The values of `init --clients`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum ClientPolicy {
+    /// Any key.
+    Open,
+    /// The members, and the clients that they name with `client add`.
+    Members,
+}
+
+/// Returns the newest revision of the application `name`, or 0 if this program lacks it.
+pub(crate) fn newest_revision(name: &str) -> u32 {
+    let plugin = Registry::standard().and_then(|registry| registry.get(name));
+    plugin.map_or(0, |plugin| (plugin.make)().revision())
+}
 
 /// The options that `dev` and `init` share.
 #[derive(Clone, Debug, Args)]
@@ -36,13 +51,46 @@ pub(crate) struct FoundingArgs {
 }
 
 impl FoundingArgs {
-    /// Returns the validated name of the application.
+    /// Returns the validated name of the application, with its newest revision if it has one.
     pub(crate) fn application(&self) -> Result<String, Failure> {
         let usual = match self.format {
             1 => kv::PLUGIN.name,
             _ => records::PLUGIN.name,
         };
-        tools::known_application(self.application.as_deref().unwrap_or(usual))
+        let mut parameters = Parameters {
+            application: tools::known_application(self.application.as_deref().unwrap_or(usual))?,
+            ..Parameters::default()
+        };
+        if self.format >= 3 {
+            parameters.set_application_revision(newest_revision(&parameters.application));
+        }
+        Ok(parameters.application)
+    }
+
+    /// Returns who may submit, given `--clients` (`policy`) and the keys in `--client` (`listed`).
+    pub(crate) fn clients(
+        &self,
+        policy: Option<ClientPolicy>,
+        listed: Clients,
+    ) -> Result<Clients, Failure> {
+        match (policy, listed) {
+            (None, listed) | (Some(ClientPolicy::Open), listed @ Clients::Open) => Ok(listed),
+            (Some(ClientPolicy::Open), Clients::Listed(_)) => Err(Failure::usage(
+                "--clients open admits any key, but --client admits only the given keys",
+                "omit one of them",
+            )),
+            (Some(ClientPolicy::Members), _) if self.format < 3 => Err(Failure::usage(
+                format!(
+                    "--clients members needs format 3, but --format is {}",
+                    self.format
+                ),
+                "omit --format, or list the permitted keys with --client",
+            )),
+            (Some(ClientPolicy::Members), Clients::Open) => Ok(Clients::members()),
+            (Some(ClientPolicy::Members), Clients::Listed(keys)) => {
+                Ok(Clients::Listed([vec![Clients::MEMBERS], keys].concat()))
+            }
+        }
     }
 
     /// Returns the number of members: the number of names in `--names`, or else the value of

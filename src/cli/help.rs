@@ -23,7 +23,15 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Sharing PostgreSQL tables", &["share", "apply", "row"]),
     (
         "Running a member",
-        &["key", "init", "certificate", "token", "config", "start"],
+        &[
+            "key",
+            "init",
+            "certificate",
+            "token",
+            "config",
+            "start",
+            "upgrade",
+        ],
     ),
     (
         "Managing the membership",

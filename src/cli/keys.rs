@@ -181,7 +181,7 @@ pub(crate) fn init(common: &Common, args: &InitArgs) -> Result<(), Failure> {
         application: args.founding.application()?,
         views: tools::view_rules(&args.views)?,
         checkpoints: args.checkpoints.rules()?,
-        clients: clients(&args.client)?,
+        clients: (args.founding).clients(args.clients, clients(&args.client)?)?,
         ..Parameters::of_new_ledgers()
     };
     let members = count.map_or(args.founder.len(), usize::from);

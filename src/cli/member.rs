@@ -13,6 +13,7 @@ pub(super) mod submit_operation;
 
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 
 use clap::{Args, Subcommand};
 
@@ -30,7 +31,7 @@ use super::overlay::members;
 use super::target::Targets;
 use super::{faults, keys, signing};
 use crate::api::{BallotEntry, HistoryEntry, Membership};
-use crate::blocks::ViewRules;
+use crate::blocks::{Clients, ViewRules};
 use crate::bootstrap::Pin;
 use crate::client::Api;
 use crate::committee::MemberId;
@@ -178,18 +179,28 @@ pub(crate) struct PinOption {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccessCommand {
-    /// Propose to allow a key to submit.
+    /// Propose to allow a key to submit. Admitting `members` also closes an open ledger.
     #[command(after_help = "Example:  consortium member client admit KEY --dir ledger")]
     Admit {
-        /// The client's public key.
+        /// The client's public key, or `members` for every client that a member names.
+        #[arg(value_parser = list_entry)]
         key: PublicKey,
     },
     /// Propose to stop a key from submitting.
     #[command(after_help = "Example:  consortium member client revoke KEY --dir ledger")]
     Revoke {
-        /// The client's public key.
+        /// The client's public key, or `members` for every client that a member names.
+        #[arg(value_parser = list_entry)]
         key: PublicKey,
     },
+}
+
+/// Parses an entry of the list of clients.
+fn list_entry(text: &str) -> Result<PublicKey, <PublicKey as FromStr>::Err> {
+    match text {
+        "members" => Ok(Clients::MEMBERS),
+        key => key.parse(),
+    }
 }
 
 #[derive(Debug, Args)]
@@ -280,6 +291,10 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
         MemberCommand::Leave => Operation::Leave,
         MemberCommand::Address { address } => Operation::Address(reachable(address)?),
         MemberCommand::Client(AccessCommand::Admit { key }) => {
+            if *key == Clients::MEMBERS {
+                super::upgrade::require_format(targets, 3, "admitting the members' clients")
+                    .await?;
+            }
             Operation::Move(Motion::Client(*key, true))
         }
         MemberCommand::Client(AccessCommand::Revoke { key }) => {
@@ -463,7 +478,7 @@ fn own_folder(common: &Common) -> Result<PathBuf, Failure> {
 
 /// Returns the directories of the members that will vote. This is the member in `--dir`, or every
 /// member if `--dir` is a `dev` ledger.
-fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
+pub(super) fn folders(common: &Common) -> Result<Vec<PathBuf>, Failure> {
     let dir = common.dir.as_deref().unwrap_or(Path::new("."));
     Ok(match Cluster::read(dir)? {
         Some(cluster) => cluster.members.into_iter().map(|m| m.dir).collect(),

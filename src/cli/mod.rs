@@ -54,6 +54,7 @@ mod tables;
 mod target;
 mod terminal;
 mod tools;
+mod upgrade;
 mod verify;
 mod views;
 
@@ -113,6 +114,7 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         Command::Rejoin(args) => member::rejoin::run(common, args),
         Command::Member(command) => on_runtime(member::run(common, command)),
         Command::Client(command) => on_runtime(member::clients::run(common, command)),
+        Command::Upgrade(command) => on_runtime(upgrade::run(common, command)),
         Command::Checkpoint(command) => checkpoint::run(common, command),
         Command::Records(command) => on_runtime(records::run(common, command)),
         Command::Overlay(command) => on_runtime(overlay::run(common, command)),

@@ -145,7 +145,7 @@ fn unproved(key: &[u8], value: Value) -> Printed {
 /// Returns whether this program includes the ledger's application and that application supports
 /// proofs of its state.
 fn is_provable(genesis: &Genesis) -> bool {
-    let plugin = Registry::standard().and_then(|it| it.get(&genesis.parameters.application));
+    let plugin = Registry::standard().and_then(|it| it.get(genesis.parameters.application_name()));
     plugin.is_ok_and(|it| (it.make)().prove(b"key", &Digest::ZERO) != Err(QueryError::Uncertified))
 }
 

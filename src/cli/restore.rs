@@ -245,7 +245,7 @@ fn successor(
         }
     }
     let genesis = Genesis {
-        version: old.version,
+        version: legacy.carried.format().unwrap_or(old.version),
         successor_of: Some(legacy.predecessor),
         ..joined
     };

@@ -95,6 +95,9 @@ pub(crate) struct SimulateArgs {
     /// The number of machines that follow without being members; by default the seed chooses 0 or 1
     #[arg(long, value_name = "N", conflicts_with = "twins")]
     observers: Option<u32>,
+    /// Upgrade the ledger to a made-up format 4 and a new application revision during the run
+    #[arg(long)]
+    upgrade: bool,
     /// Instead of a seed, run every scenario in which two machines act as one of four members
     #[arg(long, conflicts_with_all = ["seed", "seeds", "faults", "villain"])]
     twins: bool,
@@ -131,6 +134,7 @@ pub(crate) fn run(common: &Common, args: &SimulateArgs) -> Result<ExitCode, Fail
         records: args.application == "records",
         overlays: args.overlay.clone(),
         observers: args.observers,
+        upgrade: args.upgrade,
         plant: parse::<Mutant>(args.mutant())?,
     };
     for overlay in &options.overlays {

@@ -180,7 +180,7 @@ impl Targets {
     pub(crate) fn application(&self) -> &str {
         let genesis = self.genesis.as_ref();
         genesis.map_or(records::PLUGIN.name, |genesis| {
-            &genesis.parameters.application
+            genesis.parameters.application_name()
         })
     }
 

@@ -69,7 +69,10 @@ impl EventChecker {
         );
         let application = rules.genesis().and_then(|genesis| {
             let registry = Registry::standard().ok()?;
-            Some((registry.get(&genesis.parameters.application).ok()?.make)())
+            Some((registry
+                .get(genesis.parameters.application_name())
+                .ok()?
+                .make)())
         });
         Self { rules, application }
     }

@@ -100,7 +100,8 @@ impl Members {
         known: Height,
         rules: &Rules,
     ) -> Result<Vec<ForgettableSpace>, AskError> {
-        let is_other = |genesis: &Genesis| genesis.parameters.application != records::PLUGIN.name;
+        let is_other =
+            |genesis: &Genesis| genesis.parameters.application_name() != records::PLUGIN.name;
         if rules.genesis().is_some_and(is_other)
             || known == Height(0) && self.is_empty_ledger(rules).await
         {

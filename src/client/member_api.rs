@@ -169,6 +169,14 @@ impl Api {
         self.get("/v1/signers", limit).await
     }
 
+    /// Returns the ledger's rules and the consents to an upgrade (`GET /v1/upgrade`).
+    pub async fn upgrade(
+        &self,
+        limit: Duration,
+    ) -> Result<consortium_api::UpgradeStatus, AskError> {
+        self.get("/v1/upgrade", limit).await
+    }
+
     /// Returns one page of the history of committees, starting at the view (epoch) `from`
     /// (`GET /v1/views`).
     pub async fn views(&self, from: ViewId, limit: Duration) -> Result<Views, AskError> {

@@ -391,7 +391,7 @@ fn shown(proof: &Proof, genesis: &Genesis, checked: &VerifiedCache) -> Result<Sh
         Proof::State(proof) => {
             let (header, root) = (&proof.header, certified_root(proof, genesis, checked)?);
             let registry = Registry::standard().map_err(unproved)?;
-            let plugin = registry.get(&genesis.parameters.application);
+            let plugin = registry.get(genesis.parameters.application_name());
             let plugin = plugin.map_err(unproved)?;
             let application = (plugin.make)();
             let value = application

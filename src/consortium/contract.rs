@@ -11,7 +11,7 @@ pub use consortium_blocks::Outcome;
 use consortium_blocks::evidence::Evidence;
 pub use consortium_blocks::evidence::FaultKind;
 use consortium_blocks::receipts::Receipt;
-use consortium_blocks::{Call, Group, Header, NextKey, SignedGroup, Signers};
+use consortium_blocks::{Call, Group, Header, LedgerRules, NextKey, SignedGroup, Signers};
 use consortium_bootstrap as bootstrap;
 use consortium_committee::{
     AnchorVote, Certificate, Height, MemberId, Promised, Taken, View, ViewId, VoterRecord,
@@ -21,7 +21,7 @@ use consortium_fsm as fsm;
 use consortium_membership::register::Register;
 use serde::{Deserialize, Serialize};
 
-use super::ledger::{Base, Effect, Snapshots, Views};
+use super::ledger::{Base, Effect, Snapshots, Unsupported, Views};
 use super::message::Block;
 
 /// A request from the driver to the replica, or the driver's response to an [`Event`].
@@ -364,6 +364,11 @@ pub enum Change {
     Regency(u64, MemberId),
     /// The replica has entered this view.
     View(ViewId),
+    /// These rules are in effect from this height.
+    Upgraded(LedgerRules, Height),
+    /// The replica has stopped, because the next block needs a newer program. It still serves the
+    /// blocks that it has.
+    Paused(Unsupported),
     /// A member has misbehaved.
     Fault(Fault),
     /// The overlay considers a member reachable (`true`) or suspects it (`false`).

@@ -1,13 +1,14 @@
 //! A read-only summary of the replica's state, for status reports.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use consortium_committee::{Height, MemberId, Regency};
 use consortium_consensus::Finality;
 
 use crate::LostSeats;
 use crate::contract::FaultKind;
-use crate::ledger::Snapshots;
+use crate::ledger::{Consents, Snapshots};
 
 /// The state of a replica, as shown to operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,6 +49,10 @@ pub struct Overview {
     pub finality: Finality,
     /// The number of members that take part in the finality protocol (the group engine).
     pub participants: usize,
+    /// The consents to an upgrade that this process has seen.
+    pub consents: Arc<Consents>,
+    /// The next committee, if one has been selected. It must consent to an upgrade too.
+    pub announced: Vec<MemberId>,
 }
 
 /// The contents of the pool, as shown to operators.

@@ -128,6 +128,12 @@ impl SignBytes {
         Self::open(b"consort/client\0\0", chain)
     }
 
+    /// Starts a statement by which a member consents to an upgrade of the ledger's rules.
+    #[doc(hidden)]
+    pub fn of_upgrade(chain: &Digest) -> Self {
+        Self::open(b"consort/upgrade\0", chain)
+    }
+
     fn open(tag: &[u8; 16], chain: &Digest) -> Self {
         let mut bytes = Vec::with_capacity(160);
         bytes.extend_from_slice(tag);

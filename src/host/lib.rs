@@ -15,6 +15,7 @@ pub mod recovery;
 pub mod save_barrier;
 pub mod snapshots;
 pub mod state_sync;
+pub mod upgrade;
 
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use bytes::Bytes;
 use consortium_application::Application;
 use consortium_committee::{Certificate, Height};
 use consortium_crypto::Digest;
+use consortium_membership::register::Refusal;
 use consortium_replica::{Block, Execute, Execution, Outcome};
 
 /// Read access to the blocks, certificates and batches that a member has stored.
@@ -44,23 +46,36 @@ pub trait StoredChain {
 }
 
 /// Executes `block` on `application`.
+///
+/// From format 3, members order operations without checking them, because they cannot know which
+/// rules will apply. An invalid operation therefore fails here, and the application never sees it.
 pub fn execute(application: &mut dyn Application, block: &Execute) -> Execution {
-    let operations: Vec<&[u8]> = block.operations.iter().map(|bytes| &bytes[..]).collect();
+    let rules = block.signers.rules();
+    let is_valid =
+        |operation: &Bytes| rules.format() < 3 || application.check_under(rules, operation).is_ok();
+    let valid: Vec<bool> = block.operations.iter().map(is_valid).collect();
+    let kept = (0..valid.len()).filter(|index| valid[*index]);
+    let operations: Vec<&[u8]> = kept.clone().map(|at| &block.operations[at][..]).collect();
+    let fewer = (operations.len() < valid.len()).then(|| block.signers.only(kept));
     let asked = consortium_application::Block {
         height: block.height.0,
         timestamp_us: block.timestamp_us,
         operations: &operations,
         sealed: block.is_sealed,
     };
-    let executed = application.execute_signed(&asked, &block.signers);
+    let executed = application.execute_signed(&asked, fewer.as_ref().unwrap_or(&block.signers));
     assert_eq!(
         executed.results.len(),
         operations.len(),
         "the application must return one result per operation"
     );
-    let outcomes = executed.results.into_iter().map(|one| Outcome {
-        code: one.code,
-        bytes: one.bytes,
+    let mut results = executed.results.into_iter();
+    let outcomes = valid.iter().map(|is_valid| {
+        let result = is_valid.then(|| results.next()).flatten();
+        result.unwrap_or_else(|| Outcome {
+            code: Refusal::Malformed.code(),
+            bytes: Bytes::new(),
+        })
     });
     Execution {
         height: block.height,

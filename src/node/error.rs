@@ -316,6 +316,13 @@ impl From<IndexError> for ReplayError {
 }
 
 impl NodeError {
+    /// Returns the error for data that needs a newer program. Its kind tells it apart from damage.
+    pub(crate) fn unsupported(why: impl ToString) -> Self {
+        let what = "this member cannot start".into();
+        let source = io::Error::new(io::ErrorKind::Unsupported, why.to_string());
+        Self::System { what, source }
+    }
+
     pub(crate) fn no_entropy(source: io::Error) -> Self {
         let what = "cannot get random bytes from the operating system".into();
         Self::System { what, source }

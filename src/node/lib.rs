@@ -8,7 +8,7 @@
 //!
 //! 1. Helpers: `clock`, `timers`, `wakeup`, `outbound`, `signals`, `shell_quoting`.
 //! 2. Files: `config`, `keys`, `identity`, `predecessor_state`, `store`.
-//! 3. Errors and setup: `error`, `progress`, `open_files`, `selftest`, `init`.
+//! 3. Errors and setup: `error`, `progress`, `open_files`, `selftest`, `init`, `upgrade_files`.
 //! 4. What threads share: `messages`, `removal`, `peers`, `status`, `held_states`, `spawner`.
 //! 5. Threads: `intake`, `overlay`, `forgettable`, `sync`, `replica`.
 //! 6. Opening a directory: `recovery`, `folder_access`, `member_files`, `member_dir`,
@@ -69,6 +69,8 @@ mod sync;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod timers;
+#[doc(hidden)]
+pub mod upgrade_files;
 mod wakeup;
 
 pub use self::compat::*;

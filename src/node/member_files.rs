@@ -8,7 +8,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
-use consortium_application::{Plugin, Registry};
+use consortium_application::{Plugin, Registry, newest_rules};
 use consortium_blocks::{Genesis, saved_text};
 use consortium_committee::{MemberId, View};
 use consortium_crypto::{SecretKey, Verifier};
@@ -24,6 +24,7 @@ use super::keys::seat_keys::SeatKeys;
 use super::predecessor_state::PredecessorState;
 use super::progress::Progress;
 use super::recovery::{self, Opening, Recovered};
+use super::upgrade_files::Fence;
 
 /// The options for starting a [`Node`](crate::Node).
 #[derive(Debug)]
@@ -79,6 +80,7 @@ pub(crate) struct MemberFiles {
     client: Option<SecretKey>,
     pub(crate) me: MemberId,
     pub(super) store: Store,
+    pub(super) fence: Fence,
     pub(crate) keys: SeatKeys,
     /// Whether one of our consensus keys may have voted.
     pub(super) has_voted: bool,
@@ -88,7 +90,7 @@ impl MemberFiles {
     pub(crate) fn open(options: &Options) -> Result<Self, NodeError> {
         let dir = &options.dir;
         let genesis = read_genesis(dir, &options.config)?;
-        let plugin = Registry::standard()?.get(&genesis.parameters.application)?;
+        let plugin = Registry::standard()?.get(genesis.parameters.application_name())?;
         let document = dir.join(&options.config.genesis);
         let carried = PredecessorState::load(&genesis, &document, plugin.make)?;
         let identity = keys::identity(dir)?;
@@ -136,7 +138,9 @@ impl MemberFiles {
             }
             .into());
         }
+        let supported = newest_rules(&*(plugin.make)());
         Ok(Self {
+            fence: Fence::open(&data, genesis.rules(), supported)?,
             genesis,
             carried,
             view,

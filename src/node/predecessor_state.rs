@@ -37,6 +37,8 @@ pub struct PredecessorState {
     names: Arc<BTreeMap<Name, Height>>,
     /// The application's entries.
     entries: Vec<(Bytes, Bytes)>,
+    /// The format of the ledger from which the state was captured. A state file does not store it.
+    format: Option<u8>,
 }
 
 /// The reason why a state file cannot be used. No data was changed.
@@ -90,7 +92,14 @@ impl PredecessorState {
         Self {
             names: Arc::new(names.collect()),
             entries: application.entries().collect(),
+            format: Some(ledger.rules_in_effect().format()),
         }
+    }
+
+    /// Returns the format that a successor must have, or `None` if the state was read from a file.
+    #[doc(hidden)]
+    pub fn format(&self) -> Option<u8> {
+        self.format
     }
 
     /// Returns the path of the state file for the genesis file at `document`.
@@ -124,7 +133,7 @@ impl PredecessorState {
         let mut application = make();
         let filled = carried.fill(&mut *application);
         filled.map_err(|error| damaged(error.to_string()))?;
-        let got = carried.digest(&genesis.parameters.application, &*application);
+        let got = carried.digest(genesis.parameters.application_name(), &*application);
         let want = predecessor.state_digest;
         if got == want {
             Ok(Some(carried))
@@ -218,7 +227,11 @@ fn read(bytes: &Bytes) -> Result<PredecessorState, Malformed> {
     }
     Malformed::unless(reader.is_empty())?;
     let names = Arc::new(names);
-    Ok(PredecessorState { names, entries })
+    Ok(PredecessorState {
+        names,
+        entries,
+        format: None,
+    })
 }
 
 #[cfg(test)]

@@ -294,6 +294,13 @@ impl SharedStatus {
             Change::Regency(regency, leader) => {
                 tracing::info!(regency, %leader, "new leader")
             }
+            Change::Upgraded(rules, since) => {
+                tracing::info!(%since, "the ledger has been upgraded to {rules}")
+            }
+            Change::Paused(why) => {
+                tracing::error!(%why, "this member has paused");
+                self.halt(format!("this member has paused: {why}"));
+            }
             Change::Fault(fault) => {
                 let is_proved = fault.evidence.is_some();
                 let kind = fault.kind.name();

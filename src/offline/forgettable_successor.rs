@@ -38,7 +38,7 @@ pub struct Carried {
 /// Copies the erasable values that a new ledger inherits with its predecessor's final state
 /// (`legacy`). They are written to a directory next to the genesis file at the path `document`.
 pub fn carry(origin: &Origin<'_>, legacy: &Legacy, document: &Path) -> io::Result<Carried> {
-    if legacy.parameters.application != records::PLUGIN.name {
+    if legacy.parameters.application_name() != records::PLUGIN.name {
         return Ok(Carried::default());
     }
     let to = Files(folder(document));

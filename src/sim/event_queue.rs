@@ -61,6 +61,8 @@ pub(crate) enum Happening {
     /// Two clients each send a request, to test that a lying member cannot deceive them. One client
     /// reads a value, and the other fetches events.
     Read,
+    /// The operators install programs, and the members submit what an upgrade needs.
+    Upgrade,
 }
 
 impl Happening {
@@ -80,6 +82,7 @@ impl Happening {
             | Self::Client
             | Self::Abuse
             | Self::Read
+            | Self::Upgrade
             | Self::MembershipPlan
             | Self::FaultSchedule(_)
             | Self::Cut(..) => None,

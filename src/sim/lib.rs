@@ -93,6 +93,9 @@ pub struct Options {
     /// The number of machines that follow the ledger without being members. With `None` the seed
     /// chooses 0 or 1.
     pub observers: Option<u32>,
+    /// Whether the operators upgrade the ledger to a made-up format 4 and a new revision of its
+    /// application. The ledger is then founded with format 2 or 3.
+    pub upgrade: bool,
     /// A bug to inject into the members, to test the oracles. It needs the feature `plants`.
     pub plant: Option<Mutant>,
 }
@@ -117,6 +120,7 @@ impl Options {
             records,
             overlays,
             observers,
+            upgrade,
             plant,
         } = self;
         let mut replay = format!(
@@ -156,6 +160,9 @@ impl Options {
         if let Some(observers) = observers {
             replay += &format!(" --observers {observers}");
         }
+        if *upgrade {
+            replay += " --upgrade";
+        }
         if *records {
             replay += " --application records";
         }
@@ -185,6 +192,7 @@ impl Default for Options {
             records: false,
             overlays: Vec::new(),
             observers: None,
+            upgrade: false,
             plant: None,
         }
     }

@@ -238,7 +238,11 @@ impl Setting {
             }
         });
         let genesis = Genesis {
-            version: if options.records { GENESIS_VERSION } else { 1 },
+            version: match (options.upgrade, options.records) {
+                (true, _) if self.seed.is_multiple_of(3) => 2,
+                (false, false) => 1,
+                (true, _) | (false, true) => GENESIS_VERSION,
+            },
             name: "simulated".into(),
             founded_us: 1_600_000_000_000_000,
             parameters: self.parameters.clone(),

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use consortium_blocks::Genesis;
+use consortium_blocks::{Genesis, LedgerRules};
 use consortium_committee::{Height, MemberId, View, ViewId};
 use consortium_crypto::{Digest, Verifier};
 use consortium_fsm::PaceOptions;
@@ -24,6 +24,7 @@ use super::actors::member::{Fate, Member, Running};
 use super::actors::membership_plan::MembershipPlan;
 use super::actors::newcomers::NewcomerGroup;
 use super::actors::readers::Readers;
+use super::actors::upgrades::UpgradePlan;
 use super::audit::Audit;
 use super::event_queue::{Happening, Queue};
 use super::faults::Fault;
@@ -68,6 +69,8 @@ pub(crate) struct Ground {
     pub(crate) by_id: BTreeMap<MemberId, usize>,
     /// The checker for incoming frames in each view. A frame is checked in its receiver's view.
     pub(crate) frame_checkers: BTreeMap<ViewId, FrameChecker>,
+    /// The newest rules that each machine's program supports, if an upgrade has set them.
+    pub(crate) programs: BTreeMap<MemberId, LedgerRules>,
 }
 
 impl Ground {
@@ -90,6 +93,7 @@ impl Ground {
             view,
             verifier,
             frame_checkers: BTreeMap::from([(ViewId(0), frame_checkers)]),
+            programs: BTreeMap::new(),
         };
         (ground, members)
     }
@@ -117,6 +121,7 @@ pub(crate) struct World {
     pub(crate) hints: Hints,
     pub(crate) abuser: Option<Abuser>,
     pub(crate) readers: Option<Readers>,
+    pub(crate) upgrade_plan: UpgradePlan,
     /// Whether the membership changes in this run.
     pub(crate) has_membership_plan: bool,
     pub(crate) membership_plan: MembershipPlan,
@@ -172,6 +177,7 @@ impl World {
                 .map(|member| Abuser::new(member, setting.abuser_secret(), rng(22))),
             readers: (setting.member_with(VillainKind::LIAR))
                 .map(|liar| Readers::new(genesis, liar, rng(23))),
+            upgrade_plan: UpgradePlan::new(rng(31)),
             has_membership_plan: setting.newcomers > 0,
             membership_plan: MembershipPlan::new(options, genesis, ground.by_id.clone()),
             next_act: 0,
@@ -218,6 +224,7 @@ impl World {
         }
         self.abuse();
         self.read_and_follow();
+        self.begin_upgrade();
         self.begin_faults();
     }
 
@@ -354,6 +361,7 @@ impl World {
             }
             Happening::NewcomerGroup => self.start_newcomer_group(),
             Happening::Abuse => self.abuse(),
+            Happening::Upgrade => self.advance_upgrade(),
             Happening::Read => self.read_and_follow(),
         }
         true

@@ -40,6 +40,8 @@ pub use packs::{PackError, Packs, is_pack_name};
 pub use reader::LogReader;
 pub use recovery::{Reading, Recovered};
 pub use sealed::{SealedError, read_sealed, write_sealed};
+#[doc(hidden)]
+pub use store::Requirement;
 pub use store::{Store, StoreError, StoreId};
 #[cfg(any(test, feature = "testing"))]
 pub use tables::Tapped;

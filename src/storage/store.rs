@@ -4,6 +4,10 @@
 //! repeated in every log file and in the member's consensus key files. A member can therefore
 //! detect that a key has been separated from the log that records its votes. Signing with such a
 //! key could contradict those votes.
+//!
+//! The first line of the ID file can also name the rules of the ledger that a program must support
+//! to use the directory. A program that predates upgrades rejects that line as an unknown format,
+//! before it has opened anything else.
 
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -15,6 +19,18 @@ use consortium_util::fs::replace_file;
 const STORE_FILE: &str = "STORE";
 const LOCK_FILE: &str = "LOCK";
 const STORE_HEAD: &str = "consortium store 1";
+/// The start of the first line if the directory has a [`Requirement`].
+const REQUIRING_HEAD: &str = "consortium store 2, for ledger format ";
+
+/// The rules of the ledger that a program must support to use a data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Requirement {
+    /// The ledger's format.
+    pub format: u8,
+    /// The revision of the application.
+    pub revision: u32,
+}
 
 /// The random ID of a data directory. A consensus key that was used with one directory cannot be
 /// used with another.
@@ -102,7 +118,7 @@ impl Store {
             // Writing a new ID is safe even if the old ID file was lost. An existing log then fails
             // to open, because its files contain the old ID.
             Err(StoreError::Missing { path }) => {
-                replace_file(&path, id_text(fresh).as_bytes()).map_err(failed(&path))?;
+                replace_file(&path, id_text(fresh, None).as_bytes()).map_err(failed(&path))?;
                 Ok(Self {
                     dir: dir.into(),
                     id: fresh,
@@ -126,6 +142,23 @@ impl Store {
 
     /// Reads the ID of `dir` without locking it.
     pub fn read_id(dir: &Path) -> Result<StoreId, StoreError> {
+        Ok(Self::read(dir)?.0)
+    }
+
+    /// Reads the requirement of `dir`, if it has one.
+    #[doc(hidden)]
+    pub fn requirement(dir: &Path) -> Result<Option<Requirement>, StoreError> {
+        Ok(Self::read(dir)?.1)
+    }
+
+    /// Durably sets the requirement of `dir`, which the caller must have locked.
+    #[doc(hidden)]
+    pub fn require(dir: &Path, requirement: Requirement) -> Result<(), StoreError> {
+        let (path, id) = (dir.join(STORE_FILE), Self::read_id(dir)?);
+        replace_file(&path, id_text(id, Some(requirement)).as_bytes()).map_err(failed(&path))
+    }
+
+    fn read(dir: &Path) -> Result<(StoreId, Option<Requirement>), StoreError> {
         let path = dir.join(STORE_FILE);
         let text = match fs::read(&path) {
             Ok(text) => text,
@@ -135,7 +168,7 @@ impl Store {
             Err(source) => return Err(StoreError::Io { path, source }),
         };
         match parse_id(&text) {
-            Some(id) => Ok(id),
+            Some(found) => Ok(found),
             None => Err(unreadable(path, &text)),
         }
     }
@@ -189,19 +222,29 @@ fn lock(dir: &Path) -> Result<File, StoreError> {
     }
 }
 
-fn id_text(id: StoreId) -> String {
-    let head = format!("{STORE_HEAD}\n{id}\n");
+fn id_text(id: StoreId, requirement: Option<Requirement>) -> String {
+    let head = match requirement {
+        None => format!("{STORE_HEAD}\n{id}\n"),
+        Some(Requirement { format, revision }) => {
+            format!("{REQUIRING_HEAD}{format} revision {revision}\n{id}\n")
+        }
+    };
     let crc = crc32c::crc32c(head.as_bytes());
     format!("{head}{crc:08x}\n")
 }
 
-fn parse_id(text: &[u8]) -> Option<StoreId> {
-    let line = std::str::from_utf8(text).ok()?.lines().nth(1)?.to_owned();
-    let mut id = [0; 16];
-    hex::decode_to_slice(line, &mut id).ok()?;
+fn parse_id(text: &[u8]) -> Option<(StoreId, Option<Requirement>)> {
+    let mut lines = std::str::from_utf8(text).ok()?.lines();
+    let requirement = lines.next()?.strip_prefix(REQUIRING_HEAD).and_then(|rest| {
+        let (format, revision) = rest.split_once(" revision ")?;
+        let (format, revision) = (format.parse().ok()?, revision.parse().ok()?);
+        Some(Requirement { format, revision })
+    });
+    let mut id = StoreId([0; 16]);
+    hex::decode_to_slice(lines.next()?, &mut id.0).ok()?;
     // Comparing the whole text detects any flipped bit, even one that only changes the case of a
     // hex digit.
-    (id_text(StoreId(id)).as_bytes() == text).then_some(StoreId(id))
+    (id_text(id, requirement).as_bytes() == text).then_some((id, requirement))
 }
 
 /// Returns the error for an ID file that could not be parsed. If the file's checksum is valid, the

@@ -228,6 +228,8 @@ def chain_of(genesis: Json) -> bytes:
     out += [u(32, risk["byzantine_ppm"], risk["crashed_ppm"]), u(64, risk["one_in"])]
     if p["clients"] == "open":
         out += [b"\0"]
+    elif p["clients"] == "members":
+        out += [b"\1", u(32, 1), b"every client that a member names"]
     else:
         out += [b"\1", u(32, len(p["clients"]["listed"])), *map(fixed, p["clients"]["listed"])]
     out += [u(32, len(genesis["founders"]))]

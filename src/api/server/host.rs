@@ -178,6 +178,12 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
+    /// Returns the ledger's rules, and the consents to an upgrade that this member has seen.
+    fn upgrade(&self) -> Answer<'_, crate::UpgradeStatus> {
+        let what = "a status of upgrades".into();
+        Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
+    }
+
     /// Returns what this member knows about its peers through gossip. Must respond from memory.
     fn overlay(&self) -> Answer<'_, OverlayStatus> {
         let what = "an overlay".into();

@@ -256,6 +256,13 @@ pub(super) async fn signers(member: Member, _: Ask<NoQuery>) -> Result<Json<Sign
     member.state.read(member.host.signers()).await.map(Json)
 }
 
+pub(super) async fn upgrade(
+    member: Member,
+    _: Ask<NoQuery>,
+) -> Result<Json<crate::UpgradeStatus>, Problem> {
+    member.state.read(member.host.upgrade()).await.map(Json)
+}
+
 pub(super) async fn checkpoints(
     member: Member,
     _: Ask<NoQuery>,

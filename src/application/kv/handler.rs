@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::super::{
-    Application, Block, Change, CheckError, Chunks, Executed, Outcome, Reader, RestoreError,
-    Signer, Signers, Snapshot, TableEntries, VerifyError,
+    Application, Block, Change, CheckError, Chunks, Executed, LedgerRules, Outcome, Reader,
+    RestoreError, Signer, Signers, Snapshot, TableEntries, VerifyError, newest_rules,
 };
 use super::json::check_error;
 use super::{Code, KEY, Kv, VALUE, ValueRef, entry_bytes, key_path, outcome};
@@ -53,6 +53,27 @@ pub trait Handler: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Like [`Handler::check`], but for a ledger of format 3 or later, whose rules are `rules`.
+    /// Override it to accept an operation that a later revision adds, which `check` must reject.
+    ///
+    /// # Errors
+    ///
+    /// Return a [`CheckError`] that tells the submitter what to correct.
+    fn check_under(
+        &self,
+        rules: LedgerRules,
+        operation: &Self::Operation,
+    ) -> Result<(), CheckError> {
+        let _ = rules;
+        self.check(operation)
+    }
+
+    /// Returns the newest revision of its own rules that the handler supports. Raise it when you
+    /// change results, and make the change depend on [`State::rules`].
+    fn revision(&self) -> u32 {
+        0
+    }
+
     /// Executes `operation` and returns its result for the submitter.
     ///
     /// # Errors
@@ -74,6 +95,7 @@ pub trait Handler: Send + Sync + 'static {
 pub struct State<'a> {
     kv: &'a Kv,
     timestamp_us: u64,
+    rules: LedgerRules,
     signer: &'a Signer,
     changes: BTreeMap<Bytes, Option<Bytes>>,
     /// The size of the whole state after this operation's writes, in the bytes that count towards
@@ -82,10 +104,11 @@ pub struct State<'a> {
 }
 
 impl<'a> State<'a> {
-    fn new(kv: &'a Kv, timestamp_us: u64, signer: &'a Signer) -> Self {
+    fn new(kv: &'a Kv, timestamp_us: u64, rules: LedgerRules, signer: &'a Signer) -> Self {
         Self {
             kv,
             timestamp_us,
+            rules,
             signer,
             changes: BTreeMap::new(),
             bytes: kv.bytes,
@@ -96,6 +119,11 @@ impl<'a> State<'a> {
     /// the same on all members.
     pub fn timestamp_us(&self) -> u64 {
         self.timestamp_us
+    }
+
+    /// Returns the rules under which the operation executes.
+    pub fn rules(&self) -> LedgerRules {
+        self.rules
     }
 
     /// Returns who authorised the operation. This is normally the signing key, with its registered
@@ -172,9 +200,17 @@ impl<H: Handler> Handled<H> {
 }
 
 /// Decodes an operation, and checks it with `handler`.
-fn read<H: Handler>(handler: &H, bytes: &[u8]) -> Result<H::Operation, CheckError> {
+fn read<H: Handler>(
+    handler: &H,
+    rules: LedgerRules,
+    bytes: &[u8],
+) -> Result<H::Operation, CheckError> {
     let operation = serde_json::from_slice(bytes).map_err(check_error)?;
-    handler.check(&operation)?;
+    if rules.format() >= 3 {
+        handler.check_under(rules, &operation)?;
+    } else {
+        handler.check(&operation)?;
+    }
     Ok(operation)
 }
 
@@ -184,14 +220,15 @@ fn apply<H: Handler>(
     kv: &mut Kv,
     operation: &[u8],
     timestamp_us: u64,
+    rules: LedgerRules,
     signer: &Signer,
 ) -> Outcome {
-    let Ok(operation) = read(handler, operation) else {
+    let Ok(operation) = read(handler, rules, operation) else {
         // This should not happen, because correct members reject an invalid operation before it
         // enters a block.
         return refused(UNFIT, "it is no operation".to_owned());
     };
-    let mut state = State::new(kv, timestamp_us, signer);
+    let mut state = State::new(kv, timestamp_us, rules, signer);
     match handler.apply(operation, &mut state) {
         Ok(bytes) => {
             let changes = state.changes;
@@ -207,7 +244,15 @@ fn apply<H: Handler>(
 
 impl<H: Handler> Application for Handled<H> {
     fn check(&self, operation: &[u8]) -> Result<(), CheckError> {
-        read(&self.handler, operation).map(|_| ())
+        self.check_under(LedgerRules::default(), operation)
+    }
+
+    fn check_under(&self, rules: LedgerRules, operation: &[u8]) -> Result<(), CheckError> {
+        read(&self.handler, rules, operation).map(|_| ())
+    }
+
+    fn revision(&self) -> u32 {
+        self.handler.revision()
     }
 
     fn check_submitted(&self, operation: &[u8]) -> Result<(), CheckError> {
@@ -220,11 +265,11 @@ impl<H: Handler> Application for Handled<H> {
     }
 
     fn execute_signed(&mut self, block: &Block<'_>, signers: &Signers) -> Executed {
-        let (Self { handler, kv }, mut index) = (self, 0);
-        kv.execute_by(block, |kv, operation| {
+        let (handler, rules, mut index) = (&self.handler, signers.rules(), 0);
+        self.kv.execute_by(block, |kv, operation| {
             let signer = signers.of(index);
             index += 1;
-            apply(handler, kv, operation, block.timestamp_us, signer)
+            apply(handler, kv, operation, block.timestamp_us, rules, signer)
         })
     }
 
@@ -234,7 +279,7 @@ impl<H: Handler> Application for Handled<H> {
 
     fn operation_from_json(&self, operation: &Value) -> Result<Vec<u8>, CheckError> {
         let read = H::Operation::deserialize(operation).map_err(check_error)?;
-        self.handler.check(&read)?;
+        self.handler.check_under(newest_rules(self), &read)?;
         serde_json::to_vec(&read).map_err(check_error)
     }
 

@@ -41,7 +41,7 @@ pub(crate) async fn submit(
 
 /// Like [`submit`], but sends the encoded operation `bytes`, which must have the same effect as
 /// `operation`. The `decode` callback parses the result of each member's transaction.
-pub(super) async fn submit_as(
+pub(crate) async fn submit_as(
     targets: &Targets,
     folders: &[PathBuf],
     operation: &Operation,
@@ -106,8 +106,8 @@ pub(super) fn check_format(targets: &Targets, what: &str) -> Result<(), Failure>
     } else {
         Err(Failure::refused(
             format!("this ledger uses format 1, which does not support {what}"),
-            "a ledger's format cannot be changed, so this needs a new ledger that is created \
-             without --format 1",
+            "format 1 cannot be upgraded, so this needs a new ledger that is created without \
+             --format 1",
         ))
     }
 }
@@ -168,9 +168,11 @@ fn next_of(operation: &Operation, refusal: Refusal) -> NextStep {
             "the current rules are under 'parameters' in ",
             on_ledger("member list -o json"),
         ],
-        Refusal::ClientsOpen => "only a ledger that was created with `consortium init --client \
-                                 KEY` restricts who may submit"
-            .into(),
+        Refusal::ClientsOpen => next![
+            "only a ledger that was created with `consortium init --client KEY` or `--clients \
+             members` restricts who may submit. To close this one, propose ",
+            on_member("member client admit members"),
+        ],
         Refusal::BadEvidence => "evidence of misbehaviour expires when the view (epoch) in which \
             it arose ends. To exclude the member anyway, propose `consortium member remove ID`"
             .into(),

@@ -110,6 +110,7 @@ fn check_archive<T>(
     verify(options).map_err(|error| match error {
         VerifyError::Objects(error) => error.into(),
         VerifyError::Carried(_) => Failure::refused(&error, advice_for_dir(&error)),
+        _ if needs_newer_program(&error) => Failure::refused(&error, advice_for_dir(&error)),
         VerifyError::NothingArchived { .. } => Failure::refused(
             error,
             "check the address, and that --genesis belongs to the archived ledger. To create the \
@@ -128,9 +129,15 @@ fn check_archive<T>(
     })
 }
 
+fn needs_newer_program(error: &VerifyError) -> bool {
+    let unsupported = std::io::ErrorKind::Unsupported;
+    matches!(error, VerifyError::Io { source, .. } if source.kind() == unsupported)
+}
+
 /// Returns advice for an error that prevented the verification.
 fn advice_for_dir(error: &VerifyError) -> &'static str {
     match error {
+        _ if needs_newer_program(error) => "repeat this command with a newer release",
         VerifyError::Carried(_) => {
             "put the .state file that 'restore' wrote next to the genesis file"
         }

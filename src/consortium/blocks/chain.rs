@@ -217,7 +217,7 @@ impl Chain {
     /// Discards the pending blocks that have been applied, and returns whether another may begin.
     pub(crate) fn prepare_next(&mut self) -> bool {
         self.pending = self.pending.split_off(&self.ledger.height().next());
-        self.under_way.is_none() && !self.has_halted
+        self.under_way.is_none() && !self.has_halted && !self.ledger.is_paused()
     }
 
     /// Asks the application to execute the next block, if there is one. All of that block's batches

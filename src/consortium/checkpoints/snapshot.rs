@@ -19,10 +19,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use consortium_blocks::SEGMENT_BYTES_MAX;
 use consortium_blocks::codec::{self, ENCODED_BYTES_MAX};
+use consortium_blocks::{LedgerRules, SEGMENT_BYTES_MAX};
 use consortium_checkpoint::{Leaf, MANIFEST_LEAVES_MAX, Manifest, ManifestError, Section};
-use consortium_committee::Taken;
+use consortium_committee::{Height, Taken};
 use consortium_crypto::{Digest, Domain, Hasher};
 use consortium_membership::register::{ROW_KEYS, Register, RowsError};
 
@@ -259,6 +259,14 @@ impl Reader {
             }
         }
         Ok(())
+    }
+
+    /// Returns the rules in effect in the snapshot and the first block under them, without decoding
+    /// anything that a later format may change.
+    pub fn peek_rules(&self) -> Option<(LedgerRules, Height)> {
+        let mut reader = consortium_util::Reader::new(self.head.strip_prefix(&[VERSION])?);
+        let [_parts, _core, clients] = [(); 3].map(|()| reader.prefixed().ok());
+        Register::peek_rules(clients?)
     }
 
     /// Returns the decoded state for the ledger with the ID `chain`.

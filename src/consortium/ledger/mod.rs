@@ -22,6 +22,7 @@ mod memory_shares;
 mod parts;
 mod remembered;
 mod snapshot_schedule;
+mod upgrade;
 mod verdicts;
 mod views;
 
@@ -33,7 +34,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_blocks::quota::Shares;
-use consortium_blocks::{Body, Genesis, Group, Header, Parameters, Transaction};
+use consortium_blocks::{
+    Body, GENESIS_VERSION, Genesis, Group, Header, LedgerRules, Parameters, Transaction,
+};
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
 use consortium_membership::register::{self, Register, ThresholdKey};
@@ -45,6 +48,7 @@ pub use self::memory::{Entries, Memory};
 pub use self::memory_shares::{RESERVE, Remembered};
 pub use self::parts::{Parts, RestoreError};
 pub use self::snapshot_schedule::{Base, Snapshots};
+pub use self::upgrade::{Consents, Unsupported};
 use self::verdicts::{Judgement, judge};
 pub use self::views::{Announced, Due, Effect, Views};
 use super::OUTCOME_BYTES_MAX;
@@ -117,12 +121,17 @@ struct UnderWay {
     bytes: u64,
     judgement: Judgement,
     own: courses::Own,
+    upgrades: upgrade::Found,
 }
 
 /// The replicated state that follows from the decided blocks, apart from the application's.
 #[derive(Clone, Debug)]
 pub struct Ledger {
     parameters: Parameters,
+    /// The newest rules that this program can execute. This is not part of the state.
+    supported: LedgerRules,
+    /// The consents to an upgrade that this ledger has seen. They are not part of the state either.
+    consents: Arc<Consents>,
     verifier: Verifier,
     register: Arc<Register>,
     /// The names of the members that can vote on governance proposals (ballots).
@@ -155,6 +164,8 @@ impl Ledger {
         register.recall(&genesis.founders);
         let mut ledger = Self {
             parameters: genesis.parameters.clone(),
+            supported: LedgerRules::new(GENESIS_VERSION, 0),
+            consents: Arc::default(),
             verifier: Verifier::ed25519(),
             voters: Arc::new(register.voters_names()),
             shares: Arc::new(register.shares()),
@@ -325,7 +336,7 @@ impl Ledger {
     /// # Panics
     ///
     /// Panics if another block has begun, or if the decided proposal is not for the next height and
-    /// the current view.
+    /// the current view. Also panics if the ledger [is paused](Ledger::is_paused).
     pub fn begin(&mut self, decided: Decided) -> Execute {
         let tip = &self.parts.tip;
         assert!(
@@ -341,6 +352,7 @@ impl Ledger {
             decided.view, self.parts.views.present,
             "a block must belong to the current view"
         );
+        assert!(!self.is_paused(), "a block must execute under known rules");
         let Decided {
             height,
             view,
@@ -355,11 +367,14 @@ impl Ledger {
         let body = self.effective(body);
         let bytes = groups.iter().map(self::snapshot_schedule::weigh).sum();
         let judgement = judge(self, height, groups);
-        let (operations, signers, own) = courses::sort(self, height, &judgement.fresh);
+        let (operations, signers, mut own) = courses::sort(self, height, &judgement.fresh);
+        let upgrades = upgrade::find(self, &judgement.fresh, &mut own);
+        // Members that pause after a switch cannot sign a later header, so it needs its own seal.
+        let is_asked = decided.is_sealed || upgrades.has_switch();
         let execute = Execute {
             height,
             timestamp_us: timestamp(tip.timestamp_us, decided.proposed_us),
-            is_sealed: is_sealed(height, &body, decided.is_sealed, &self.parameters),
+            is_sealed: is_sealed(height, &body, is_asked, &self.parameters),
             operations,
             signers,
         };
@@ -372,6 +387,7 @@ impl Ledger {
             bytes,
             judgement,
             own,
+            upgrades,
         });
         execute
     }

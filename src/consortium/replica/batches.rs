@@ -29,10 +29,11 @@ impl Consortium {
     }
 
     fn may_admit(&self) -> bool {
-        !matches!(
+        let is_down = matches!(
             self.ordering.normal_state(),
             NormalState::Initial {} | NormalState::Recovering {} | NormalState::Failed {}
-        )
+        );
+        !is_down && !self.is_paused()
     }
 
     /// Handles a submission like `Command::Submit`, for transactions that are expected to read
@@ -73,7 +74,7 @@ impl Consortium {
         out: &mut Out,
     ) -> Result<(), Denied> {
         if !self.may_admit() {
-            let state = self.ordering.state();
+            let state = self.state_name();
             return Err(Denied::NotReady { state });
         }
         // Reject transactions that would wait longer than this. Such a backlog could make the

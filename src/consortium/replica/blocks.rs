@@ -177,6 +177,7 @@ impl Consortium {
         let register = applied.register.clone();
         out.save(Record::Block(applied.block.clone()));
         out.emit(Event::Applied(Box::new(applied)));
+        self.report_switch(height, out);
         if let Some(base) = self.chain.ledger().base() {
             out.emit(Event::Snapshot(Box::new(base)));
         }
@@ -207,7 +208,7 @@ impl Consortium {
         if self.chain.ordered() > ordered_before {
             self.dissemination.progressed(out);
         }
-        if self.dissemination.flushes_after_block(&self.pool, out) {
+        if !self.is_paused() && self.dissemination.flushes_after_block(&self.pool, out) {
             self.flush(now, out);
         }
     }

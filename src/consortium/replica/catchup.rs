@@ -56,6 +56,9 @@ impl Consortium {
     }
 
     fn on_catchup_outputs(&mut self, now: Time, wanted: Vec<Output>, out: &mut Out) {
+        if self.is_paused() {
+            return;
+        }
         for output in wanted {
             match output {
                 Output::AskBlocks(peer, from) => out.send(To::One(peer), Message::Request(from)),
@@ -216,7 +219,8 @@ impl Consortium {
         let starts = blocks.first().map(|block| block.header.height);
         let is_next = starts.is_some_and(|height| height <= reach.next());
         let brings_news = certificate.ballot.height > tip;
-        if !is_next || !brings_news || self.chain.pending().len() > PENDING_MAX {
+        if !is_next || !brings_news || self.is_paused() || self.chain.pending().len() > PENDING_MAX
+        {
             return;
         }
         let are_first = self.chain.pending().is_empty();
@@ -250,6 +254,7 @@ impl Consortium {
             bootstrap::Message::Ask(Ask::Anchor(view, nonce)) if view == self.view.id() => {
                 let (view, genesis) = (&self.view, &self.options.genesis);
                 if !self.chain.has_halted()
+                    && !self.is_paused()
                     && let Some(standing) =
                         self.anchors
                             .vote(now, from, nonce, view, &self.ordering, genesis)

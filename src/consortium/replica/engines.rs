@@ -177,6 +177,9 @@ impl Consortium {
     #[doc(hidden)]
     pub fn finish_job(&mut self, now: Time, job: Job, out: &mut Out) {
         let before = self.ordering.normal_state();
+        if self.is_paused() {
+            return;
+        }
         if job.owner() == Owner::Committee {
             let outputs = self.leaderless().engine().finish(job);
             self.on_committee_outputs(now, outputs, out);

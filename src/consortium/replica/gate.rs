@@ -81,7 +81,7 @@ impl Consortium {
     /// Returns whether we have stopped taking part in the finality protocol. A member that halted
     /// because of a fork continues, to help the others choose a branch.
     fn has_left_gate(&self) -> bool {
-        self.chain.has_halted() && self.witnessed.fork().is_none()
+        self.is_paused() || self.chain.has_halted() && self.witnessed.fork().is_none()
     }
 
     /// Handles a frame of the finality protocol from another member.
@@ -97,6 +97,9 @@ impl Consortium {
                 .faults
                 .report_unproved(from, FaultKind::BadMessage, out);
         };
+        if self.is_paused() && !matches!(say, Say::Ask(_)) {
+            return;
+        }
         let takes_part = self.gate_mut().takes_part(&from);
         match say {
             Say::Final(block) => self.gate_mut().on_final(from, block),

@@ -14,6 +14,7 @@ mod certificates;
 mod engines;
 mod gate;
 mod overlay;
+mod paused;
 mod state;
 mod views;
 
@@ -172,10 +173,16 @@ impl Consortium {
 
     /// Passes one input to the consensus state machines and executes their outputs.
     fn drive_fsm(&mut self, now: Time, input: Input<Ordering>, out: &mut Out) {
+        let is_paused = self.is_paused();
+        if is_paused && !matches!(input, Input::Command(fsm::Command::Certified(..))) {
+            return;
+        }
         let mut inner = Outbox::new();
         self.ordering.handle(now, input, &mut inner);
         for output in inner.drain() {
             match output {
+                // A certificate can open further heights for voting, but those votes stay here.
+                Output::Send { .. } | Output::Arm { .. } | Output::Emit(_) if is_paused => {}
                 Output::Save(fsm::Record::Voter(record)) => {
                     out.save(Record::Voter(self.view.id(), record));
                 }
@@ -283,6 +290,9 @@ impl Consortium {
         match command {
             Command::Start => {
                 self.start_plugins(now, out);
+                if self.is_paused() {
+                    return self.report_pause(out);
+                }
                 self.begin_view(now, out);
                 self.count_losses();
                 self.resume(now, out);
@@ -345,6 +355,9 @@ impl Consortium {
     /// Does the follow-up work after an input, such as applying or proposing the next block.
     /// `before` is the state of the `normal` state machine before that input.
     fn settle(&mut self, now: Time, before: NormalState, out: &mut Out) {
+        if self.is_paused() {
+            return;
+        }
         self.pass_gate(now, out);
         self.apply(now, out);
         self.lead(now, out);
@@ -400,6 +413,9 @@ impl Machine for Consortium {
     type Event = Event;
 
     fn handle(&mut self, now: Time, input: Input<Self>, out: &mut Out) {
+        if self.is_paused() && !self.is_wanted_while_paused(&input) {
+            return;
+        }
         let before = self.ordering.normal_state();
         match input {
             Input::Message { from, message } => self.on_message(now, from, message, out),

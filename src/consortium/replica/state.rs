@@ -2,6 +2,7 @@
 //! so that old log files can be deleted.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use consortium_blocks::body::Reconfiguration;
 use consortium_blocks::{CheckedBatch, Genesis, Header};
@@ -334,11 +335,12 @@ impl Consortium {
             Some(gate) => (gate.finality(), gate.sizes().n),
             None => (direct, self.options.genesis.founders.len()),
         };
+        let announced = self.ledger().views().announced.as_ref();
         Overview {
             finality,
             participants,
             role,
-            state: self.ordering.state(),
+            state: self.state_name(),
             regency_state: self.ordering.regency_state(),
             height: self.chain.height(),
             certified: self.certified(),
@@ -352,6 +354,8 @@ impl Consortium {
             faults: self.faults.counts().clone(),
             pool: self.pool.overview(),
             snapshots: self.chain.ledger().snapshots(),
+            consents: Arc::clone(self.ledger().consents()),
+            announced: announced.map_or_else(Vec::new, |it| it.committee.clone()),
         }
     }
 

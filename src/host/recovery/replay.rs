@@ -12,6 +12,7 @@ use consortium_blocks::{BatchRef, CheckedBatch, Group};
 use consortium_committee::{Height, View};
 use consortium_crypto::internal::vouch;
 use consortium_crypto::{Digest, SecretKey, Verified};
+use consortium_replica::ledger::Unsupported;
 use consortium_replica::log_records::Name;
 use consortium_replica::log_replay::{self, Beside, LogReplay};
 use consortium_replica::{Applied, Block, Decided, Ledger, Restored};
@@ -33,6 +34,8 @@ pub enum ReplayError<E> {
     MissingBatch(Height, Digest),
     /// The block at this height is missing.
     MissingBlock(Height),
+    /// The stored chain continues under rules that this program does not support.
+    Unsupported(Unsupported),
     /// Re-executing a block produced a different header.
     Differs {
         /// The height of the block.
@@ -121,6 +124,10 @@ impl<'a, C: StoredChain> Replay<'a, C> {
         &mut self,
         application: &mut dyn Application,
     ) -> Result<Option<Replayed>, ReplayError<C::Error>> {
+        // A chain that ends with the switch is not an error. The member starts, and is paused.
+        if let Some(why) = self.ledger.unsupported().filter(|it| it.since <= self.top) {
+            return Err(ReplayError::Unsupported(why));
+        }
         if self.ledger.height() >= self.top {
             return Ok(None);
         }
@@ -236,6 +243,12 @@ impl<'a, C: StoredChain> Replay<'a, C> {
                 None if height <= base => {}
                 None => return Err(ReplayError::MissingBlock(height)),
             }
+        }
+        // The block of a switch is always sealed. Its header shows that only if the application
+        // has a state root.
+        let since = self.ledger.register().rules_since();
+        for (height, _, is_sealed) in &mut recent {
+            *is_sealed |= height.next() == since;
         }
         let last = recent.last().map(|(height, ..)| *height);
         if tip == base && tip > Height(0) && last != Some(tip) {

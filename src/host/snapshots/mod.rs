@@ -15,11 +15,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_application::{Application, RestoreError};
-use consortium_blocks::Header;
 use consortium_blocks::body::Checkpoint;
+use consortium_blocks::{Header, LedgerRules};
 use consortium_checkpoint::{Leaf, Manifest, Section};
 use consortium_committee::{Certificate, Height, Taken};
 use consortium_crypto::Digest;
+use consortium_replica::ledger::Unsupported;
 use consortium_replica::snapshot::{Content, ReadError, Reader};
 use serde::{Deserialize, Serialize};
 
@@ -79,11 +80,15 @@ pub enum UnreadableError {
     /// The application rejected its segments.
     #[error(transparent)]
     Application(#[from] RestoreError),
+    /// The snapshot is intact, but was taken under rules that this program does not support.
+    #[error(transparent)]
+    Unsupported(Unsupported),
 }
 
 impl StoredSnapshot {
     /// Restores the application's part of the snapshot into `application`, and returns the ledger's
     /// part. The callback `segment` reads a segment, or returns the reason why the read failed.
+    /// `supported` gives the newest rules that this program can execute.
     ///
     /// # Errors
     ///
@@ -92,6 +97,7 @@ impl StoredSnapshot {
     pub fn restore(
         &self,
         chain: &Digest,
+        supported: LedgerRules,
         application: &mut dyn Application,
         segment: impl Fn(&Leaf) -> Result<Bytes, String>,
     ) -> Result<Content, UnreadableError> {
@@ -106,7 +112,16 @@ impl StoredSnapshot {
         };
         let own = leaves.partition_point(|leaf| leaf.section != Section::Application);
         let mut reader = Reader::default();
-        for (index, leaf) in leaves[..own].iter().enumerate() {
+        let head = leaves.partition_point(|leaf| leaf.section == Section::Ledger);
+        for index in 0..head {
+            reader.take(Section::Ledger, &read(index)?)?;
+        }
+        if let Some((needed, since)) = reader.peek_rules().filter(|(_, it)| *it <= height)
+            && let Some(why) = Unsupported::of(needed, since, supported)
+        {
+            return Err(UnreadableError::Unsupported(why));
+        }
+        for (index, leaf) in leaves[..own].iter().enumerate().skip(head) {
             reader.take(leaf.section, &read(index)?)?;
         }
         let content = reader.finish(chain)?;

@@ -128,15 +128,18 @@ impl Register {
         if let Some(other) = request_to_evict {
             self.drop_request(&other);
         }
-        let ballot = Motion::Invite(*signer).ballot();
-        let open = || Ballot::new(Motion::Invite(*signer), height, None);
-        self.ballots.entry(ballot).or_insert_with(open);
         let identity = *signer;
         let asked = Asked {
             identity,
             height,
             request,
         };
+        if self.binds_ballots() {
+            return Ok(self.file_request(asked));
+        }
+        let ballot = Motion::Invite(*signer).ballot();
+        let open = || Ballot::new(Motion::Invite(*signer), height, None);
+        self.ballots.entry(ballot).or_insert_with(open);
         self.requests.insert(id, asked);
         self.note(height, Some(id), Some(id), Deed::Requested);
         Ok(self.tally_of(&ballot))
@@ -166,7 +169,7 @@ impl Register {
     /// Removes an applicant's request to join. The ballot on admitting the applicant is removed
     /// too, unless a member proposed the admission.
     pub(super) fn drop_request(&mut self, id: &MemberId) {
-        if let Some(asked) = self.requests.remove(id) {
+        if let Some(asked) = self.take_request(id) {
             let ballot = Motion::Invite(asked.identity).ballot();
             if self.ballots.get(&ballot).is_some_and(|b| b.by.is_none()) {
                 self.ballots.remove(&ballot);

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::fmt;
 
+use consortium_blocks::Clients;
 use consortium_blocks::evidence::FaultKind;
 use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::{Digest, PublicKey};
@@ -91,6 +92,8 @@ impl fmt::Display for Deed {
             Deed::Address => f.write_str("address"),
             Deed::Identity(member) => write!(f, "identity {member}"),
             Deed::Key(key) => write!(f, "key {key}"),
+            Deed::Client(Clients::MEMBERS, true) => f.write_str("client_listed members"),
+            Deed::Client(Clients::MEMBERS, false) => f.write_str("client_struck members"),
             Deed::Client(key, true) => write!(f, "client_listed {key}"),
             Deed::Client(key, false) => write!(f, "client_struck {key}"),
             Deed::Rules => f.write_str("parameters"),

@@ -27,11 +27,14 @@ mod next_view;
 mod operation;
 mod quotas;
 mod refusal;
+mod requests;
 mod roster;
 mod rows;
 mod slate;
 mod text;
 mod threshold_key;
+#[doc(hidden)]
+pub mod upgrade;
 mod vote;
 
 #[cfg(test)]
@@ -246,7 +249,7 @@ impl Register {
             audit: Audit::default(),
             roster: None,
             founders: Founders::default(),
-            rules_in_effect: LedgerRules::new(genesis.version, 0),
+            rules_in_effect: genesis.rules(),
             since: Height(0),
         };
         register.recall(&genesis.founders);
@@ -402,12 +405,31 @@ impl Register {
     }
 
     /// Returns whether the key `client` may submit application operations. On a version 2 ledger,
-    /// the identity key of a voting member is always allowed to submit them. Registering a key
-    /// under a client name does not by itself allow the key to submit.
+    /// the identity key of a voting member is always allowed to submit them. A named client is
+    /// allowed to only if it is listed, or if [`Register::admits_named_clients`].
     pub fn is_client(&self, client: &PublicKey) -> bool {
+        let is_named = |roster: &Arc<Roster>| roster.names.present.contains_key(client);
         let listed = self.clients.as_ref();
         listed.is_none_or(|keys| keys.contains(client))
             || self.knows_acts() && self.voter(client).is_ok()
+            || self.admits_named_clients() && self.roster.as_ref().is_some_and(is_named)
+    }
+
+    /// Returns whether the list of clients admits every client that a member has named.
+    pub fn admits_named_clients(&self) -> bool {
+        let listed = self.clients.as_ref();
+        self.rules_in_effect.format() >= 3
+            && listed.is_some_and(|keys| keys.contains(&Clients::MEMBERS))
+    }
+
+    /// Returns the number of client keys that may submit, or `None` if any key may.
+    pub fn clients_count(&self) -> Option<usize> {
+        let listed = self.clients.as_ref()?;
+        let Some(roster) = self.roster.as_ref().filter(|_| self.admits_named_clients()) else {
+            return Some(listed.len());
+        };
+        let named = roster.names.clients();
+        Some(listed.len() - 1 + named.filter(|(key, _)| !listed.contains(key)).count())
     }
 
     /// Returns the clients that may submit, or `None` if any client may.
@@ -447,6 +469,7 @@ impl Register {
             |roster: &Arc<Roster>| roster.names.is_touched() || !roster.quotas.is_empty();
         self.audit.count() > 0
             || self.since > Height(0)
+            || !self.requests.is_empty()
             || self.frozen.is_some()
             || self.roster.as_ref().is_some_and(has_named)
     }

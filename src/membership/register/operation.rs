@@ -8,7 +8,9 @@ use std::fmt;
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
-use consortium_blocks::{ADDRESS_BYTES_MAX, Call, NAME_BYTES_MAX, ViewRules, is_address, is_name};
+use consortium_blocks::{
+    ADDRESS_BYTES_MAX, Call, Clients, NAME_BYTES_MAX, ViewRules, is_address, is_name,
+};
 use consortium_committee::{EVERYONE_BELOW, Height, KeyProof, MemberId, Risk, ViewId};
 use consortium_crypto::threshold::{KEY_BYTES, POINT_BYTES};
 use consortium_crypto::{Digest, PublicKey, Signature};
@@ -56,7 +58,8 @@ pub enum Motion {
     /// Sets a member's weight in committee draws.
     Weight(MemberId, u32),
     /// Adds a client to the list of clients that may submit transactions (`true`), or removes it
-    /// from that list (`false`).
+    /// from that list (`false`). From format 3, the entry [`Clients::MEMBERS`] stands for all named
+    /// clients, and adding it also closes a ledger on which any key may submit.
     Client(PublicKey, bool),
     /// Changes the rules for committees, starting with the next view.
     Rules(ViewRules),
@@ -184,6 +187,8 @@ impl fmt::Display for Motion {
             Motion::Exclude(member) => write!(f, "exclude {member}"),
             Motion::Replace(old, new) => write!(f, "replace {old} {new}"),
             Motion::Weight(_, weight) => write!(f, "weight {weight}"),
+            Motion::Client(Clients::MEMBERS, true) => f.write_str("client_listed members"),
+            Motion::Client(Clients::MEMBERS, false) => f.write_str("client_struck members"),
             Motion::Client(key, true) => write!(f, "client_listed {key}"),
             Motion::Client(key, false) => write!(f, "client_struck {key}"),
             Motion::Rules(rules) => {
@@ -319,7 +324,7 @@ impl Writer {
         self.raw(&[value])
     }
 
-    fn u32(&mut self, value: u32) -> &mut Self {
+    pub(super) fn u32(&mut self, value: u32) -> &mut Self {
         self.raw(&value.to_le_bytes())
     }
 

@@ -154,6 +154,14 @@ impl Register {
         row
     }
 
+    /// Returns the rules in effect according to the clients row, and the first block under them.
+    /// This works even if the rest of the row has a format that this program does not know.
+    #[doc(hidden)]
+    pub fn peek_rules(clients_row: &[u8]) -> Option<(LedgerRules, Height)> {
+        let (rules, since, _) = split_rules(clients_row).ok()?;
+        Some((rules, since))
+    }
+
     /// Decodes the output of [`Register::to_rows`].
     ///
     /// # Errors

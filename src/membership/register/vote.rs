@@ -4,7 +4,7 @@
 //! again when it passes, because the register may have changed in between. Only the votes of
 //! members that still have a vote are counted.
 
-use consortium_blocks::{LISTED_CLIENTS_MAX, ViewRules};
+use consortium_blocks::{Clients, LISTED_CLIENTS_MAX, ViewRules};
 use consortium_committee::{Height, MemberId, POSITIONS_MAX, WEIGHT_MAX};
 use consortium_crypto::{Digest, PublicKey};
 
@@ -25,7 +25,7 @@ impl Register {
         motion: Motion,
     ) -> Result<Done, Refusal> {
         let by = self.voter(signer)?;
-        let (id, height) = (motion.ballot(), place.height);
+        let (id, height) = (self.resolve_ballot(&motion.ballot()), place.height);
         if self.ballots.get(&id).is_some_and(|b| !b.is_over(height)) {
             return self.vote(place, signer, &id, true);
         }
@@ -39,7 +39,7 @@ impl Register {
             return Err(Refusal::Full);
         }
         self.drop_over(height);
-        let member = motion.member();
+        let (id, member) = (self.ballot_id(&motion), motion.member());
         self.ballots
             .insert(id, Ballot::new(motion, height, Some(number)));
         self.note(height, Some(by), member, Deed::Ballot(id, Say::Opened));
@@ -55,7 +55,7 @@ impl Register {
         is_approval: bool,
     ) -> Result<Done, Refusal> {
         let by = self.voter(signer)?;
-        let height = place.height;
+        let (id, height) = (&self.resolve_ballot(id), place.height);
         let ballot = self.ballots.get(id).filter(|b| !b.is_over(height));
         let ballot = ballot.ok_or(Refusal::NoBallot)?;
         let number = self.members[&by].number;
@@ -78,9 +78,12 @@ impl Register {
         if ballot.has_vote_of(number) && !(is_repeat && is_over) {
             return Err(Refusal::AlreadyVoted);
         }
-        let motion = ballot.motion.clone();
+        let (motion, is_first) = (ballot.motion.clone(), ballot.is_untouched());
         if is_over && is_approval {
             self.check(&motion)?;
+        }
+        if is_first {
+            self.note_request(height, &motion);
         }
         let ballot = self
             .ballots
@@ -137,6 +140,11 @@ impl Register {
                 self.check_rest(member.number)
             }
             Motion::Weight(id, weight) => self.check_weight(id, *weight),
+            Motion::Client(Clients::MEMBERS, true)
+                if self.clients.is_none() && self.rules_in_effect.format() >= 3 =>
+            {
+                Ok(())
+            }
             Motion::Client(key, is_listed) => {
                 let clients = self.clients.as_ref().ok_or(Refusal::ClientsOpen)?;
                 if clients.contains(key) == *is_listed {
@@ -222,12 +230,11 @@ impl Register {
                 self.note(height, Some(by), Some(id), Deed::Weight(weight));
             }
             Motion::Client(key, is_listed) => {
-                if let Some(clients) = &mut self.clients {
-                    if is_listed {
-                        clients.insert(key)
-                    } else {
-                        clients.remove(&key)
-                    };
+                let clients = self.clients.get_or_insert_default();
+                if is_listed {
+                    clients.insert(key);
+                } else {
+                    clients.remove(&key);
                 }
                 self.note(height, Some(by), None, Deed::Client(key, is_listed));
             }
@@ -243,7 +250,7 @@ impl Register {
     fn admit(&mut self, height: Height, by: MemberId, identity: PublicKey, old: Option<MemberId>) {
         let id = MemberId::of(&identity);
         let weight = old.and_then(|old| self.members.get(&old)).map(|m| m.weight);
-        let asked = self.requests.remove(&id);
+        let asked = self.take_request(&id);
         // A separate ballot to invite this member is now redundant.
         self.ballots.remove(&Motion::Invite(identity).ballot());
         if !self.members.contains_key(&id) {
@@ -268,7 +275,7 @@ impl Register {
     /// Handles a failed motion. If it was to admit an applicant, the request to join is removed.
     fn reject_motion(&mut self, motion: &Motion) -> Result<Done, Refusal> {
         if let Motion::Invite(identity) = motion {
-            self.requests.remove(&MemberId::of(identity));
+            self.take_request(&MemberId::of(identity));
         }
         Ok(Done::Fell)
     }

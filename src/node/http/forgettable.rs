@@ -35,7 +35,7 @@ impl ForgettableHost for Handle {
 
 fn holdings(parts: &Parts) -> Result<&Holdings, Refusal> {
     refuse_if_removed(parts)?;
-    let application = &parts.who.genesis.parameters.application;
+    let application = parts.who.genesis.parameters.application_name();
     let none = || Refusal::Invalid {
         reason: format!(
             "this ledger runs the application {application}, but only the records application has \

@@ -197,6 +197,10 @@ impl api::Host for Handle {
         self.read(|parts| Ok(super::signers::named(parts)))
     }
 
+    fn upgrade(&self) -> Answer<'_, api::UpgradeStatus> {
+        self.read(|parts| Ok(super::upgrade::status(parts)))
+    }
+
     fn overlay(&self) -> Answer<'_, api::OverlayStatus> {
         Box::pin(std::future::ready(Ok(overlay::status(&self.parts))))
     }

@@ -22,5 +22,6 @@ pub(super) mod signed_operations;
 pub(super) mod signed_reply;
 pub(super) mod signers;
 pub(super) mod startup;
+mod upgrade;
 mod values;
 mod view_status;

@@ -53,7 +53,7 @@ async fn let_go(parts: Weak<Parts>, height: Height) {
 
 /// Returns the page of records that the query requests.
 pub(crate) async fn page(handle: &Handle, asked: RecordsQuery) -> Result<api::Records, Refusal> {
-    let application = &handle.genesis().parameters.application;
+    let application = handle.genesis().parameters.application_name();
     if application != records::PLUGIN.name {
         let reason = format!(
             "this ledger runs the application {application}, but only the records application has \

@@ -223,7 +223,7 @@ pub(crate) fn membership(parts: &Parts, history: bool) -> Membership {
         votes_needed: count(majority.needed),
         changed: register.is_changed(),
         parameters: *register.rules(),
-        clients_count: register.clients().map(|clients| count(clients.len())),
+        clients_count: register.clients_count().map(count),
         members: register
             .members()
             .map(|(id, member)| member_entry(id, member))

@@ -18,8 +18,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::thread;
 
 use bytes::Bytes;
-use consortium_application::{Application, CheckError};
-use consortium_blocks::{BatchRef, CheckedBatch, Genesis, Group, Proposal, SignedGroup};
+use consortium_application::Application;
+use consortium_blocks::{BatchRef, CheckedBatch, Group, LedgerRules, Proposal, SignedGroup};
 use consortium_committee::{MemberId, View, Vote};
 use consortium_crypto::internal::vouch;
 use consortium_crypto::{Check, UnpackedKeys};
@@ -72,6 +72,13 @@ impl DroppedFrames {
     }
 }
 
+/// Who gave this member an operation.
+#[derive(Clone, Copy)]
+enum Origin {
+    Peer,
+    Client,
+}
+
 /// Everything that is needed to validate frames and clients' transactions.
 pub(crate) struct Checks {
     /// Checks that a frame is well formed and within the size limits, and that its signatures are
@@ -85,9 +92,8 @@ pub(crate) struct Checks {
     dropped: Arc<DroppedFrames>,
     /// The signatures that have already been verified.
     signature_cache: SignatureCache,
-    /// Whether the ledger has format version 2, and therefore supports the operations that this
-    /// version added (`Act`).
-    knows_acts: bool,
+    /// The rules in effect after the newest executed block.
+    rules: RwLock<LedgerRules>,
     /// The newest state, which is used to estimate how many bytes submitted transactions will read.
     state: Option<Arc<Latest>>,
 }
@@ -105,15 +111,19 @@ impl Checks {
             application,
             dropped,
             signature_cache: SignatureCache::default(),
-            knows_acts: false,
+            rules: RwLock::new(LedgerRules::new(1, 0)),
             state: None,
         }
     }
 
-    /// Enables the operations that the genesis file's format version supports.
-    pub(crate) fn of_ledger(self, genesis: &Genesis) -> Self {
-        let knows_acts = genesis.knows_acts();
-        Self { knows_acts, ..self }
+    /// Sets the rules in effect. Call this only after the block that introduced them has executed,
+    /// so that no earlier block can contain an operation that an older program rejects.
+    pub(crate) fn use_rules(&self, rules: LedgerRules) {
+        *self.rules.write().unwrap_or_else(PoisonError::into_inner) = rules;
+    }
+
+    fn rules(&self) -> LedgerRules {
+        *self.rules.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Supplies the newest state, from which we estimate how many bytes a submitted transaction
@@ -243,39 +253,44 @@ impl Checks {
         judged
     }
 
+    /// Returns whether a peer's batch may be ordered. From format 3 any batch may, because the
+    /// rules can change before it executes. Execution then rejects its invalid operations.
     fn admits(&self, batch: &CheckedBatch) -> bool {
-        batch.groups.iter().all(|group| self.admits_group(group))
-    }
-
-    fn admits_group(&self, group: &Group) -> bool {
-        let mut transactions = group.transactions.iter();
-        transactions.all(|one| self.check(&one.operation, Application::check).is_ok())
+        let rules = self.rules();
+        let mut transactions = batch.groups.iter().flat_map(|group| &group.transactions);
+        rules.format() >= 3
+            || transactions.all(|one| self.check(&one.operation, rules, Origin::Peer).is_ok())
     }
 
     /// Checks that `operation` is a valid operation of the ledger or of the application.
-    fn check(
-        &self,
-        operation: &[u8],
-        by_application: fn(&(dyn Application + 'static), &[u8]) -> Result<(), CheckError>,
-    ) -> Result<(), String> {
+    fn check(&self, operation: &[u8], rules: LedgerRules, origin: Origin) -> Result<(), String> {
         if register::is_own(operation) {
             match Act::from_bytes(operation) {
-                Ok(_) if !self.knows_acts => {
-                    return Err("a ledger of format 1 does not support this operation".into());
+                Ok(act) if rules.format() < act.first_format() => {
+                    return Err(format!(
+                        "a ledger of {rules} does not support this operation"
+                    ));
                 }
                 // An application operation that is put to a vote must pass the same checks as one
                 // that is submitted directly.
-                Ok(Act::MoveApplication(moved)) => return self.check(&moved, by_application),
-                Ok(Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_)) => {
-                    return Ok(());
-                }
-                Ok(_) => return Err("this member does not support this operation".into()),
+                Ok(Act::MoveApplication(moved)) => return self.check(&moved, rules, origin),
+                Ok(_) => return Ok(()),
                 Err(_) => {}
             }
             let read = register::Operation::from_bytes(operation);
             return read.map(|_| ()).map_err(|error| error.to_string());
         }
-        by_application(&*self.application, operation).map_err(|error| error.reason)
+        let application = &self.application;
+        let checked = match origin {
+            Origin::Peer => application.check(operation),
+            Origin::Client if rules.format() < 3 => application.check_submitted(operation),
+            // The stricter check knows only the operations that `check` accepts.
+            Origin::Client => application.check_under(rules, operation).and_then(|()| {
+                let strict = application.check_submitted(operation);
+                strict.or_else(|error| application.check(operation).map_or(Ok(()), |()| Err(error)))
+            }),
+        };
+        checked.map_err(|error| error.reason)
     }
 
     /// Validates the batches that are embedded in a proposal. They must pass the same checks as
@@ -309,8 +324,9 @@ impl Checks {
     fn open_group(&self, signed: &SignedGroup) -> Result<(Group, Check), Refused> {
         let frame_checker = self.frame_checker();
         let (group, check) = signed.open(frame_checker.view.chain(), &frame_checker.bounds)?;
+        let rules = self.rules();
         for one in &group.transactions {
-            let checked = self.check(&one.operation, Application::check_submitted);
+            let checked = self.check(&one.operation, rules, Origin::Client);
             checked.map_err(|reason| Refused::Operation {
                 sequence: one.sequence,
                 reason,

@@ -35,6 +35,7 @@ fn carried() -> (PredecessorState, Box<dyn Application>) {
     let carried = PredecessorState {
         names: Arc::new((1..=2).map(name).collect()),
         entries: kv.entries().collect(),
+        format: None,
     };
     (carried, kv)
 }

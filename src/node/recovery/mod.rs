@@ -14,11 +14,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use consortium_application::Application;
+use consortium_application::{Application, newest_rules};
 use consortium_blocks::Genesis;
 use consortium_committee::{Certificate, Height, View};
 use consortium_crypto::SecretKey;
 use consortium_host::recovery::{self, Database, LogScan, Replay, Storage};
+use consortium_host::snapshots::UnreadableError;
 use consortium_replica::log_records::Name;
 use consortium_replica::{Ledger, Restored};
 use consortium_storage::{
@@ -139,6 +140,9 @@ impl Storage for Opened<'_> {
                     return Ok(());
                 }
                 Err(RestoreSnapshotError::Ended) => return Err(NodeError::Ended),
+                Err(RestoreSnapshotError::Snapshot(UnreadableError::Unsupported(why))) => {
+                    return Err(NodeError::unsupported(why));
+                }
                 Err(error) => {
                     let height = snapshot.taken.height;
                     tracing::error!(%height, %error, "a snapshot cannot be read");
@@ -224,7 +228,8 @@ fn recover_as_opened(
     }
     let mut table_writer = index_records(opening, &index, &start, scan.unindexed())?;
     let open = start.files.open.into_keys().collect();
-    let mut replay = Replay::new(&*index, opening.view, start.ledger, scan, open, snapshot);
+    let ledger = start.ledger.supporting(newest_rules(&*start.application));
+    let mut replay = Replay::new(&*index, opening.view, ledger, scan, open, snapshot);
     let mut application = start.application;
     replay::run(
         &mut replay,

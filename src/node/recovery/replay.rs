@@ -80,9 +80,10 @@ fn tidy(
 }
 
 /// Converts the failure of a replay to the error that operators see.
-pub(super) fn describe(error: recovery::ReplayError<IndexError>) -> ReplayError {
+pub(super) fn describe(error: recovery::ReplayError<IndexError>) -> NodeError {
     use recovery::ReplayError as Failure;
-    match error {
+    NodeError::Replay(match error {
+        Failure::Unsupported(why) => return NodeError::unsupported(why),
         Failure::Storage(error) => error.into(),
         Failure::InvalidBatch(reason) => ReplayError::Record { reason },
         Failure::MissingBatch(height, batch) => ReplayError::Batch { height, batch },
@@ -98,5 +99,5 @@ pub(super) fn describe(error: recovery::ReplayError<IndexError>) -> ReplayError 
             state,
             want,
         },
-    }
+    })
 }

@@ -236,6 +236,9 @@ impl Driver {
         {
             return;
         }
+        if let Input::Command(Command::Connected(_)) = &input {
+            self.ports.membership.upgrade.on_connected();
+        }
         let now = self.clock.now();
         self.shared_status.lag.on_input(Instant::now(), &input);
         if !self.is_foreign(now, &input) {
@@ -318,13 +321,14 @@ impl Driver {
         }
     }
 
-    /// Updates the peers if the membership list has changed.
+    /// Updates the peers and the checks of operations if the register has changed.
     fn update_peers(&mut self) {
         let register = self.replica.ledger().register();
         if Arc::ptr_eq(register, &self.register) {
             return;
         }
         let before = std::mem::replace(&mut self.register, Arc::clone(register));
+        self.ports.checks.use_rules(self.register.rules_in_effect());
         self.others = others(&self.register, &self.observers, &self.replica);
         self.ports.membership.meet(&before, &self.register);
     }

@@ -13,6 +13,7 @@ use consortium_net::{Lane, Net};
 use consortium_replica::{Consortium, Wanted};
 
 use super::caught_up::CaughtUpReporter;
+use super::upgrade::UpgradeReporter;
 use crate::messages::SyncRequest;
 use crate::peers::Peers;
 use crate::removal::frames::{Frame, Mailbox};
@@ -30,6 +31,7 @@ pub(crate) struct Membership {
     pub(crate) peers: Peers,
     pub(crate) own_removal: OwnRemoval,
     pub(crate) caught_up: CaughtUpReporter,
+    pub(crate) upgrade: UpgradeReporter,
 }
 
 impl Membership {
@@ -106,6 +108,12 @@ impl Membership {
         }
         self.shared_status.set_removal(self.own_removal.current());
 
+        if ledger.is_paused() {
+            return progress.restricted;
+        }
+        if let Err(error) = self.upgrade.tend(now, ledger) {
+            self.shared_status.fail(error);
+        }
         self.caught_up.tend(
             now,
             ledger.height(),

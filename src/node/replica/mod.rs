@@ -11,4 +11,5 @@ pub(super) mod membership;
 pub(super) mod notifier;
 pub(super) mod outputs;
 pub(super) mod own_transaction;
+pub(super) mod upgrade;
 pub(super) mod write_behind;

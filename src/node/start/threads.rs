@@ -42,6 +42,7 @@ use crate::replica::key_worker::KeyWorker;
 use crate::replica::membership::Membership;
 use crate::replica::notifier::{self, Notifier};
 use crate::replica::outputs::OutputPorts;
+use crate::replica::upgrade::UpgradeReporter;
 use crate::replica::write_behind::WriteBehind;
 use crate::spawner::{Spawner, no_thread};
 use crate::status::SharedStatus;
@@ -95,11 +96,9 @@ pub(super) fn start(
     let dropped = Arc::<DroppedFrames>::default();
     let validator = (files.plugin.make)();
     let checks = Checks::new(replica.frame_checker(), validator, Arc::clone(&dropped));
-    let checks = Arc::new(
-        checks
-            .of_ledger(&files.genesis)
-            .with_state(Arc::clone(&latest)),
-    );
+    let checks = Arc::new(checks.with_state(Arc::clone(&latest)));
+    checks.use_rules(replica.ledger().rules_in_effect());
+    let (dir, fence) = (options.dir.clone(), files.fence.clone());
     let register = replica.ledger().register();
     let mut peers = Peers::new(files.me, config.neighbours.clone(), register);
     peers.restore(
@@ -116,7 +115,7 @@ pub(super) fn start(
     let observers = peers.observers();
     let published = OverlayState::at(replica.hosted_overlay(), [].iter());
     let board = Arc::new(Board::new(published, Clock::wall()));
-    let holdings = (parameters.application == records::PLUGIN.name).then(|| {
+    let holdings = (parameters.application_name() == records::PLUGIN.name).then(|| {
         let (files, latest) = (Files(data.join(forgettable::FOLDER)), Arc::clone(&latest));
         Arc::new(Holdings::new(files, Box::new(move || latest.get())))
     });
@@ -147,6 +146,7 @@ pub(super) fn start(
         peers,
         own_removal,
         caught_up: CaughtUpReporter::new(&who, files.keys.admission(), submission_queue.clone()),
+        upgrade: UpgradeReporter::new(&who, dir, fence, submission_queue.clone()),
     };
     membership.update_links();
     let log = GroupCommit::start(recovered.log, GroupOptions::default())?;

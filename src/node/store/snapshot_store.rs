@@ -349,7 +349,8 @@ impl SnapshotStore {
         application: &mut dyn Application,
         should_continue: &dyn Fn(u64) -> bool,
     ) -> Result<Content, UnreadableError> {
-        snapshot.restore(chain, application, |leaf| {
+        let supported = consortium_application::newest_rules(application);
+        snapshot.restore(chain, supported, application, |leaf| {
             if should_continue(leaf.bytes.into()) {
                 self.segment(leaf)
             } else {

@@ -87,7 +87,7 @@ pub(super) fn look(options: VerifyArchive<'_>, cut: Cut) -> Result<(Verdict, Wal
         return Err(VerifyError::NothingArchived { chain });
     }
     let registry = Registry::standard()?;
-    let make = registry.get(&genesis.parameters.application)?.make;
+    let make = registry.get(genesis.parameters.application_name())?.make;
     let context = Context {
         founders: genesis.view()?,
         bounds: genesis.parameters.bounds(),
@@ -97,6 +97,7 @@ pub(super) fn look(options: VerifyArchive<'_>, cut: Cut) -> Result<(Verdict, Wal
     };
     let mut findings = Findings::default();
     let walked = walk(&context, objects, listing, cut, &mut findings, progress)?;
+    walked.replay.check_supported(Path::new("the archive"))?;
     let mut verdict = settle(&context, &walked, findings, Path::new(""));
     verdict.seconds = started.elapsed().as_secs_f64();
     Ok((verdict, walked))

@@ -236,7 +236,8 @@ fn legacy(genesis: &Genesis, walked: &Walked) -> Legacy {
     let (ledger, application) = (walked.replay.ledger(), walked.replay.application());
     let (carried, register) = (PredecessorState::of(ledger, application), ledger.register());
     let mut parameters = genesis.parameters.clone();
-    let state_digest = carried.digest(&parameters.application, application);
+    let state_digest = carried.digest(parameters.application_name(), application);
+    parameters.set_application_revision(ledger.rules_in_effect().revision());
     parameters.views = *register.rules();
     if let Some(clients) = register.clients() {
         parameters.clients = Clients::Listed(clients.iter().copied().collect());
@@ -294,7 +295,7 @@ fn context(dir: &Path, genesis: Genesis) -> Result<(Context, PathBuf), VerifyErr
         return Err(VerifyError::NoData { dir: data });
     }
     let registry = Registry::standard()?;
-    let make = registry.get(&genesis.parameters.application)?.make;
+    let make = registry.get(genesis.parameters.application_name())?.make;
     let context = Context {
         founders: genesis.view()?,
         bounds: genesis.parameters.bounds(),
@@ -358,6 +359,7 @@ impl Verification<'_> {
                 walked
             }
         };
+        walked.replay.check_supported(self.data)?;
         walked.is_running = is_running;
         let verdict = settle(self.context, &walked, findings, self.name);
         Ok((verdict, walked))

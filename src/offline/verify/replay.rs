@@ -2,15 +2,20 @@
 //!
 //! It starts at genesis or at a snapshot, and stops at the first invalid block.
 
-use consortium_application::Application;
+use std::io;
+use std::path::Path;
+
+use consortium_application::{Application, newest_rules};
 use consortium_blocks::{Group, Header};
 use consortium_committee::Height;
 use consortium_crypto::Digest;
 use consortium_host::execute;
-use consortium_host::snapshots::StoredSnapshot;
+use consortium_host::snapshots::{StoredSnapshot, UnreadableError};
 use consortium_node::store::snapshot_store::SnapshotStore;
+use consortium_replica::ledger::Unsupported;
 use consortium_replica::{Applied, Block, Decided, Ledger};
 
+use super::VerifyError;
 use super::walk::Context;
 
 /// The ledger and the application after the blocks replayed so far.
@@ -22,6 +27,8 @@ pub(super) struct Replay {
     /// Whether the application has executed a block whose computed header differed from the stored
     /// header. The application's state is then past the last valid block.
     is_ahead: bool,
+    /// Set if the replay has met a block or snapshot that needs a newer program.
+    unsupported: Option<Unsupported>,
 }
 
 impl Replay {
@@ -35,10 +42,11 @@ impl Replay {
         }
         Self {
             good: (ledger.height(), ledger.tip_digest()),
-            ledger,
+            ledger: ledger.supporting(newest_rules(&*application)),
             application,
             stopped: false,
             is_ahead: false,
+            unsupported: None,
         }
     }
 
@@ -53,6 +61,9 @@ impl Replay {
         let mut application = (context.make)();
         let chain = context.genesis.chain();
         let content = snapshot_store.restore(held, &chain, &mut *application, &|_| true);
+        if let Err(UnreadableError::Unsupported(why)) = content {
+            self.unsupported = Some(why);
+        }
         let content = content.map_err(|error| error.to_string())?;
         let (parts, register) = (content.parts, Some(content.register));
         let ledger = Ledger::restore(&context.genesis, parts, register, content.memory);
@@ -63,10 +74,11 @@ impl Replay {
         let tip = ledger.tip().clone();
         *self = Self {
             good: (ledger.height(), ledger.tip_digest()),
-            ledger,
+            ledger: ledger.supporting(newest_rules(&*application)),
             application,
             stopped: false,
             is_ahead: false,
+            unsupported: None,
         };
         Ok(tip)
     }
@@ -79,6 +91,14 @@ impl Replay {
     /// Returns whether the replay has stopped at an invalid block.
     pub(super) fn is_stopped(&self) -> bool {
         self.stopped
+    }
+
+    /// Fails if the data at `path` needs a newer program. The findings are then meaningless.
+    pub(super) fn check_supported(&self, path: &Path) -> Result<(), VerifyError> {
+        self.unsupported.map_or(Ok(()), |why| {
+            let (path, source) = (path.into(), io::Error::new(io::ErrorKind::Unsupported, why));
+            Err(VerifyError::Io { path, source })
+        })
     }
 
     /// Stops the replay.
@@ -113,6 +133,10 @@ impl Replay {
             !self.stopped,
             "no block may be applied after the replay has stopped"
         );
+        if let Some(why) = self.ledger.unsupported() {
+            (self.stopped, self.unsupported) = (true, Some(why));
+            return Err(why.to_string());
+        }
         let stored = block.header.clone();
         let digest = stored.digest();
         let work = self.ledger.begin(Decided::replay(block, groups));

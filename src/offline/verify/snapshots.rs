@@ -211,6 +211,8 @@ impl Attempt {
             let segment = match &error {
                 UnreadableError::Segment { index, .. } => u32::try_from(*index).ok(),
                 UnreadableError::Ledger(_) | UnreadableError::Application(_) => None,
+                // This is not damage. The replay reports that a newer program is needed.
+                UnreadableError::Unsupported(_) => return,
             };
             self.fault(held, segment, SNAPSHOTS.into(), error.to_string());
         }

@@ -7,6 +7,7 @@ use consortium_committee::MemberId;
 use consortium_crypto::{Digest, Domain, SecretKey};
 use consortium_host::anchor::Anchor;
 use consortium_host::save_barrier::LINGER;
+use consortium_host::upgrade::Upgrader;
 use consortium_machine::mutants::{self, Mutant};
 use consortium_machine::{Input, Span, Time, To};
 use consortium_replica::serve::Archive;
@@ -20,6 +21,7 @@ use super::member::{Fate, Leaving, Running};
 use crate::audit::brief;
 use crate::disks::keyring::Keyring;
 use crate::disks::log::{Disk, Unreadable};
+use crate::disks::recovery::BootError;
 use crate::event_queue::Happening;
 use crate::villain::{Stage, Villain};
 use crate::world::{Ground, World};
@@ -61,23 +63,25 @@ impl Ground {
     ///
     /// # Errors
     ///
-    /// Fails if something that recovery needs is missing from the disk, which is a bug.
+    /// See [`Disk::recover`].
     pub(crate) fn boot(
         &self,
         identity: &SecretKey,
         keys: &Keyring,
         disk: &mut Disk,
         now: Time,
-    ) -> Result<Booted, String> {
+    ) -> Result<Booted, BootError> {
         let me = MemberId::of(&identity.public());
-        let recovered = disk.recover(self, &|view| keys.secret(view, &me).cloned())?;
+        let secret = |view: &_| keys.secret(view, &me).cloned();
+        let recovered = disk.recover(self, self.program_of(&me), &secret)?;
         let options = self.replica_options(me, identity, now);
         let mut replica = Consortium::new(options, recovered.restored, now)
             .expect("the founding members must form a valid first view");
         self.introduce(&mut replica, now);
         let announcement = Announcement::new(self, me, keys.unused());
+        let upgrader = Upgrader::new(identity.clone());
         Ok(Booted {
-            running: Running::new(replica, recovered.app, announcement),
+            running: Running::new(replica, recovered.app, announcement, upgrader),
             replayed: recovered.replayed,
         })
     }
@@ -107,7 +111,13 @@ impl World {
             .boot(&member.identity, &member.keys, &mut member.disk, now);
         let (mut running, replayed) = match booted {
             Ok(booted) => (booted.running, booted.replayed),
-            Err(why) => return self.breaks("recovery", format!("member {index}: {why}")),
+            Err(BootError::Unsupported) => {
+                member.disk.close();
+                return self.count("starts refused for a newer format");
+            }
+            Err(BootError::Broken(why)) => {
+                return self.breaks("recovery", format!("member {index}: {why}"));
+            }
         };
         running.anchor = Anchor::new(member.disk.snapshot_store.anchor);
         let anchored = running.anchor.height().and_then(|at| member.disk.block(at));
@@ -378,6 +388,7 @@ impl World {
                 }
             }
             Event::Ordered(height, names) => {
+                self.crash_before_switch(index, &names);
                 self.oracle.ordered(index, height, names);
                 self.on_decision(index, height);
             }
@@ -449,6 +460,8 @@ impl World {
     fn on_change(&mut self, index: usize, change: Change) {
         match change {
             Change::State(_) | Change::Reached(..) => {}
+            Change::Upgraded(rules, since) => self.on_upgraded(index, rules, since),
+            Change::Paused(_) => self.count("pauses for a newer format"),
             Change::View(view) => self.counts.views = self.counts.views.max(view.0),
             Change::Regency(regency, _) => self.on_regency(index, regency),
             Change::Fault(_) if self.oracle.is_faulty(index) => {}

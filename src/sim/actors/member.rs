@@ -15,8 +15,9 @@ use consortium_crypto::SecretKey;
 use consortium_host::anchor::Anchor;
 use consortium_host::save_barrier::{Group, Released, SaveBarrier};
 use consortium_host::snapshots::CheckpointWatch;
+use consortium_host::upgrade::Upgrader;
 use consortium_machine::{Input, Machine, Outbox, Output, Span, Time, To};
-use consortium_replica::{Consortium, Event, Lane, Message, PrefetchedBlocks, Timer};
+use consortium_replica::{Command, Consortium, Event, Lane, Message, PrefetchedBlocks, Timer};
 
 use super::caught_up::Announcement;
 use super::state_sync::StateSync;
@@ -59,6 +60,7 @@ pub(crate) struct Running {
     timers: BTreeMap<Timer, u64>,
     armed: u64,
     pub(crate) announcement: Announcement,
+    pub(crate) upgrader: Upgrader,
     pub(crate) anchor: Anchor,
     pub(crate) checkpoint_watch: CheckpointWatch,
     /// The height of a certificate after which the member must look for proofs and prune.
@@ -163,6 +165,7 @@ impl Running {
         replica: Consortium,
         app: Box<dyn Application>,
         announcement: Announcement,
+        upgrader: Upgrader,
     ) -> Self {
         Self {
             checkpoint_watch: CheckpointWatch::new(replica.ledger().height()),
@@ -175,6 +178,7 @@ impl Running {
             timers: BTreeMap::new(),
             armed: 0,
             announcement,
+            upgrader,
             anchor: Anchor::default(),
             // A snapshot may have been certified just before the member stopped.
             settles_at: Some(Height(0)),
@@ -200,9 +204,22 @@ impl Running {
         input: Input<Consortium>,
         leaving: &mut Vec<Leaving>,
     ) {
+        let is_outdated = self.replica.ledger().is_paused();
+        if let Input::Command(Command::Connected(_)) = &input {
+            self.upgrader.on_connected();
+        }
         self.replica.handle(now, input, &mut self.outbox);
         let mut released = Vec::new();
         for output in self.outbox.drain() {
+            if let (true, Output::Send { message, .. }) = (is_outdated, &output) {
+                assert!(
+                    !matches!(
+                        message,
+                        Message::Order(_) | Message::Committee(..) | Message::Request(_)
+                    ),
+                    "a member that lacks the rules in effect must not order or fetch blocks"
+                );
+            }
             match output {
                 Output::Save(record) => self.barrier.save(record),
                 Output::Send { to, message } => self.barrier.send(to, message, &mut released),

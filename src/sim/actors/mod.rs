@@ -15,4 +15,5 @@ pub(super) mod readers;
 pub(super) mod spaces;
 pub(super) mod state_sync;
 pub(super) mod threshold_keys;
+pub(super) mod upgrades;
 pub(super) mod view_keys;

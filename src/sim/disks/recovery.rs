@@ -5,12 +5,15 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use consortium_application::{Application, Registry};
+use consortium_blocks::LedgerRules;
 use consortium_committee::{Certificate, Height, View};
 use consortium_crypto::{Digest, SecretKey};
-use consortium_host::recovery::{self, Database, LogScan, Replay, Storage};
+use consortium_host::recovery::{self, Database, LogScan, Replay, ReplayError, Storage};
+use consortium_host::snapshots::UnreadableError;
 use consortium_replica::{Applied, Ledger, Record, Restored};
 
 use super::log::Disk;
+use crate::actors::upgrades::Revised;
 use crate::world::Ground;
 
 /// The state that a real member stores in its local database, so that it need not replay the whole
@@ -32,10 +35,24 @@ pub(crate) struct Recovered {
     pub(crate) replayed: Vec<Applied>,
 }
 
+/// The reason why a member cannot start.
+#[derive(Debug)]
+pub(crate) enum BootError {
+    /// The disk needs a newer program.
+    Unsupported,
+    /// Something that recovery needs is missing from the disk, which is a bug.
+    Broken(String),
+}
+
+fn broken(why: impl ToString) -> BootError {
+    BootError::Broken(why.to_string())
+}
+
 /// A disk whose database has been loaded. The position of a record is its index plus one.
 struct Opened<'a> {
     disk: &'a mut Disk,
     ground: &'a Ground,
+    supported: LedgerRules,
     database: Database<usize>,
     ledger: Ledger,
     app: Box<dyn Application>,
@@ -43,11 +60,12 @@ struct Opened<'a> {
 }
 
 impl<'a> Opened<'a> {
-    fn new(disk: &'a mut Disk, ground: &'a Ground) -> Self {
+    fn new(disk: &'a mut Disk, ground: &'a Ground, supported: LedgerRules) -> Self {
         let tables = disk.tables.take();
         let mut opened = Self {
             disk,
             ground,
+            supported,
             database: Database {
                 height: None,
                 saved: 0,
@@ -89,13 +107,13 @@ impl<'a> Opened<'a> {
 
 impl Storage for Opened<'_> {
     type Position = usize;
-    type Error = String;
+    type Error = BootError;
 
     fn database(&self) -> Database<usize> {
         self.database
     }
 
-    fn clear_database(&mut self) -> Result<(), String> {
+    fn clear_database(&mut self) -> Result<(), BootError> {
         Ok(())
     }
 
@@ -103,34 +121,40 @@ impl Storage for Opened<'_> {
         self.disk.snapshot_store.newest_certified()
     }
 
-    fn restore_snapshot(&mut self, _: Height) -> Result<(), String> {
+    fn restore_snapshot(&mut self, _: Height) -> Result<(), BootError> {
         // Simulated snapshots are never damaged, so the newest one must be readable.
         let (store, genesis) = (&self.disk.snapshot_store, &self.ground.genesis);
         let snapshot = store.catalog().certified().next();
-        let snapshot = snapshot.ok_or("it has no certified snapshot")?;
+        let snapshot = snapshot.ok_or_else(|| broken("it has no certified snapshot"))?;
         self.app = empty_application(self.ground);
         let segment = |leaf: &_| store.segment(leaf).ok_or_else(|| "it is missing".into());
-        let content = snapshot.restore(&genesis.chain(), &mut *self.app, segment);
-        let content = content.map_err(|error| error.to_string())?;
+        let content = snapshot.restore(&genesis.chain(), self.supported, &mut *self.app, segment);
+        let content = content.map_err(|error| {
+            if matches!(error, UnreadableError::Unsupported(_)) {
+                BootError::Unsupported
+            } else {
+                broken(error)
+            }
+        })?;
         let ledger = Ledger::restore(
             genesis,
             content.parts,
             Some(content.register),
             content.memory,
         );
-        let ledger = ledger.map_err(|error| error.to_string())?;
+        let ledger = ledger.map_err(broken)?;
         self.disk.skip_to(ledger.height());
         self.begin_at(ledger.with_verifier(self.ground.verifier), 0);
         Ok(())
     }
 
-    fn view_changes(&self, above: Height, upto: Height) -> Result<Vec<Certificate>, String> {
+    fn view_changes(&self, above: Height, upto: Height) -> Result<Vec<Certificate>, BootError> {
         let steps = self.disk.snapshot_store.steps();
         let steps = steps.filter(|step| (above.next()..=upto).contains(&step.header.height));
         Ok(steps.map(|step| step.certificate.clone()).collect())
     }
 
-    fn read_log(&mut self, scan: &mut LogScan<usize>) -> Result<bool, String> {
+    fn read_log(&mut self, scan: &mut LogScan<usize>) -> Result<bool, BootError> {
         for (position, record) in (1..).zip(self.disk.records()) {
             if scan.needs(
                 position,
@@ -145,18 +169,19 @@ impl Storage for Opened<'_> {
 
 impl Disk {
     /// Recovers a replica's state and its application. `secret` returns the member's consensus key
-    /// for a view.
+    /// for a view, and `supported` gives the newest rules that its program can execute.
     ///
     /// # Errors
     ///
-    /// Fails if something that recovery needs is missing from the disk, which is a bug.
+    /// Fails if the disk needs a newer program, or lacks something that recovery needs.
     pub(crate) fn recover(
         &mut self,
         ground: &Ground,
+        supported: LedgerRules,
         secret: &dyn Fn(&View) -> Option<SecretKey>,
-    ) -> Result<Recovered, String> {
+    ) -> Result<Recovered, BootError> {
         let keeps_history = self.retention().blocks.is_none();
-        let mut opened = Opened::new(self, ground);
+        let mut opened = Opened::new(self, ground, supported);
         let mut scan = recovery::prepare(&mut opened, keeps_history)?;
         let Opened {
             database,
@@ -171,8 +196,15 @@ impl Disk {
             open.retain(|digest| !finished.contains(digest));
         }
         let snapshot = self.snapshot_store.newest_certified();
+        let ledger = ledger.supporting(supported);
         let mut replay = Replay::new(&*self, &ground.view, ledger, scan, open, snapshot);
-        let describe = |error| format!("{error:?}");
+        let describe = |error| {
+            if matches!(error, ReplayError::Unsupported(_)) {
+                BootError::Unsupported
+            } else {
+                broken(format!("{error:?}"))
+            }
+        };
         let mut replayed = Vec::new();
         while let Some(block) = replay.next_block(&mut *app).map_err(describe)? {
             replayed.push(block.applied);
@@ -194,7 +226,11 @@ impl Disk {
 
 fn empty_application(ground: &Ground) -> Box<dyn Application> {
     let registry = Registry::standard().expect("the applications must have distinct names");
-    let plugin = registry.get(&ground.genesis.parameters.application);
+    let plugin = registry.get(ground.genesis.parameters.application_name());
     let plugin = plugin.expect("the simulated application must be registered");
-    (plugin.make)()
+    if ground.options.upgrade {
+        Box::new(Revised((plugin.make)()))
+    } else {
+        (plugin.make)()
+    }
 }

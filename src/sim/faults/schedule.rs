@@ -295,6 +295,7 @@ impl World {
     /// the members outside that quorum stay down or disconnected.
     pub(crate) fn calm(&mut self) {
         self.is_calm = true;
+        self.install_everywhere();
         self.start_newcomer_group();
         self.net.calm();
         self.end_ambushes();

@@ -30,6 +30,8 @@ pub(crate) fn overview(lost: &[u8], reachable: usize) -> Overview {
         certified: consortium_committee::Height(1),
         finality: consortium_consensus::Finality::Certificate,
         participants: 4,
+        consents: Default::default(),
+        announced: Vec::new(),
         view: 0,
         regency: Regency(0),
         leader: None,

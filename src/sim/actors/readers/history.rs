@@ -146,7 +146,7 @@ impl Evidence {
 
 pub(super) fn empty_application(genesis: &Genesis) -> Box<dyn Application> {
     let registry = Registry::standard().expect("the applications must have distinct names");
-    let plugin = registry.get(&genesis.parameters.application);
+    let plugin = registry.get(genesis.parameters.application_name());
     (plugin
         .expect("the simulated application must be registered")
         .make)()

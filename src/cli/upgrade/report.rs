@@ -1,0 +1,168 @@
+//! Combines the members' responses into the output of the `upgrade` commands.
+
+use serde::Serialize;
+
+use super::super::output::{or_dash, pairs, table};
+use crate::api::{UpgradeStatus, UpgradeStep};
+use crate::blocks::{GENESIS_VERSION, LedgerRules};
+use crate::committee::{Height, MemberId};
+
+/// The rules in effect, and the progress of the next upgrade.
+#[derive(Serialize)]
+pub(super) struct Report {
+    pub(super) rules: LedgerRules,
+    since: Height,
+    /// The next step, if a member supports it or has consented to it.
+    next: Option<LedgerRules>,
+    /// Whether the consents suffice for that step.
+    enough: bool,
+    /// The number of consents that fit in one transaction.
+    consents_max: u64,
+    members: Vec<Entry>,
+}
+
+#[derive(Serialize)]
+struct Entry {
+    id: MemberId,
+    name: String,
+    status: String,
+    /// The newest rules that the member's running program supports, if it responded.
+    supported: Option<LedgerRules>,
+    consents: bool,
+}
+
+impl Report {
+    /// Builds the report from the response that has got furthest. `found` must not be empty.
+    pub(super) fn of(found: &[UpgradeStatus]) -> Self {
+        let seen = |it: &UpgradeStatus| it.steps.iter().map(|it| it.consents.len()).max();
+        let newest = found
+            .iter()
+            .max_by_key(|it| (it.since, seen(it), it.height));
+        let newest = newest.expect("at least one member must have responded");
+        let is_possible = |step: &&UpgradeStep| {
+            !step.consents.is_empty()
+                || found.iter().any(|it| it.supported.covers(step.to))
+                || LedgerRules::new(GENESIS_VERSION, 0).covers(step.to)
+        };
+        // The format comes first in the list, and wins a tie because the list is reversed.
+        let possible = newest.steps.iter().filter(is_possible).rev();
+        let step = possible.max_by_key(|step| step.consents.len());
+        let consents = step.map_or(&[][..], |step| &step.consents);
+        let members = newest.members.iter().map(|member| Entry {
+            id: member.id,
+            name: member.name.clone(),
+            status: member.status.clone(),
+            supported: (found.iter().find(|it| it.member == member.id)).map(|it| it.supported),
+            consents: consents.iter().any(|it| it.member == member.id),
+        });
+        let mut members: Vec<Entry> = members.collect();
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        Self {
+            rules: newest.rules,
+            since: newest.since,
+            next: step.map(|step| step.to),
+            enough: step.is_some_and(|step| step.enough),
+            consents_max: newest.consents_max,
+            members,
+        }
+    }
+
+    /// Returns whether the consent of the member `id` counts.
+    pub(super) fn counts(&self, id: &MemberId) -> bool {
+        self.members.iter().any(|it| it.id == *id)
+    }
+
+    pub(super) fn has_consent_of(&self, id: &MemberId) -> bool {
+        self.members.iter().any(|it| it.id == *id && it.consents)
+    }
+
+    /// Returns whether the members will submit the switch by themselves.
+    pub(super) fn is_about_to_switch(&self) -> bool {
+        self.fits() && self.missing().next().is_none()
+    }
+
+    fn fits(&self) -> bool {
+        self.members.len() as u64 <= self.consents_max
+    }
+
+    fn missing(&self) -> impl Iterator<Item = &Entry> {
+        self.members.iter().filter(|it| !it.consents)
+    }
+
+    /// Explains why no switch can be submitted.
+    pub(super) fn why_not(&self) -> String {
+        let Some(next) = self.next else {
+            return format!(
+                "the ledger uses {}, and no member has newer rules",
+                self.rules
+            );
+        };
+        let needed = match self.rules.format() {
+            ..=2 => "every member",
+            3.. => "n − f members",
+        };
+        let missing: Vec<&str> = self.missing().map(|it| it.name.as_str()).collect();
+        let missing = missing.join(", ");
+        format!("the upgrade to {next} needs the consent of {needed}. Missing: {missing}")
+    }
+
+    /// Returns the notes that follow the report.
+    pub(super) fn advice(&self) -> Vec<String> {
+        let mut notes = Vec::new();
+        if self.next.is_none() {
+            return notes;
+        }
+        if !self.fits() {
+            notes.push(format!(
+                "warning: only {} consents fit in one transaction on this ledger. If the upgrade \
+                 needs more, it is not possible",
+                self.consents_max
+            ));
+        }
+        if self
+            .missing()
+            .any(|it| matches!(&*it.status, "leaving" | "excluded"))
+        {
+            notes.push(
+                "note: a member that is leaving or excluded counts until the view ends. \
+                 `consortium key rotate --dir MEMBER_DIR` ends it"
+                    .into(),
+            );
+        }
+        notes.push(if self.is_about_to_switch() {
+            "note: all members have consented, so the ledger is about to switch".into()
+        } else if self.enough {
+            "next: wait for the missing members, or switch without them with `consortium upgrade \
+             now --dir MEMBER_DIR`. A member that lacks the new rules then pauses"
+                .into()
+        } else {
+            "next: each missing operator installs the release, restarts the member, and runs \
+             `consortium upgrade consent --dir MEMBER_DIR`"
+                .into()
+        });
+        notes
+    }
+
+    pub(super) fn table(&self) -> String {
+        let head = pairs(&[
+            ("rules", self.rules.to_string()),
+            ("since", self.since.to_string()),
+            ("next", or_dash(self.next)),
+        ]);
+        let rows = self.members.iter().map(|member| {
+            let consent = match (self.next, member.consents) {
+                (None, _) => "-",
+                (Some(_), true) => "given",
+                (Some(_), false) => "missing",
+            };
+            vec![
+                member.name.clone(),
+                member.status.clone(),
+                or_dash(member.supported),
+                consent.into(),
+            ]
+        });
+        let heads = ["member", "status", "supports", "consent"];
+        format!("{head}\n\n{}", table(&heads, &rows.collect::<Vec<_>>()))
+    }
+}

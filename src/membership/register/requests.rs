@@ -1,0 +1,95 @@
+//! Binds the ballots about an applicant to its request to join, from format 3.
+//!
+//! Voters see the name in a request, and anybody can make one. The id of a ballot that admits an
+//! applicant therefore covers the request, so an approval of that id cannot admit anything else. A
+//! vote that names only the applicant's key, such as `member invite`, counts on the same ballot.
+//!
+//! Invariants:
+//! - A ballot that is bound to a request ends when the request changes or is removed.
+//! - A request enters the audit trail only once a member has voted on it, so that strangers cannot
+//!   displace the members' history.
+
+use consortium_committee::{Height, MemberId};
+use consortium_crypto::{Digest, Domain, Hasher};
+
+use super::{Asked, Ballot, Deed, Done, Motion, Operation, Register};
+
+impl Register {
+    pub(super) fn binds_ballots(&self) -> bool {
+        self.rules_in_effect.format() >= 3
+    }
+
+    /// Returns the pending request of the key that `motion` would admit, if ballots are bound.
+    fn bound_request(&self, motion: &Motion) -> Option<&Asked> {
+        let newcomer = motion.newcomer().filter(|_| self.binds_ballots())?;
+        self.requests.get(&MemberId::of(newcomer))
+    }
+
+    /// Returns the id that a new ballot on `motion` gets.
+    pub(super) fn ballot_id(&self, motion: &Motion) -> Digest {
+        let Some(asked) = self.bound_request(motion) else {
+            return motion.ballot();
+        };
+        let mut hasher = Hasher::new(Domain::Operation);
+        hasher.update(&Operation::Move(motion.clone()).to_bytes());
+        hasher.update(&Operation::Join(asked.request.clone()).to_bytes());
+        hasher.finish()
+    }
+
+    /// Returns the id of the ballot that a vote for `id` counts on. If `id` is the digest of a
+    /// motion alone, that is the motion's bound ballot.
+    pub(super) fn resolve_ballot(&self, id: &Digest) -> Digest {
+        if !self.binds_ballots() || self.ballots.contains_key(id) {
+            return *id;
+        }
+        let is_meant = |motion: &Motion| motion.newcomer().is_some() && motion.ballot() == *id;
+        let found = self.ballots.iter().find(|(_, it)| is_meant(&it.motion));
+        found.map_or(*id, |(bound, _)| *bound)
+    }
+
+    /// Stores a checked request, and returns the tally of the ballot on admitting its applicant.
+    /// Expired ballots and requests must already have been removed.
+    pub(super) fn file_request(&mut self, asked: Asked) -> Done {
+        let (identity, height) = (asked.identity, asked.height);
+        let id = MemberId::of(&identity);
+        let former = self.requests.get(&id);
+        if former.is_none_or(|former| former.request != asked.request) {
+            let is_about = |_: &Digest, it: &mut Ballot| it.motion.newcomer() == Some(&identity);
+            let mut earlier: Vec<_> = self.ballots.extract_if(.., is_about).collect();
+            // Votes that were cast before there was any request are for the key, whatever it asks.
+            if self.requests.insert(id, asked).is_some() {
+                earlier.clear();
+            }
+            if !earlier.is_empty() {
+                self.note(height, Some(id), Some(id), Deed::Requested);
+            }
+            for (_, ballot) in earlier {
+                self.ballots.insert(self.ballot_id(&ballot.motion), ballot);
+            }
+        }
+        let motion = Motion::Invite(identity);
+        let mut ballot = self.resolve_ballot(&motion.ballot());
+        if !self.ballots.contains_key(&ballot) {
+            ballot = self.ballot_id(&motion);
+            self.ballots
+                .insert(ballot, Ballot::new(motion, height, None));
+        }
+        self.tally_of(&ballot)
+    }
+
+    /// Removes the request of the applicant `id`, and the ballots that are bound to it.
+    pub(super) fn take_request(&mut self, id: &MemberId) -> Option<Asked> {
+        let asked = self.requests.remove(id)?;
+        self.ballots.retain(|id, ballot| {
+            ballot.motion.newcomer() != Some(&asked.identity) || *id == ballot.motion.ballot()
+        });
+        Some(asked)
+    }
+
+    /// Adds the request that `motion` is about to the audit trail. Call it before the first vote.
+    pub(super) fn note_request(&mut self, height: Height, motion: &Motion) {
+        if self.bound_request(motion).is_some() {
+            self.note(height, motion.member(), motion.member(), Deed::Requested);
+        }
+    }
+}
