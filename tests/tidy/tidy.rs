@@ -101,6 +101,10 @@ const SIGNERS: &[(&str, &str)] = &[
         "src/membership/register/act.rs",
         "a client's consent to its name",
     ),
+    (
+        "src/membership/register/upgrade.rs",
+        "a member's consent to an upgrade, by the identity key",
+    ),
     ("src/membership/shared/proposal.rs", "edits of a list"),
     (
         "src/consensus/quorum_broadcast/mod.rs",

@@ -59,6 +59,10 @@ test("the chain id is of what a document says, with all 64 bits", () => {
     chainOf(golden("genesis.json").replace(/("one_in": )\d+/, `$1${digits}`));
   assert.notEqual(risking("18446744073709551614"), risking("18446744073709551615"));
   assert.notEqual(chainOf(JSON.stringify({ ...document, version: 2 })), vectors.chain);
+  const admitting = (clients) =>
+    chainOf(JSON.stringify({ ...document, version: 3, parameters: { clients } }));
+  const entry = Buffer.from("every client that a member names").toString("hex");
+  assert.equal(admitting("members"), admitting({ listed: [entry] }));
   for (const wrong of ["", "null", "{}", JSON.stringify({ ...document, version: 4 })]) {
     assert.throws(() => new Verifier(wrong), ProofError);
   }

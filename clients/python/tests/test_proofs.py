@@ -100,6 +100,12 @@ class Proofs(Ledger):
         self.assertRaisesRegex(Unreachable, "behind", ledger.get, "stale")
         self.assertEqual(self.client([stale, *self.urls[1:]]).get("stale").value, b"new")
 
+    def test_the_policy_members_is_a_list_with_one_entry(self) -> None:
+        document = json.loads((self.folder / "ledger/genesis.json").read_text())
+        listed = {"listed": [b"every client that a member names".hex()]}
+        closed = [document | {"parameters": {"clients": it}} for it in ("members", listed)]
+        self.assertEqual(Genesis(closed[0]).chain, Genesis(closed[1]).chain)
+
     def test_the_digest_of_the_genesis_document_is_enough(self) -> None:
         written = self.client().put("digest", "x")
         chain = self.verb("block", "0", "--dir", "ledger")["chain"]

@@ -3,6 +3,7 @@
 mod own;
 mod shares;
 mod signers;
+mod upgrade;
 mod views;
 
 use consortium_blocks::body::{Checkpoint, Freeze, Reconfiguration};

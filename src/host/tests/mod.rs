@@ -2,3 +2,4 @@
 
 mod recovery;
 mod save_barrier;
+mod upgrade;

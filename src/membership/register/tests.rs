@@ -8,6 +8,7 @@ mod generation;
 mod land;
 mod misuse;
 mod names;
+mod requests;
 mod sequences;
 
 use consortium_blocks::evidence::{Evidence, FaultKind};

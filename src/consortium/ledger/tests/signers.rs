@@ -2,7 +2,7 @@
 
 use consortium_blocks::Signer;
 use consortium_checkpoint::Leaf;
-use consortium_membership::register::{Act, Consent, Done, Operation, Refusal};
+use consortium_membership::register::{Act, Consent, Done, Motion, Operation, Refusal};
 
 use super::own::{founded, of, secret};
 use super::*;
@@ -29,7 +29,7 @@ fn moved() -> (Vec<u8>, Digest) {
 }
 
 /// Applies one block, in which each signs its operation.
-fn run(ledger: &mut Ledger, signed: &[(u8, &[u8])]) -> (Execute, Applied) {
+pub(super) fn run(ledger: &mut Ledger, signed: &[(u8, &[u8])]) -> (Execute, Applied) {
     let first = ledger.height().0 * 100;
     let groups = (first..).zip(signed).map(|(sequence, (who, operation))| {
         let transaction = Transaction {
@@ -59,7 +59,7 @@ fn names(work: &Execute) -> Vec<String> {
     (0..work.operations.len()).map(name).collect()
 }
 
-fn codes(applied: &Applied) -> Vec<u16> {
+pub(super) fn codes(applied: &Applied) -> Vec<u16> {
     let code = |answer| told(answer).outcome.code;
     applied.answers.iter().map(code).collect()
 }
@@ -206,7 +206,7 @@ fn names_and_open_ballots_pass_through_a_snapshot() {
     assert_eq!(run(&mut ledger, &signed), (work, applied));
 }
 
-fn through_a_snapshot(genesis: &Genesis, ledger: &Ledger) -> Ledger {
+pub(super) fn through_a_snapshot(genesis: &Genesis, ledger: &Ledger) -> Ledger {
     let mut memory: Vec<_> = ledger.all_executed().collect();
     memory.sort_by_key(|(_, executed)| executed.sequence);
     let whole = Whole {
@@ -228,4 +228,29 @@ fn through_a_snapshot(genesis: &Genesis, ledger: &Ledger) -> Ledger {
     let restored = restored.expect("its own parts");
     assert_eq!(restored.digest(), ledger.digest());
     restored
+}
+
+#[test]
+fn a_closed_ledger_admits_a_client_exactly_while_it_has_a_name() {
+    let third = |clients| Genesis {
+        version: 3,
+        ..founded(clients)
+    };
+    let close = Operation::Move(Motion::Client(Clients::MEMBERS, true)).to_bytes();
+    let mut voted = of(&third(Clients::Open));
+    let (_, applied) = run(&mut voted, &[(0, &close), (1, &close), (2, &close)]);
+    assert_eq!(codes(&applied), [0, 0, 0]);
+    for mut ledger in [of(&third(Clients::members())), voted] {
+        let puts: [(u8, &[u8]); 3] = [(0, b"put"), (CLIENT, b"put"), (CLIENT + 1, b"put")];
+        let named = listing(&ledger);
+        let revoked = Act::StrikeClient("billing".into()).to_bytes();
+        for (change, verdict, count) in [(named, "executed", 1), (revoked, "not listed", 0)] {
+            run(&mut ledger, &[(0, &change)]);
+            let (_, applied) = run(&mut ledger, &puts);
+            assert_eq!(kinds(&applied), ["executed", verdict, "not listed"]);
+            assert_eq!(ledger.register().clients_count(), Some(count));
+        }
+    }
+    let (_, applied) = run(&mut of(&second(Clients::Open)), &[(0, &close)]);
+    assert_eq!(codes(&applied), [Refusal::ClientsOpen.code()]);
 }

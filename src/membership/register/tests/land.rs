@@ -70,6 +70,11 @@ impl Land {
         Self::with(founders, Clients::Open, 2)
     }
 
+    /// A ledger of format 3.
+    pub(super) fn third(founders: u16) -> Self {
+        Self::with(founders, Clients::Open, 3)
+    }
+
     fn with(founders: u16, clients: Clients, version: u8) -> Self {
         let zero = Digest::ZERO;
         let founder = |n: u16| Founder {

@@ -1,0 +1,160 @@
+//! Two members move a ledger to a new format, and then to a new revision of their own application.
+
+use bytes::Bytes;
+use consortium_application::{
+    Application, CheckError, Handled, Handler, LedgerRules, Outcome, State, newest_rules,
+};
+use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction};
+use consortium_committee::{KeyProof, ViewId};
+use consortium_crypto::{Digest, SecretKey};
+use consortium_machine::Time;
+use consortium_replica::{Decided, Ledger, Verdict};
+
+use crate::execute;
+use crate::upgrade::Upgrader;
+
+/// Returns its operation, a number, and the name of its signer. Revision 1 doubles the number, and
+/// is the first to accept negative ones.
+struct Numbers;
+
+impl Handler for Numbers {
+    type Operation = i32;
+
+    fn revision(&self) -> u32 {
+        1
+    }
+
+    fn check(&self, number: &i32) -> Result<(), CheckError> {
+        let reason = "it is negative".to_owned();
+        (*number >= 0).then_some(()).ok_or(CheckError { reason })
+    }
+
+    fn check_under(&self, rules: LedgerRules, number: &i32) -> Result<(), CheckError> {
+        match rules.revision() {
+            0 => self.check(number),
+            _ => Ok(()),
+        }
+    }
+
+    fn apply(&self, number: i32, state: &mut State<'_>) -> Result<Bytes, Outcome> {
+        let factor = if state.rules().revision() >= 1 { 2 } else { 1 };
+        let signer = state.signer().name().unwrap_or_default();
+        Ok(format!("{} {signer}", factor * number).into())
+    }
+}
+
+fn identity(member: u8) -> SecretKey {
+    SecretKey::from_seed([member + 1; 32])
+}
+
+struct Chain {
+    ledger: Ledger,
+    application: Box<dyn Application>,
+    upgraders: [Upgrader; 2],
+    seconds: u64,
+}
+
+impl Chain {
+    fn of_format_2() -> Self {
+        let founder = |member: u8| {
+            let (identity, key) = (identity(member), identity(member + 10));
+            let zero = &Digest::ZERO;
+            Founder {
+                name: format!("m{member}"),
+                identity: identity.public(),
+                consensus: Some(KeyProof::make(zero, ViewId(0), zero, &identity, &key)),
+                address: String::new(),
+            }
+        };
+        let genesis = Genesis {
+            version: 2,
+            name: "numbers".into(),
+            founded_us: 1,
+            parameters: Parameters::default(),
+            founders: vec![founder(0), founder(1)],
+            successor_of: None,
+        };
+        let application = Box::new(Handled::new(Numbers));
+        Self {
+            ledger: Ledger::genesis(&genesis).supporting(newest_rules(&*application)),
+            application,
+            upgraders: [0, 1].map(|member| Upgrader::new(identity(member))),
+            seconds: 0,
+        }
+    }
+
+    /// Applies a block in which each member signs its operation, and returns the results.
+    fn apply(&mut self, signed: Vec<(u8, Bytes)>) -> Vec<String> {
+        let height = self.ledger.height().next();
+        let groups = (height.0 * 10..).zip(signed);
+        let groups = groups.map(|(sequence, (member, operation))| Group {
+            client: identity(member).public(),
+            digest: Digest::ZERO,
+            transactions: vec![Transaction {
+                sequence,
+                expiry: height,
+                operation,
+            }],
+        });
+        let work = self.ledger.begin(Decided {
+            height,
+            view: ViewId(0),
+            proposed_us: 0,
+            is_sealed: false,
+            body: Body::Transactions(Vec::new()),
+            groups: groups.collect(),
+        });
+        let applied = self.ledger.finish(execute(&mut *self.application, &work));
+        let answers = applied.expect("one outcome per operation").answers;
+        let results = answers.into_iter().map(|answer| {
+            let Verdict::Executed(executed) = answer.verdict else {
+                panic!("it must execute: {answer:?}");
+            };
+            match executed.outcome.code {
+                0 => String::from_utf8_lossy(&executed.outcome.bytes).into_owned(),
+                code => format!("code {code}"),
+            }
+        });
+        results.collect()
+    }
+
+    /// Runs for a minute in which the operators want these rules. Returns how many transactions
+    /// the members submitted.
+    fn run(&mut self, wanted: [LedgerRules; 2]) -> usize {
+        let mut count = 0;
+        for _ in 0..60 {
+            self.seconds += 1;
+            for member in [0, 1] {
+                let (now, index) = (Time(self.seconds * 1_000_000), usize::from(member));
+                if let Some(upgrade) = Upgrader::step(&self.ledger, wanted[index])
+                    && let Some(operation) = self.upgraders[index].poll(now, &self.ledger, upgrade)
+                {
+                    count += 1;
+                    self.apply(vec![(member, operation.to_bytes().into())]);
+                }
+            }
+        }
+        count
+    }
+}
+
+#[test]
+fn an_application_changes_its_results_only_once_the_members_have_consented() {
+    let mut chain = Chain::of_format_2();
+    let [second, third, revised] = [(2, 0), (3, 0), (3, 1)].map(|(a, b)| LedgerRules::new(a, b));
+    let numbers = || vec![(0, "-4".into()), (0, "garbage".into()), (1, "4".into())];
+
+    assert_eq!(chain.run([revised, second]), 1, "one consent, sent once");
+    chain.upgraders[0].on_connected();
+    assert_eq!(chain.run([revised, second]), 1, "a peer may have missed it");
+    assert_eq!(chain.ledger.rules_in_effect(), second);
+
+    assert_eq!(chain.run([revised, third]), 3, "a switch and two consents");
+    assert_eq!(chain.ledger.rules_in_effect(), third);
+    assert_eq!(chain.apply(numbers()), ["code 256", "code 256", "4 m1"]);
+
+    chain.run([revised, revised]);
+    assert_eq!(chain.apply(numbers()), ["-8 m0", "code 256", "8 m1"]);
+    let unknown = LedgerRules::new(3, 2);
+    assert_eq!(chain.run([unknown; 2]), 0, "the program lacks these rules");
+}
