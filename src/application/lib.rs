@@ -23,6 +23,7 @@ pub mod records;
 mod registry;
 mod store;
 mod tree;
+mod usage;
 
 #[cfg(test)]
 mod tests;
@@ -42,6 +43,7 @@ pub use self::read::ReadError;
 pub use self::registry::code_name;
 pub use self::registry::{Plugin, Registration, Registry, RegistryError};
 pub use self::store::{Store, Stored};
+pub use self::usage::{ResourceUse, Usage};
 
 /// The part of a block that an application executes.
 #[derive(Clone, Copy, Debug)]
@@ -124,6 +126,12 @@ pub trait Reader: Send + Sync {
     fn read_bytes(&self, operation: &[u8]) -> usize {
         let _ = operation;
         0
+    }
+
+    /// Returns each account's use of the resources that the application divides between the
+    /// members. It is called for every scrape of the metrics, so it should not read the disk.
+    fn usage(&self) -> Usage {
+        Usage::default()
     }
 }
 

@@ -57,6 +57,16 @@ impl Resource {
         }
     }
 
+    /// Returns how much of a common room of size `common` must stay free after `account` has taken
+    /// from it. Unnamed keys cannot take the last half of the storage, which is slow to come back.
+    pub fn held_back(self, account: &str, common: u64) -> u64 {
+        if account == UNNAMED && self.is_bytes() {
+            common / 2
+        } else {
+            0
+        }
+    }
+
     /// Returns whether amounts of this resource are numbers of bytes.
     pub const fn is_bytes(self) -> bool {
         matches!(self, Self::KeyBytes | Self::StoredBytes)

@@ -25,6 +25,13 @@ impl PublicKey {
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0.0
     }
+
+    /// Returns whether someone can be the only holder of this Ed25519 key. That is not the case if
+    /// the bytes are not a curve point, or if the point has small order, so that anyone can sign.
+    pub fn can_be_held(&self) -> bool {
+        let point = curve25519_dalek::edwards::CompressedEdwardsY(self.0.0).decompress();
+        point.is_some_and(|point| !point.is_small_order())
+    }
 }
 
 impl fmt::Display for PublicKey {

@@ -17,7 +17,8 @@ use super::super::Change;
 use super::super::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
 use super::super::map::{Edit, Map, key_path};
 use super::super::tree::{Cache, Tree};
-use super::rows::{self, DUE, ENTRY, Head, Version};
+use super::counters::Counters;
+use super::rows::{self, DUE, ENTRY, ERASED, Head, Version};
 use super::space::{Keep, Space};
 
 /// The limit on the total size of all rows, including history. Above it, a put fails with `Full`.
@@ -33,6 +34,8 @@ const DROPPED_MAX: u64 = 16;
 /// The maximum number of keys whose expired versions are dropped before a block executes. The limit
 /// is raised by one for each operation in the block.
 const EXPIRED_MAX: usize = 64;
+/// The work of visiting a row, in addition to the size of its page.
+const ROW_WORK: u64 = 256;
 
 /// The two Merkle trees of the state at one point in time. Cloning it takes constant time.
 #[derive(Clone, Debug)]
@@ -63,6 +66,9 @@ impl State {
 pub(super) struct Draft {
     pub(super) state: State,
     pub(super) cache: Cache,
+    pub(super) counters: Counters,
+    /// How often the buffered rows have been applied. Each time rewrites the pages that they touch.
+    pub(super) applications: u64,
     rows: BTreeMap<Bytes, Option<Bytes>>,
     edits: Vec<Edit>,
     /// The total size of all buffered row writes, including those that were overwritten.
@@ -75,10 +81,12 @@ pub(super) struct Draft {
 }
 
 impl Draft {
-    pub(super) fn new(state: State, cache: Cache) -> Self {
+    pub(super) fn new(state: State, cache: Cache, counters: Counters) -> Self {
         Self {
             state,
             cache,
+            counters,
+            applications: 0,
             rows: BTreeMap::new(),
             edits: Vec::new(),
             waiting: 0,
@@ -118,40 +126,95 @@ impl Draft {
     ) {
         let edit = Edit::of_digest(Bytes::copy_from_slice(key), next.value.as_deref());
         self.edits.push(edit);
+        self.counters.add_newest(key, &next);
         let now_us = next.time_us;
+        let number = self.next_number(key, space, head.as_ref());
         let Some(mut head) = head else {
             let head = Head {
-                oldest: 1,
-                forgotten: 0,
+                oldest: number,
+                forgotten: number - 1,
                 is_due: false,
-                version: Version { number: 1, ..next },
+                version: Version { number, ..next },
             };
             return self.set_head(key, &head);
         };
-        let number = head.version.number + 1;
+        let beyond = versions_to_drop(&head, space);
         let (replaced, mut body) = (
             mem::replace(&mut head.version, Version { number, ..next }),
             Vec::new(),
         );
         replaced.write(&mut body);
+        self.counters.remove_newest(key, &replaced);
+        self.counters.add_earlier(key, &replaced);
         self.set(rows::earlier(key, replaced.number), Some(body.into()));
         let keep = keep(space);
-        if keep.versions > 0 {
-            let beyond = (number + 1 - head.oldest).saturating_sub(keep.versions.into());
-            (0..beyond.min(DROPPED_MAX)).for_each(|_| self.drop_oldest(key, &mut head));
-        }
+        (0..beyond).for_each(|_| self.drop_oldest(key, &mut head));
         if keep.seconds > 0 && !mem::replace(&mut head.is_due, true) {
             self.set(rows::due(after(now_us, keep), key), Some(Bytes::new()));
         }
         self.set_head(key, &head);
     }
 
-    /// Removes a deleted key with all its versions.
+    /// Returns the number of the next version of `key`. If a vote has removed the key from a
+    /// forgettable space, its numbers continue, because members erase all values up to that number.
+    pub(super) fn next_number(
+        &self,
+        key: &[u8],
+        space: Option<&Space>,
+        head: Option<&Head>,
+    ) -> u64 {
+        let erased = || {
+            space.filter(|space| space.rules.is_forgettable)?;
+            rows::read_erased(&self.row(&rows::row(ERASED, key))?)
+        };
+        head.map(|head| head.version.number)
+            .or_else(erased)
+            .unwrap_or(0)
+            + 1
+    }
+
+    /// Marks all values of `key` as erased.
+    pub(super) fn forget(&mut self, key: &[u8], mut head: Head) {
+        self.counters.forget(key, &head);
+        head.forgotten = head.version.number;
+        self.set_head(key, &head);
+    }
+
+    /// Removes a key with all its versions.
     pub(super) fn purge(&mut self, key: &[u8], mut head: Head) {
         while head.oldest < head.version.number {
             self.drop_oldest(key, &mut head);
         }
+        if head.version.value.is_some() {
+            self.edits
+                .push(Edit::of_digest(Bytes::copy_from_slice(key), None));
+        }
+        self.counters.remove_newest(key, &head.version);
         self.set(rows::row(ENTRY, key), None);
+    }
+
+    /// Returns the size of the buffered body of `row`, if a change to it is buffered.
+    pub(super) fn buffered_bytes(&self, row: &[u8]) -> Option<u64> {
+        let body = self.rows.get(row)?;
+        Some(body.as_ref().map_or(0, Bytes::len) as u64)
+    }
+
+    /// Returns the work of reading or changing `row` on its own.
+    pub(super) fn row_work(&self, row: &[u8]) -> u64 {
+        let stored = self.state.tree.place_of(row).bytes;
+        ROW_WORK + stored.max(self.buffered_bytes(row).unwrap_or(0))
+    }
+
+    /// Returns the work of [`Draft::rows_of`]. It stops counting once the work exceeds `most`.
+    pub(super) fn scan_work(&self, prefix: &Bytes, most: u64) -> u64 {
+        let mut work = self.state.tree.scan_bytes(prefix, most);
+        for (key, body) in self.rows.range::<Bytes, _>(prefix..) {
+            if work > most || !key.starts_with(prefix) {
+                break;
+            }
+            work += ROW_WORK + body.as_ref().map_or(0, Bytes::len) as u64;
+        }
+        work
     }
 
     /// Calls the closure `each` for the rows that start with `prefix`, including buffered ones,
@@ -167,11 +230,13 @@ impl Draft {
     }
 
     /// Drops the old versions of keys whose retention time has passed. This runs before each block,
-    /// and processes at most `EXPIRED_MAX + operations` keys.
+    /// and processes at most `EXPIRED_MAX + operations` keys. It also stops when it has done
+    /// `work_max`, if that is given.
     pub(super) fn expire<'a>(
         &mut self,
         now_us: u64,
         operations: usize,
+        mut work_max: Option<u64>,
         space_of: impl Fn(&[u8]) -> Option<&'a Space>,
     ) {
         let mut due = Vec::new();
@@ -181,10 +246,24 @@ impl Draft {
             is_due && due.len() < EXPIRED_MAX + operations
         });
         for row in due {
+            if work_max == Some(0) {
+                break;
+            }
             let (_, key) =
                 rows::read_due(&row).expect("an expiry row that parsed once must parse again");
             self.set(row.clone(), None);
-            if let Some(head) = self.head(key) {
+            let head = self.head(key);
+            if let Some(left) = &mut work_max {
+                let numbers = head
+                    .iter()
+                    .flat_map(|head| head.oldest..head.version.number);
+                let earlier = numbers
+                    .take(DROPPED_MAX as usize + 1)
+                    .map(|it| rows::earlier(key, it));
+                let rows = earlier.chain([rows::row(ENTRY, key)]);
+                *left = left.saturating_sub(rows.map(|row| self.row_work(&row)).sum());
+            }
+            if let Some(head) = head {
                 self.expire_key(key, space_of(key), head, now_us);
             }
         }
@@ -224,12 +303,22 @@ impl Draft {
         Some(after(next.as_ref().unwrap_or(&head.version).time_us, keep))
     }
 
-    fn drop_oldest(&mut self, key: &[u8], head: &mut Head) {
+    /// Returns the oldest retained version of `key`, unless that is the newest one.
+    pub(super) fn oldest(&self, key: &[u8], head: &Head) -> Option<Version> {
+        Version::read(&self.row(&rows::earlier(key, head.oldest))?, head.forgotten).ok()
+    }
+
+    /// Drops the oldest version of `key`. The caller must store the changed `head`.
+    pub(super) fn drop_oldest(&mut self, key: &[u8], head: &mut Head) {
+        if let Some(version) = self.oldest(key, head) {
+            self.counters.remove_earlier(key, &version);
+        }
         self.set(rows::earlier(key, head.oldest), None);
         head.oldest += 1;
     }
 
-    fn row(&self, key: &[u8]) -> Option<Bytes> {
+    /// Returns the body of a row, including buffered changes.
+    pub(super) fn row(&self, key: &[u8]) -> Option<Bytes> {
         let waiting = self.rows.get(key).cloned();
         waiting.unwrap_or_else(|| self.state.tree.get(key))
     }
@@ -256,6 +345,7 @@ impl Draft {
         self.changes.extend(rows);
         self.state.bind(mem::take(&mut self.edits));
         self.waiting = 0;
+        self.applications += 1;
     }
 
     /// Returns the last change to each key since the previous call, sorted by key.
@@ -265,6 +355,16 @@ impl Draft {
         changes.sort_by(|(one, _), (other, _)| one.cmp(other));
         changes.dedup_by(|(earlier, _), (last, _)| earlier == last);
         changes
+    }
+}
+
+/// Returns how many of a key's oldest versions its next change drops.
+pub(super) fn versions_to_drop(head: &Head, space: Option<&Space>) -> u64 {
+    match keep(space).versions {
+        0 => 0,
+        kept => (head.version.number + 2 - head.oldest)
+            .saturating_sub(kept.into())
+            .min(DROPPED_MAX),
     }
 }
 

@@ -9,27 +9,28 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use bytes::Bytes;
+use consortium_blocks::quota::{Resource, UNNAMED};
 use consortium_crypto::{Digest, PublicKey};
 
 use super::super::kv::{self, outcome};
 use super::super::map::value_digest;
 use super::super::tree::LEAF_BYTES_MAX;
 use super::super::{Block, Outcome, Signer, Signers};
-use super::draft::Draft;
+use super::budget::{KEYS_MAX, Meter, costly};
+use super::counters::{key_charge, version_charge};
+use super::draft::{Draft, versions_to_drop};
 use super::operation::{Code, Condition, Operation, Transaction};
+use super::removals::Removals;
 use super::reserved::{self, Effect, is_reserved};
 use super::rights::{Spaces, refused};
-use super::rows::{self, ENTRY, Head, SPACE, Version};
-use super::space::{Keep, Space};
-
-/// Creating a space (an owned key prefix) purges the history of the deleted keys under its prefix.
-/// To bound that work, the creation fails if there are more deleted keys than this.
-const DELETED_MAX: usize = 1024;
+use super::rows::{self, ENTRY, Head, Version};
 
 /// The context in which one operation executes.
-pub(super) struct Step<'a> {
+pub(super) struct Step<'a, 'b> {
     pub(super) draft: &'a mut Draft,
     pub(super) spaces: &'a mut Spaces,
+    pub(super) removals: &'a mut Removals,
+    pub(super) meter: Meter<'a, 'b>,
     pub(super) block: &'a Block<'a>,
     pub(super) signer: &'a Signer,
     pub(super) signers: &'a Signers,
@@ -38,11 +39,34 @@ pub(super) struct Step<'a> {
     pub(super) returned: &'a mut BTreeMap<Vec<u8>, Bytes>,
 }
 
-impl Step<'_> {
+/// The room that the puts of one operation need. Deletions need none, so that they always work.
+#[derive(Clone, Copy, Default)]
+struct Growth {
+    key_bytes: u64,
+    stored_bytes: u64,
+}
+
+impl Growth {
+    /// Adds the change of `key` from `head` to `new`, which `account` makes.
+    fn add(&mut self, account: &str, key: &[u8], head: &Option<Head>, new: Option<&[u8]>) {
+        let is_own =
+            |head: &Head| head.version.value.is_some() && head.version.account() == account;
+        if new.is_some() {
+            self.stored_bytes += version_charge(key, new);
+            self.key_bytes += u64::from(!head.as_ref().is_some_and(is_own)) * key_charge(key);
+        }
+    }
+}
+
+impl Step<'_, '_> {
     pub(super) fn run(mut self, bytes: &[u8]) -> Outcome {
-        let done = if Operation::has_records_tag(bytes) {
+        let done = if self.has_quotas() && Operation::count_keys(bytes) > Some(KEYS_MAX) {
+            Some(Err(costly()))
+        } else if !self.has_quotas() && Operation::has_format_3_tag(bytes) {
+            None
+        } else if Operation::has_records_tag(bytes) {
             let read = Operation::from_bytes(bytes).ok();
-            read.map(|read| self.execute_records(read))
+            read.map(|read| self.execute_records(read, bytes))
         } else {
             let read = kv::Operation::from_bytes(bytes).ok();
             read.map(|read| self.execute_kv(read))
@@ -58,7 +82,8 @@ impl Step<'_> {
         let (key, new) = match operation {
             kv::Operation::Raw { .. } => return Err(bare_outcome(kv::Code::Raw)),
             kv::Operation::Get { key } => {
-                return self.get(key).ok_or_else(|| bare_outcome(kv::Code::Absent));
+                self.meter.keys(1)?;
+                return self.get(key)?.ok_or_else(|| bare_outcome(kv::Code::Absent));
             }
             kv::Operation::Delete { key } => (key, None),
             kv::Operation::Put { key, value: new }
@@ -67,6 +92,7 @@ impl Step<'_> {
         if is_reserved(key) {
             return Err(reserved::refusal());
         }
+        self.meter.keys(1)?;
         let head = self.check_write(key, new)?;
         let present = value(&head);
         let result_text = match operation {
@@ -87,61 +113,64 @@ impl Step<'_> {
             | kv::Operation::Get { .. }
             | kv::Operation::Raw { .. } => &[],
         };
+        let mut growth = Growth::default();
+        growth.add(self.signer.account(), key, &head, new);
+        self.take_room(growth)?;
         self.write(key, head, new.map(Bytes::copy_from_slice));
         Ok(Bytes::from_static(result_text))
     }
 
     /// Returns the value of `key`. All results of a block are in memory at once, so repeated reads
     /// of a value share one copy of it.
-    fn get(&mut self, key: &[u8]) -> Option<Bytes> {
+    fn get(&mut self, key: &[u8]) -> Result<Option<Bytes>, Outcome> {
         if let Some(value) = self.returned.get(key) {
-            return Some(value.clone());
+            return Ok(Some(value.clone()));
         }
-        let mut value = self.draft.head(key)?.version.value?;
+        let Some(mut value) = self.head(key, false)?.and_then(|head| head.version.value) else {
+            return Ok(None);
+        };
         if value.len() <= LEAF_BYTES_MAX {
+            // A longer value has been counted with its page.
+            self.meter.long(value.len() as u64)?;
             // Copy a short value. Without the copy, the value would be a slice of its B+ tree page
             // and would keep that whole page in memory.
             value = Bytes::copy_from_slice(&value);
         }
         self.returned.insert(key.to_vec(), value.clone());
-        Some(value)
+        Ok(Some(value))
     }
 
-    fn execute_records(&mut self, operation: Operation) -> Result<Bytes, Outcome> {
-        let (signer, signers) = (self.signer, self.signers);
+    fn execute_records(&mut self, operation: Operation, bytes: &[u8]) -> Result<Bytes, Outcome> {
+        if !matches!(operation, Operation::Transact(_)) {
+            self.meter.keys(1)?;
+        }
         match operation {
             Operation::Transact(transaction) => return self.transact(transaction),
-            Operation::CreateSpace(prefix, rules) => {
-                reserved::check_space(&prefix, signer)?;
-                let space = self.spaces.created(prefix, rules, signer, signers)?;
-                self.clear(&space.prefix)?;
-                self.set_space(space);
-            }
+            Operation::CreateSpace(prefix, rules) => self.create_space(prefix, rules)?,
+            Operation::ClaimSpace(prefix, rules) => self.claim_space(prefix, rules)?,
             Operation::ChangeSpace(prefix, change) => {
-                let space = self.spaces.changed(&prefix, &change, signer, signers)?;
-                self.set_space(space);
+                return self.change_space(&prefix, &change, bytes);
             }
-            Operation::RemoveSpace(prefix) => {
-                let was_written = self.heads(&prefix, 1).pop().is_some();
-                self.spaces.remove(&prefix, was_written, signer)?;
-                self.draft.set(rows::row(SPACE, &prefix), None);
-            }
+            Operation::RemoveSpace(prefix) => return self.remove_space(&prefix, bytes),
+            Operation::ClearSpace(prefix) => self.clear_space(&prefix)?,
+            Operation::RemoveAccount(account) => self.remove_account(&account)?,
             Operation::Forget(key) => {
-                self.spaces.check_forget(&key, signer)?;
-                let mut head = self
-                    .draft
-                    .head(&key)
-                    .ok_or(bare_outcome(kv::Code::Absent))?;
-                head.forgotten = head.version.number;
-                self.draft.set_head(&key, &head);
+                self.spaces.check_forget(&key, self.signer)?;
+                let head = self.head(&key, true)?;
+                self.draft
+                    .forget(&key, head.ok_or(bare_outcome(kv::Code::Absent))?);
             }
         }
         Ok(Bytes::new())
     }
 
     fn transact(&mut self, transaction: Transaction) -> Result<Bytes, Outcome> {
+        self.meter
+            .keys(transaction.conditions.len() + transaction.changes.len())?;
+        let mut growth = Growth::default();
         for (key, new) in &transaction.changes {
-            self.check_write(key, new.as_deref())?;
+            let head = self.check_write(key, new.as_deref())?;
+            growth.add(self.signer.account(), key, &head, new.as_deref());
         }
         // Check each distinct condition only once, because a check may have to read a long value.
         // For each key, `held` lists the conditions that were already found true. These lists stay
@@ -153,7 +182,7 @@ impl Step<'_> {
                 continue;
             }
             held.push(condition);
-            let head = self.draft.head(key);
+            let head = self.head(key, false)?;
             let holds = match condition {
                 Condition::Absent => value(&head).is_none(),
                 Condition::Value(wanted) => value(&head) == Some(wanted),
@@ -166,13 +195,16 @@ impl Step<'_> {
                 ));
             }
         }
+        self.take_room(growth)?;
         let reports_effects = transaction.changes.iter().any(|(key, _)| is_reserved(key));
         let mut result_text = String::new();
         // Read each entry again instead of keeping it from the checks above. Keeping the entries
         // could hold thousands of long values in memory.
         for (key, new) in transaction.changes {
             let head = self.draft.head(&key);
-            let version = head.as_ref().map_or(0, |head| head.version.number) + 1;
+            let version = self
+                .draft
+                .next_number(&key, self.spaces.of(&key), head.as_ref());
             let effect = Effect::of(version, value(&head).is_some(), new.is_some());
             if effect != Effect::Nothing {
                 self.write(&key, head, new);
@@ -184,20 +216,84 @@ impl Step<'_> {
         Ok(Bytes::copy_from_slice(result_text.trim_end().as_bytes()))
     }
 
+    /// Returns the newest version of `key`, after counting the work of reading or changing it.
+    fn head(&mut self, key: &[u8], is_written: bool) -> Result<Option<Head>, Outcome> {
+        self.meter
+            .touch(self.draft, &rows::row(ENTRY, key), is_written)?;
+        Ok(self.draft.head(key))
+    }
+
     /// Checks that the signer may write the value `new` to `key`. Returns the key's newest version.
-    fn check_write(&self, key: &[u8], new: Option<&[u8]>) -> Result<Option<Head>, Outcome> {
-        let head = self.draft.head(key);
+    fn check_write(&mut self, key: &[u8], new: Option<&[u8]>) -> Result<Option<Head>, Outcome> {
+        let head = self.head(key, true)?;
         if let Some(space) = self.spaces.of(key) {
             space.check_writer(self.signer)?;
             space.check_change(value(&head), new)?;
         } else if is_reserved(key) {
             return Err(reserved::refusal());
         }
-        if new.is_some() && self.draft.is_full() {
-            Err(bare_outcome(kv::Code::Full))
-        } else {
-            Ok(head)
+        if self.has_quotas() {
+            self.check_quota_write(key, head.as_ref(), new.is_some())?;
+        } else if new.is_some() && self.draft.is_full() {
+            return Err(bare_outcome(kv::Code::Full));
         }
+        Ok(head)
+    }
+
+    /// Makes the checks of a write that format 3 added, and counts its work on the key's history.
+    fn check_quota_write(
+        &mut self,
+        key: &[u8],
+        head: Option<&Head>,
+        is_put: bool,
+    ) -> Result<(), Outcome> {
+        let (space, account) = (self.spaces.of(key), self.signer.account());
+        let is_own = head.is_some_and(|head| head.version.account() == account);
+        if space.is_none() && (is_put || !is_own) {
+            reserved::check_member_key(key, self.signer, self.signers)?;
+        }
+        if is_put {
+            self.check_not_removed(space)?;
+            if *self.signer != Signer::Vote
+                && account == UNNAMED
+                && space.is_none()
+                && self.removals.is_claimed(key)
+            {
+                let why = "a member is creating a space on this prefix: choose another key";
+                return Err(refused(Code::Denied, why));
+            }
+        }
+        let Some(head) = head else {
+            return Ok(());
+        };
+        let dropped = (head.oldest..).take(versions_to_drop(head, space) as usize);
+        for number in dropped.chain([head.version.number]) {
+            self.meter
+                .touch(self.draft, &rows::earlier(key, number), true)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the room that `growth` needs. This must be the last check of an operation.
+    fn take_room(&mut self, growth: Growth) -> Result<(), Outcome> {
+        let budget = self.meter.budget.as_mut();
+        let Some(budget) = budget.filter(|_| *self.signer != Signer::Vote) else {
+            return Ok(());
+        };
+        let used = &self.draft.counters;
+        let needs = [
+            (Resource::KeyBytes, &used.key_bytes, growth.key_bytes),
+            (
+                Resource::StoredBytes,
+                &used.stored_bytes,
+                growth.stored_bytes,
+            ),
+        ];
+        budget.take(self.signer.account(), needs)
+    }
+
+    pub(super) fn has_quotas(&self) -> bool {
+        self.signers.rules().has_quotas()
     }
 
     fn write(&mut self, key: &[u8], head: Option<Head>, value: Option<Bytes>) {
@@ -212,44 +308,6 @@ impl Step<'_> {
             is_forgotten: false,
         };
         self.draft.write(key, self.spaces.of(key), head, next);
-    }
-
-    /// Prepares `prefix` to become a space (an owned key prefix). Fails if any key under it has a
-    /// value. Purges the history of deleted keys, because that history would otherwise appear to
-    /// belong to the new owner.
-    fn clear(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
-        let found = self.heads(prefix, DELETED_MAX + 1);
-        let stays = |(_, head): &(Bytes, Head)| {
-            let earlier = head.version.number - head.oldest;
-            head.version.value.is_some() || earlier >= Keep::OUTSIDE.versions.into()
-        };
-        if found.len() > DELETED_MAX || found.iter().any(stays) {
-            let why = "the prefix has entries, or too many deleted ones";
-            return Err(refused(Code::Occupied, why));
-        }
-        for (key, head) in found {
-            self.draft.purge(&key, head);
-        }
-        Ok(())
-    }
-
-    /// Returns up to `count` keys under `prefix` with their newest versions, stopping at the first
-    /// key that has a value.
-    fn heads(&self, prefix: &[u8], count: usize) -> Vec<(Bytes, Head)> {
-        let mut found = Vec::new();
-        self.draft.rows_of(&rows::row(ENTRY, prefix), |row, body| {
-            let head = Head::from_body(&body).ok();
-            let is_deleted = value(&head).is_none();
-            found.extend(head.map(|head| (row.slice(1..), head)));
-            is_deleted && found.len() < count
-        });
-        found
-    }
-
-    fn set_space(&mut self, space: Space) {
-        let row = rows::row(SPACE, &space.prefix);
-        self.draft.set(row, Some(space.to_body()));
-        self.spaces.insert(space);
     }
 }
 

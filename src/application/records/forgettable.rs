@@ -13,6 +13,8 @@ use consortium_crypto::{Digest, Domain, Hasher};
 /// The prefix of the text that the ledger stores instead of an erasable value. The salted digest
 /// follows as 64 lower-case hex digits.
 const MARK: &str = "forgettable:";
+/// The length of a [`stand_in`].
+pub(super) const STAND_IN_BYTES: usize = MARK.len() + 64;
 
 /// Returns the salted digest (stand-in) that the ledger stores under `key` instead of `value`.
 /// `salt` must be random and secret.

@@ -18,12 +18,14 @@ use super::query::{Answer, Entry, Next, Query};
 use super::space::{Keep, Mode, Rules, Space, Who};
 
 /// The JSON tags of the variants of [`Form`].
-const NAMES: [&str; 5] = [
+const NAMES: [&str; 7] = [
     "transact",
     "create_space",
     "change_space",
     "remove_space",
     "forget",
+    "clear_space",
+    "remove_account",
 ];
 
 #[derive(Serialize, Deserialize)]
@@ -48,6 +50,8 @@ enum Form {
         keep_seconds: u32,
         #[serde(default)]
         forgettable: bool,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        evict: bool,
         #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
         encoding: Encoding,
     },
@@ -72,6 +76,14 @@ enum Form {
         prefix: String,
         #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
         encoding: Encoding,
+    },
+    ClearSpace {
+        prefix: String,
+        #[serde(default, skip_serializing_if = "Encoding::is_utf8")]
+        encoding: Encoding,
+    },
+    RemoveAccount {
+        account: String,
     },
     Forget {
         key: String,
@@ -99,7 +111,12 @@ pub(super) fn operation(operation: &Operation) -> Value {
     let named = |key: &[u8]| (Encoding::of(&[key]).write(key), Encoding::of(&[key]));
     let form = match operation.clone() {
         Operation::Transact(transaction) => transact(&transaction),
-        Operation::CreateSpace(prefix, rules) => {
+        Operation::ClearSpace(prefix) => {
+            let (prefix, encoding) = named(&prefix);
+            Form::ClearSpace { prefix, encoding }
+        }
+        Operation::RemoveAccount(account) => Form::RemoveAccount { account },
+        Operation::CreateSpace(prefix, rules) | Operation::ClaimSpace(prefix, rules) => {
             let (prefix, encoding) = named(&prefix);
             Form::CreateSpace {
                 prefix,
@@ -108,6 +125,7 @@ pub(super) fn operation(operation: &Operation) -> Value {
                 keep_versions: rules.keep.versions,
                 keep_seconds: rules.keep.seconds,
                 forgettable: rules.is_forgettable,
+                evict: matches!(operation, Operation::ClaimSpace(..)),
                 encoding,
             }
         }
@@ -213,6 +231,7 @@ fn read(form: Form) -> Result<Operation, CheckError> {
             keep_versions: versions,
             keep_seconds: seconds,
             forgettable: is_forgettable,
+            evict,
             encoding,
         } => {
             let rules = Rules {
@@ -221,7 +240,12 @@ fn read(form: Form) -> Result<Operation, CheckError> {
                 keep: Keep { versions, seconds },
                 is_forgettable,
             };
-            Operation::CreateSpace(bytes(encoding, prefix)?, rules)
+            let create = if evict {
+                Operation::ClaimSpace
+            } else {
+                Operation::CreateSpace
+            };
+            create(bytes(encoding, prefix)?, rules)
         }
         Form::ChangeSpace {
             prefix,
@@ -244,6 +268,8 @@ fn read(form: Form) -> Result<Operation, CheckError> {
             Operation::ChangeSpace(bytes(encoding, prefix)?, change)
         }
         Form::RemoveSpace { prefix, encoding } => Operation::RemoveSpace(bytes(encoding, prefix)?),
+        Form::ClearSpace { prefix, encoding } => Operation::ClearSpace(bytes(encoding, prefix)?),
+        Form::RemoveAccount { account } => Operation::RemoveAccount(account),
         Form::Forget { key, encoding } => Operation::Forget(bytes(encoding, key)?),
     })
 }
@@ -252,6 +278,13 @@ fn read(form: Form) -> Result<Operation, CheckError> {
 pub(super) fn refusal(outcome: &Outcome) -> Value {
     let reason = String::from_utf8_lossy(&outcome.bytes);
     json!({ "code": outcome.code, "status": code_name(outcome.code), "reason": reason })
+}
+
+impl Operation {
+    /// Converts the operation to the JSON in which it can be submitted.
+    pub fn to_json(&self) -> Value {
+        operation(self)
+    }
 }
 
 impl Answer {

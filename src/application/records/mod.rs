@@ -14,12 +14,18 @@
 //!                                 x time key    -> (check this key for expiry)
 //! ```
 //!
+//! From format 3, `budget` enforces quotas with the help of `counters`, and `removals` carries out
+//! removals that take several blocks.
+//!
 //! `docs/use/records.md` is the guide, and `docs/reference/records.md` specifies the rules and
 //! encodings.
 
 mod answer;
+mod budget;
+mod counters;
 mod draft;
 mod execute;
+mod execute_spaces;
 mod forgettable;
 mod form;
 mod json;
@@ -27,6 +33,7 @@ mod operation;
 mod parameters;
 mod proof;
 mod query;
+mod removals;
 mod reserved;
 mod rights;
 mod rows;
@@ -46,6 +53,9 @@ use bytes::Bytes;
 use consortium_crypto::{Digest, Domain, Hasher};
 use serde_json::Value;
 
+use self::budget::{Budget, Limits, Meter};
+pub use self::budget::{KEYS_MAX, OPERATION_WORK, WORK_PER_BYTE};
+use self::counters::{Counters, Tally};
 pub use self::draft::ROWS_BYTES_MAX;
 use self::draft::{Draft, State};
 use self::execute::Step;
@@ -56,19 +66,22 @@ pub use self::proof::check_answer;
 pub use self::query::{
     Answer, Difference, Entry, LIMIT, LIMIT_MAX, Moment, MomentError, Next, Query, Range,
 };
+use self::removals::{Removals, Remover};
 pub use self::reserved::{Effect, TABLES};
 pub use self::rights::SPACES_MAX;
 use self::rights::Spaces;
 pub use self::rows::Version;
 pub use self::space::{Keep, Mode, Rules, Space, WRITERS_MAX, Who, WhoError};
+use self::stored::Loaded;
 use self::view::{Sealed, View};
 use super::kv::json::check_error;
-use super::kv::{Kv, ROOTS_MAX};
+use super::kv::{self, Kv, ROOTS_MAX};
 use super::map::Map;
 use super::tree::{Cache, Tree};
 use super::{
-    Application, Block, Change, CheckError, Chunks, Executed, Outcome, Plugin, Reader,
-    Registration, RestoreError, Signers, Snapshot, Store, TableEntries, VerifyError,
+    Application, Block, Change, CheckError, Chunks, Executed, LedgerRules, Outcome, Plugin, Reader,
+    Registration, ResourceUse, RestoreError, Signers, Snapshot, Store, TableEntries, Usage,
+    VerifyError,
 };
 
 /// The plug-in that a genesis file selects with the name `records`.
@@ -80,12 +93,22 @@ pub static PLUGIN: Plugin = Plugin {
 
 inventory::submit!(Registration(&PLUGIN));
 
+/// From format 3, the work of expiring versions before a block, and what each of the block's
+/// operations adds to it, up to a maximum. The state depends on these numbers.
+const EXPIRY_WORK: u64 = 16 << 20;
+const EXPIRY_WORK_PER_OPERATION: u64 = 8 << 10;
+const EXPIRY_WORK_MAX: u64 = 64 << 20;
+
 /// The `records` application.
 #[derive(Debug)]
 pub struct Records {
     height: u64,
     draft: Draft,
     spaces: Spaces,
+    removals: Removals,
+    limits: Limits,
+    /// The work that was counted for the last block's operations and removals.
+    work: u64,
     sealed: Sealed,
 }
 
@@ -101,9 +124,50 @@ impl Records {
         let state = State::new(Map::new(), Tree::default());
         Self {
             height: 0,
-            draft: Draft::new(state, Cache::default()),
+            draft: Draft::new(state, Cache::default(), Counters::default()),
             spaces: Spaces::default(),
+            removals: Removals::default(),
+            limits: Limits::default(),
+            work: 0,
             sealed: Sealed::new(),
+        }
+    }
+
+    /// Creates an empty state with smaller limits for format 3, so that a test can reach them.
+    #[doc(hidden)]
+    pub fn with_limits(key_bytes: u64, stored_bytes: u64, spaces: u64) -> Self {
+        Self {
+            limits: Limits::new(key_bytes, stored_bytes, spaces),
+            ..Self::new()
+        }
+    }
+
+    /// Returns the work that was counted for the last block's operations and removals.
+    #[doc(hidden)]
+    pub fn counted_work(&self) -> u64 {
+        self.work
+    }
+
+    /// Returns the use of each resource, in the order of [`Limits`].
+    fn tallies(&self) -> [&Tally; 3] {
+        let counters = &self.draft.counters;
+        [
+            &counters.key_bytes,
+            &counters.stored_bytes,
+            &self.spaces.counts,
+        ]
+    }
+
+    fn usage(&self) -> Usage {
+        let all = self.limits.0.into_iter().zip(self.tallies());
+        let resources = all.map(|((resource, limit), tally)| ResourceUse {
+            resource,
+            limit,
+            accounts: tally.to_map(),
+        });
+        Usage {
+            resources: resources.collect(),
+            removals: self.removals.len(),
         }
     }
 
@@ -118,12 +182,15 @@ impl Records {
         root
     }
 
-    fn replace(&mut self, height: u64, state: State, spaces: Spaces) {
+    fn replace(&mut self, height: u64, loaded: Loaded) {
         let cache = std::mem::take(&mut self.draft.cache);
         *self = Self {
             height,
-            draft: Draft::new(state, cache),
-            spaces,
+            draft: Draft::new(loaded.state, cache, loaded.counters),
+            spaces: loaded.spaces,
+            removals: loaded.removals,
+            limits: self.limits,
+            work: 0,
             sealed: Sealed::new(),
         };
     }
@@ -133,7 +200,18 @@ impl Records {
 /// ([`Operation`]). They delegate any other input to the `kv` application.
 impl Application for Records {
     fn check(&self, operation: &[u8]) -> Result<(), CheckError> {
-        if Operation::has_records_tag(operation) {
+        self.check_under(LedgerRules::default(), operation)
+    }
+
+    fn check_under(&self, rules: LedgerRules, operation: &[u8]) -> Result<(), CheckError> {
+        if !rules.has_quotas() && Operation::has_format_3_tag(operation) {
+            Err(check_error("this operation requires a ledger of format 3"))
+        } else if rules.has_quotas() && Operation::count_keys(operation) > Some(KEYS_MAX) {
+            Err(check_error(format!(
+                "a transaction can have at most {KEYS_MAX} conditions and changes together, \
+                 so split it into smaller ones"
+            )))
+        } else if Operation::has_records_tag(operation) {
             Operation::from_bytes(operation)
                 .map(drop)
                 .map_err(check_error)
@@ -156,15 +234,29 @@ impl Application for Records {
             let time = Bytes::copy_from_slice(&block.timestamp_us.to_le_bytes());
             draft.set(rows::SUCCEEDED.into(), Some(time));
         }
-        draft.expire(block.timestamp_us, block.operations.len(), |key| {
-            spaces.of(key)
-        });
+        let (has_quotas, count) = (signers.rules().has_quotas(), block.operations.len());
+        let work_max = EXPIRY_WORK_MAX.min(EXPIRY_WORK + EXPIRY_WORK_PER_OPERATION * count as u64);
+        draft.expire(
+            block.timestamp_us,
+            count,
+            has_quotas.then_some(work_max),
+            |key| spaces.of(key),
+        );
+        let mut budget = has_quotas.then(|| Budget::new(self.limits, self.tallies(), signers));
+        let Self {
+            draft,
+            spaces,
+            removals,
+            ..
+        } = self;
         let mut returned = BTreeMap::new();
         let results = block.operations.iter().enumerate().map(|(index, bytes)| {
             let signer = signers.of(index);
             let step = Step {
                 draft,
                 spaces,
+                removals,
+                meter: Meter::new(budget.as_mut(), signer, bytes.len()),
                 block,
                 signer,
                 signers,
@@ -173,6 +265,14 @@ impl Application for Records {
             step.run(bytes)
         });
         let results = results.collect();
+        let remover = Remover {
+            draft,
+            spaces,
+            removals,
+            block,
+            work: 0,
+        };
+        self.work = remover.run() + budget.map_or(0, |budget| budget.work);
         self.draft.apply();
         self.height = block.height;
         Executed {
@@ -199,6 +299,7 @@ impl Application for Records {
             height: self.height,
             state: self.draft.state.clone(),
             sealed: self.sealed.clone(),
+            usage: self.usage(),
         })
     }
 
@@ -217,8 +318,11 @@ impl Application for Records {
         Ok(Some(Bytes::copy_from_slice(&tree.0)))
     }
 
+    /// The operations that format 3 added are shown in hex and have no [`Application::keys`]. That
+    /// is how older clients see them, and they reject an event that is shown in any other way.
     fn operation_to_json(&self, operation: &[u8]) -> Value {
         match Operation::from_bytes(operation) {
+            Ok(_) if Operation::has_format_3_tag(operation) => hex::encode(operation).into(),
             Ok(operation) => json::operation(&operation),
             Err(_) => Kv::new().operation_to_json(operation),
         }
@@ -229,6 +333,9 @@ impl Application for Records {
     }
 
     fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
+        if Operation::has_format_3_tag(operation) {
+            return Vec::new();
+        }
         let read = Operation::from_bytes(operation);
         read.map_or_else(|_| Kv::new().keys(operation), |read| read.keys())
     }
@@ -240,6 +347,9 @@ impl Application for Records {
     fn outcome_to_json(&self, operation: &[u8], outcome: &Outcome) -> Value {
         match Code::try_from(outcome.code) {
             Ok(_) => json::refusal(outcome),
+            Err(code) if code == kv::Code::Full as u16 && !outcome.bytes.is_empty() => {
+                json::refusal(outcome)
+            }
             Err(_) => Kv::new().outcome_to_json(operation, outcome),
         }
     }
@@ -268,8 +378,8 @@ impl Application for Records {
     }
 
     fn restore(&mut self, chunks: Chunks<'_>) -> Result<(), RestoreError> {
-        let (height, state, spaces) = stored::restore(chunks, &mut self.draft.cache)?;
-        self.replace(height, state, spaces);
+        let (height, loaded) = stored::restore(chunks, &mut self.draft.cache)?;
+        self.replace(height, loaded);
         Ok(())
     }
 
@@ -282,8 +392,8 @@ impl Application for Records {
     }
 
     fn load(&mut self, entries: TableEntries<'_>, height: u64) -> Result<(), RestoreError> {
-        let (state, spaces) = stored::load(entries, &mut self.draft.cache)?;
-        self.replace(height, state, spaces);
+        let loaded = stored::load(entries, &mut self.draft.cache)?;
+        self.replace(height, loaded);
         Ok(())
     }
 }

@@ -19,10 +19,18 @@ const CREATE_SPACE: u8 = 0x11;
 const CHANGE_SPACE: u8 = 0x12;
 const FORGET: u8 = 0x13;
 const REMOVE_SPACE: u8 = 0x14;
+const CLAIM_SPACE: u8 = 0x15;
+const CLEAR_SPACE: u8 = 0x16;
+const REMOVE_ACCOUNT: u8 = 0x17;
 
 const PREFIX: Bound = Bound {
     field: "prefix",
     ..KEY
+};
+const ACCOUNT: Bound = Bound {
+    field: "account",
+    min: 0,
+    max: consortium_blocks::NAME_BYTES_MAX,
 };
 
 /// An operation of `records`, in addition to those of [`kv::Operation`].
@@ -43,8 +51,19 @@ pub enum Operation {
     Forget(Bytes),
     /// Removes the space (owned key prefix) with this prefix. The owner alone may remove an empty
     /// space. Removing a non-empty space requires a vote of the members, and leaves its entries
-    /// writable by anyone. A space with erasable values can be removed only if it is empty.
+    /// writable by anyone. A space with erasable values can be removed only if it is empty,
+    /// except that from format 3 a vote removes it like [`Operation::ClearSpace`].
     RemoveSpace(Bytes),
+    /// Like [`Operation::CreateSpace`], but first removes the deleted keys under the prefix and the
+    /// entries that unnamed keys wrote there. This can take several blocks, and it ends without a
+    /// space if it finds a member's entry. It requires format 3.
+    ClaimSpace(Bytes, Rules),
+    /// Removes a space together with all its entries, which can take several blocks. It requires a
+    /// vote of the members and format 3.
+    ClearSpace(Bytes),
+    /// Removes the spaces and entries of the member with this name, or those of the unnamed keys if
+    /// it is empty. This can take many blocks. It requires a vote of the members and format 3.
+    RemoveAccount(String),
 }
 
 /// A set of changes that is applied atomically. It takes effect only if all its conditions hold and
@@ -190,6 +209,30 @@ impl Operation {
         bytes.first() >= Some(&TRANSACT)
     }
 
+    /// Returns whether `bytes` has the tag of an operation that format 3 added.
+    pub(super) fn has_format_3_tag(bytes: &[u8]) -> bool {
+        matches!(bytes.first(), Some(CLAIM_SPACE..=REMOVE_ACCOUNT))
+    }
+
+    /// Returns the number of conditions and changes, if `bytes` is a transaction. Unlike decoding
+    /// it, this allocates nothing.
+    pub(super) fn count_keys(bytes: &[u8]) -> Option<usize> {
+        let cursor = &mut cursor_over(bytes.strip_prefix(&[TRANSACT])?);
+        let conditions = usize::from(cursor.u16().ok()?);
+        if conditions > super::KEYS_MAX {
+            return Some(conditions);
+        }
+        for _ in 0..conditions {
+            KEY.read(cursor).ok()?;
+            match cursor.u8().ok()? {
+                1 => VALUE.read(cursor).ok()?,
+                2 => cursor.take(size_of::<u64>()).ok()?,
+                _ => continue,
+            };
+        }
+        Some(conditions + usize::from(cursor.u16().ok()?))
+    }
+
     /// Returns the keys or the prefix that the operation changes.
     pub fn keys(&self) -> Vec<Bytes> {
         match self {
@@ -197,9 +240,10 @@ impl Operation {
             Self::CreateSpace(key, _)
             | Self::ChangeSpace(key, _)
             | Self::Forget(key)
-            | Self::RemoveSpace(key) => {
-                vec![key.clone()]
-            }
+            | Self::RemoveSpace(key)
+            | Self::ClaimSpace(key, _)
+            | Self::ClearSpace(key) => vec![key.clone()],
+            Self::RemoveAccount(_) => Vec::new(),
         }
     }
 
@@ -229,6 +273,19 @@ impl Operation {
                 out.push(REMOVE_SPACE);
                 PREFIX.write(prefix, &mut out)?;
             }
+            Self::ClaimSpace(prefix, rules) => {
+                out.push(CLAIM_SPACE);
+                PREFIX.write(prefix, &mut out)?;
+                rules.write(&mut out)?;
+            }
+            Self::ClearSpace(prefix) => {
+                out.push(CLEAR_SPACE);
+                PREFIX.write(prefix, &mut out)?;
+            }
+            Self::RemoveAccount(account) => {
+                out.push(REMOVE_ACCOUNT);
+                ACCOUNT.write(account.as_bytes(), &mut out)?;
+            }
             Self::Forget(key) => {
                 out.push(FORGET);
                 KEY.write(key, &mut out)?;
@@ -250,6 +307,16 @@ impl Operation {
             CHANGE_SPACE => Self::ChangeSpace(copy(cursor, PREFIX)?, SpaceChange::read(cursor)?),
             REMOVE_SPACE => Self::RemoveSpace(copy(cursor, PREFIX)?),
             FORGET => Self::Forget(copy(cursor, KEY)?),
+            CLAIM_SPACE => Self::ClaimSpace(copy(cursor, PREFIX)?, Rules::read(cursor)?),
+            CLEAR_SPACE => Self::ClearSpace(copy(cursor, PREFIX)?),
+            REMOVE_ACCOUNT => {
+                let name = str::from_utf8(ACCOUNT.read(cursor)?).ok();
+                let name = name.filter(|it| it.is_empty() || consortium_blocks::is_name(it));
+                Self::RemoveAccount(
+                    name.ok_or(FormError::Rule("the account has an invalid name"))?
+                        .to_owned(),
+                )
+            }
             value => return Err(unknown("operation", value).into()),
         };
         check_end(cursor.rest())?;
@@ -291,9 +358,14 @@ pub enum Code {
     /// The operation writes a plain value under a key prefix whose values must be erasable. Such a
     /// prefix accepts only salted digests of values.
     Forgettable = 13,
+    /// The operation touches too many keys or too much stored data. It has to be split.
+    Costly = 14,
+    /// The signer's account has used up its share of the block's work. The same operation can
+    /// succeed in a later block.
+    Crowded = 15,
 }
 
-const CODES: [(Code, &str); 8] = [
+const CODES: [(Code, &str); 10] = [
     (Code::Denied, "denied"),
     (Code::Fixed, "fixed"),
     (Code::Unmet, "unmet"),
@@ -302,6 +374,8 @@ const CODES: [(Code, &str); 8] = [
     (Code::BadRules, "bad_rules"),
     (Code::NoSpace, "no_space"),
     (Code::Forgettable, "forgettable"),
+    (Code::Costly, "costly"),
+    (Code::Crowded, "crowded"),
 ];
 
 impl TryFrom<u16> for Code {

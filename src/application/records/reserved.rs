@@ -4,11 +4,15 @@
 //! A key under `_tables/MEMBER/` can be written only by the multi-key `Transact` operation, and
 //! only after MEMBER has claimed that prefix as a space (an owned key prefix). So no one can claim
 //! or fill another member's prefix. The `tables` module defines what the keys mean.
+//!
+//! From format 3, the prefix `MEMBER/` is also reserved for each voting member.
 
 use std::fmt;
 use std::str::FromStr;
 
-use super::super::{Outcome, Signer};
+use consortium_blocks::NAME_BYTES_MAX;
+
+use super::super::{Outcome, Signer, Signers};
 use super::operation::Code;
 use super::rights::refused;
 
@@ -34,6 +38,51 @@ pub(super) fn check_space(prefix: &[u8], signer: &Signer) -> Result<(), Outcome>
 pub(super) fn refusal() -> Outcome {
     let why = "_tables/ is for shared tables: each member makes its space _tables/MEMBER/, and \
                transactions write there";
+    refused(Code::Denied, why)
+}
+
+/// Returns the text before the first `/` of `key`, if it is short enough to be a member's name.
+pub(super) fn first_segment(key: &[u8]) -> Option<&str> {
+    let end = key
+        .iter()
+        .take(NAME_BYTES_MAX + 1)
+        .position(|byte| *byte == b'/')?;
+    str::from_utf8(&key[..end]).ok()
+}
+
+/// Checks that `key` does not lie under the prefix of a member other than the signer's.
+pub(super) fn check_member_key(
+    key: &[u8],
+    signer: &Signer,
+    signers: &Signers,
+) -> Result<(), Outcome> {
+    let owner = first_segment(key).filter(|name| signers.is_member(name));
+    match owner.filter(|name| signer.member() != Some(name) && *signer != Signer::Vote) {
+        Some(member) => Err(reserved_for(member)),
+        None => Ok(()),
+    }
+}
+
+/// Checks that a new space does not overlap the prefix of a member other than the signer's.
+pub(super) fn check_member_space(
+    prefix: &[u8],
+    signer: &Signer,
+    signers: &Signers,
+) -> Result<(), Outcome> {
+    check_member_key(prefix, signer, signers)?;
+    let mut others = signers
+        .members()
+        .iter()
+        .filter(|name| signer.member() != Some(name));
+    match others.find(|name| name.as_bytes().starts_with(prefix)) {
+        Some(member) => Err(reserved_for(member)),
+        None => Ok(()),
+    }
+}
+
+fn reserved_for(member: &str) -> Outcome {
+    let why =
+        format!("the prefix {member}/ is reserved for the member {member}: choose another one");
     refused(Code::Denied, why)
 }
 

@@ -13,30 +13,109 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Included, Unbounded};
 
 use bytes::Bytes;
+use consortium_blocks::is_signer_name;
+use consortium_blocks::quota::UNNAMED;
 use consortium_crypto::{Digest, PublicKey};
 
 use super::super::{Outcome, Signer, Signers, kv};
+use super::counters::Tally;
+use super::draft::Draft;
 use super::forgettable::digest_in;
 use super::operation::{Code, SpaceChange};
+use super::rows::{self, APPROVALS, PAYER, SPACE};
 use super::space::{Mode, Rules, Space, WRITERS_MAX, Who};
 
-/// The maximum number of spaces in a ledger. Creating another fails with `Full`.
+/// The limit on the number of spaces in a ledger. Below format 3, creating another fails with
+/// `Full`. From format 3, it is divided between the members.
 pub const SPACES_MAX: usize = 16_384;
 
-/// All spaces, by prefix.
-#[derive(Debug, Default)]
-pub(super) struct Spaces(BTreeMap<Bytes, Space>);
+/// All spaces, and the accounts to which they are charged.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Spaces {
+    by_prefix: BTreeMap<Bytes, Space>,
+    /// The accounts that go on paying for spaces that they handed over, until the new owners accept
+    /// them. Otherwise a member could use up another member's share with unwanted spaces.
+    payers: BTreeMap<Bytes, String>,
+    pub(super) counts: Tally,
+}
 
 impl Spaces {
     /// Returns the space that contains `key`.
     pub(super) fn of(&self, key: &[u8]) -> Option<&Space> {
-        let mut below = self.0.range::<[u8], _>((Unbounded, Included(key)));
+        let mut below = self.by_prefix.range::<[u8], _>((Unbounded, Included(key)));
         let (prefix, space) = below.next_back()?;
         key.starts_with(prefix).then_some(space)
     }
 
-    pub(super) fn insert(&mut self, space: Space) {
-        self.0.insert(space.prefix.clone(), space);
+    /// Returns the space with exactly this prefix.
+    pub(super) fn at(&self, prefix: &[u8]) -> Option<&Space> {
+        self.by_prefix.get(prefix)
+    }
+
+    /// Returns the first space whose prefix is not below `from`.
+    pub(super) fn first_from(&self, from: &[u8]) -> Option<&Space> {
+        let mut above = self.by_prefix.range::<[u8], _>((Included(from), Unbounded));
+        above.next().map(|(_, space)| space)
+    }
+
+    /// Returns a space that overlaps `prefix`.
+    pub(super) fn overlapping(&self, prefix: &[u8]) -> Option<&Space> {
+        let within = self
+            .first_from(prefix)
+            .filter(|it| it.prefix.starts_with(prefix));
+        self.of(prefix).or(within)
+    }
+
+    /// Returns the account that pays for the space at `prefix` although it has handed it over.
+    pub(super) fn unaccepted_payer(&self, prefix: &[u8]) -> Option<&str> {
+        self.payers.get(prefix).map(String::as_str)
+    }
+
+    /// Returns the account to which `space` is charged.
+    pub(super) fn payer<'a>(&'a self, space: &'a Space) -> &'a str {
+        self.unaccepted_payer(&space.prefix)
+            .unwrap_or(space.first_account())
+    }
+
+    /// Adds a space without changing any row. `payer` is its [`Spaces::unaccepted_payer`].
+    pub(super) fn insert(&mut self, space: Space, payer: Option<String>) {
+        self.counts
+            .add(payer.as_deref().unwrap_or(space.first_account()), 1);
+        self.payers
+            .extend(payer.map(|payer| (space.prefix.clone(), payer)));
+        self.by_prefix.insert(space.prefix.clone(), space);
+    }
+
+    /// Adds or replaces a space and its rows.
+    pub(super) fn store(&mut self, draft: &mut Draft, space: Space, payer: Option<String>) {
+        self.take_out(draft, &space.prefix);
+        draft.set(rows::row(SPACE, &space.prefix), Some(space.to_body()));
+        if let Some(payer) = &payer {
+            draft.set(rows::row(PAYER, &space.prefix), Some(payer.clone().into()));
+        }
+        self.insert(space, payer);
+    }
+
+    /// Removes a space and its rows. Its entries stay.
+    pub(super) fn remove(&mut self, draft: &mut Draft, prefix: &[u8]) {
+        self.take_out(draft, prefix);
+        draft.set(rows::row(SPACE, prefix), None);
+    }
+
+    /// Forgets the space at `prefix`, its payer, and the changes that its owners have asked for.
+    fn take_out(&mut self, draft: &mut Draft, prefix: &[u8]) {
+        let Some(space) = self.by_prefix.remove(prefix) else {
+            return;
+        };
+        let payer = self.payers.remove(prefix);
+        self.counts
+            .subtract(payer.as_deref().unwrap_or(space.first_account()), 1);
+        if payer.is_some() {
+            draft.set(rows::row(PAYER, prefix), None);
+        }
+        if space.owner.is_joint() {
+            draft.set(rows::row(APPROVALS, prefix), None);
+        }
     }
 
     /// Validates and returns the space that `signer` wants to create. The caller must check that
@@ -59,12 +138,10 @@ impl Spaces {
                 return Err(refused(Code::Denied, why));
             }
         };
-        let mut above = self.0.range::<[u8], _>((Included(&prefix[..]), Unbounded));
-        let within = above.next().filter(|(other, _)| other.starts_with(&prefix));
-        if let Some(other) = self.of(&prefix).or(within.map(|(_, other)| other)) {
+        if let Some(other) = self.overlapping(&prefix) {
             return Err(other.refused(Code::Occupied, "spaces do not overlap"));
         }
-        if self.0.len() >= SPACES_MAX {
+        if !signers.rules().has_quotas() && self.by_prefix.len() >= SPACES_MAX {
             return Err(kv::outcome(kv::Code::Full, Bytes::new()));
         }
         let space = Space {
@@ -99,7 +176,15 @@ impl Spaces {
         rules.keep.versions = change.keep_versions.unwrap_or(rules.keep.versions);
         rules.keep.seconds = change.keep_seconds.unwrap_or(rules.keep.seconds);
         let is_looser = rules.mode < before.rules.mode || !rules.keep.covers(before.rules.keep);
-        let named = change.add_writers.iter().chain(&change.owner);
+        let mut owners = Vec::from_iter(change.owner.clone());
+        if let Some(joint) = owners.pop_if(|it| it.is_joint() && signers.rules().has_quotas()) {
+            if !joint.accounts().is_sorted_by(|one, next| one < next) {
+                let why = "joint owners must be sorted and must not be repeated";
+                return Err(before.refused(Code::BadRules, why));
+            }
+            owners.extend(joint.accounts().map(|name| Who::Member(name.to_owned())));
+        }
+        let named = change.add_writers.iter().chain(&owners);
         if let Some(why) = invalid_reason(&space, named, signers) {
             return Err(before.refused(Code::BadRules, &why));
         }
@@ -109,10 +194,10 @@ impl Spaces {
         Ok(space)
     }
 
-    /// Removes the space (owned key prefix) at `prefix`, provided that `signer` has the right to do
-    /// so. `was_written` is true if the space contains entries.
-    pub(super) fn remove(
-        &mut self,
+    /// Checks that `signer` may remove the space (owned key prefix) at `prefix` and leave its
+    /// entries. `was_written` is true if the space contains entries.
+    pub(super) fn check_remove(
+        &self,
         prefix: &[u8],
         was_written: bool,
         signer: &Signer,
@@ -124,14 +209,13 @@ impl Spaces {
         if was_written && *signer != Signer::Vote {
             return Err(space.refused(Code::NeedsVote, "loosening takes the members' vote"));
         }
-        self.0.remove(prefix);
         Ok(())
     }
 
     /// Returns the space (owned key prefix) with this `prefix`, if `signer` may act as its owner.
-    fn owned(&self, prefix: &[u8], signer: &Signer) -> Result<&Space, Outcome> {
+    pub(super) fn owned(&self, prefix: &[u8], signer: &Signer) -> Result<&Space, Outcome> {
         let none = || refused(Code::NoSpace, "no space has this prefix");
-        let space = self.0.get(prefix).ok_or_else(none)?;
+        let space = self.at(prefix).ok_or_else(none)?;
         space.check_owner(signer).map(|()| space)
     }
 
@@ -158,6 +242,7 @@ fn invalid_reason<'a>(
         // Reject a client name that contains `/`, `,` or `#`, because no client can have such a
         // name. Also reject the all-zero key, because anyone can sign for it.
         let is_impossible = matches!(who, Who::Client(_, name) if name.contains(['/', ',', '#']));
+        let is_impossible = is_impossible || signers.rules().has_quotas() && !can_exist(who);
         if is_impossible || *who == Who::Key(PublicKey(Digest::ZERO)) {
             return Some(format!("nobody can be {who}"));
         }
@@ -177,7 +262,21 @@ fn invalid_reason<'a>(
     found.map(|(_, why)| why.to_owned())
 }
 
+/// Returns whether a client or a key with this name can exist. Format 3 added this check.
+fn can_exist(who: &Who) -> bool {
+    match who {
+        Who::Client(_, name) => is_signer_name(name),
+        Who::Key(key) => key.can_be_held(),
+        Who::Everybody | Who::Member(_) => true,
+    }
+}
+
 impl Space {
+    /// Returns the account of the owner, or of the first of the joint owners.
+    pub(super) fn first_account(&self) -> &str {
+        self.owner.accounts().next().unwrap_or(UNNAMED)
+    }
+
     /// Checks that `signer` may write in this space.
     pub(super) fn check_writer(&self, signer: &Signer) -> Result<(), Outcome> {
         if self.rules.writers.iter().any(|who| who.writes_as(signer)) {
@@ -212,7 +311,7 @@ impl Space {
     }
 
     /// Returns a rejection with the text `space PREFIX of OWNER: WHY`.
-    fn refused(&self, code: Code, why: &str) -> Outcome {
+    pub(super) fn refused(&self, code: Code, why: &str) -> Outcome {
         let rest = format!(" of {}: {why}", self.owner);
         refused(
             code,

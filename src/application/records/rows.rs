@@ -5,6 +5,7 @@
 //! versions of a key are adjacent and sort newest first.
 
 use bytes::Bytes;
+use consortium_blocks::quota::UNNAMED;
 use consortium_crypto::{Digest, PublicKey};
 
 use super::super::map::{KEY, VALUE};
@@ -14,10 +15,21 @@ use super::form::{read_flag, unknown};
 /// The first byte of the row for a key's newest version. The key follows, and the body is its
 /// [`Head`].
 pub(super) const ENTRY: u8 = b'e';
+/// The first byte of the row that names the account to which a space is charged, if the space's
+/// owner has not accepted it. The space's prefix follows.
+pub(super) const PAYER: u8 = b'c';
+/// The first byte of the row for a key that a vote removed from a forgettable space. The key
+/// follows, and the body is its last version number (u64). Members erase the values up to it.
+pub(super) const ERASED: u8 = b'f';
+/// The first byte of the row for a removal in progress. See `removals`.
+pub(super) const REMOVAL: u8 = b'j';
+/// The first byte of the row with the changes that the joint owners of a space have asked for. The
+/// space's prefix follows.
+pub(super) const APPROVALS: u8 = b'p';
 /// The first byte of the row for an earlier version. It is followed by the key's length (u16), the
 /// key, and the bitwise inverse of the version number (u64), with big-endian integers. The body is
 /// the version.
-const EARLIER: u8 = b'h';
+pub(super) const EARLIER: u8 = b'h';
 /// The key of a row that stores the time of this ledger's first block. The row exists only if this
 /// ledger was restored from an earlier ledger. In versions written before that time, block heights
 /// refer to the earlier ledger.
@@ -44,6 +56,16 @@ pub(super) fn earlier(key: &[u8], number: u64) -> Bytes {
         &(!number).to_be_bytes(),
     ];
     parts.concat().into()
+}
+
+/// Returns the entry's key in the key of an [`EARLIER`] row.
+pub(super) fn key_in_earlier(row: &[u8]) -> Option<&[u8]> {
+    row.get(3..row.len().checked_sub(size_of::<u64>())?)
+}
+
+/// Parses the body of an [`ERASED`] row.
+pub(super) fn read_erased(body: &[u8]) -> Option<u64> {
+    body.try_into().ok().map(u64::from_le_bytes)
 }
 
 /// Returns the key of the row that schedules the removal of the expired versions of `key` at
@@ -81,6 +103,17 @@ pub struct Version {
 }
 
 impl Version {
+    /// Returns the account to which this version is charged.
+    pub(super) fn account(&self) -> &str {
+        let name = self.signer.as_deref().unwrap_or(UNNAMED);
+        name.split_once('/').map_or(name, |(member, _)| member)
+    }
+
+    /// Returns whether this is a deletion that the members made by vote.
+    pub(super) fn is_voted_deletion(&self) -> bool {
+        self.value.is_none() && self.client.0 == Digest::ZERO
+    }
+
     /// Appends the number, height, time and client, and then the signer's name with a u8 length
     /// prefix. The rest is `00` for a deletion, or `01` followed by the value.
     pub(super) fn write(&self, out: &mut Vec<u8>) {

@@ -8,6 +8,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use bytes::Bytes;
+use consortium_blocks::quota::UNNAMED;
 use consortium_blocks::{Signer, is_name};
 use consortium_crypto::PublicKey;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,9 @@ pub enum Who {
     /// A member, written as `alice`. If the member is a writer, its identity key and all its
     /// registered clients may write. If the member is the owner, only its identity key has the
     /// owner's rights.
+    ///
+    /// From format 3, an owner can also be several members, written as `alice,bob` in sorted order
+    /// and in at most 64 bytes. This form lets older verifiers read such a space.
     Member(String),
     /// A member's named client, written as `alice/billing`. It matches whichever key is currently
     /// registered under that name.
@@ -56,6 +60,22 @@ impl Who {
             Self::Member(member) | Self::Client(member, _) => Some(member),
             Self::Everybody | Self::Key(_) => None,
         }
+    }
+
+    /// Returns the accounts that own a space with this owner. There are several if it is joint.
+    pub fn accounts(&self) -> impl Iterator<Item = &str> {
+        self.member().unwrap_or(UNNAMED).split(',')
+    }
+
+    /// Returns whether this names several members, who own a space jointly.
+    pub fn is_joint(&self) -> bool {
+        matches!(self, Self::Member(members) if members.contains(','))
+    }
+
+    /// Returns the joint owners other than `account`, or `None` if the owner is not joint.
+    pub(super) fn without(&self, account: &str) -> Option<Self> {
+        let others: Vec<&str> = self.accounts().filter(|it| *it != account).collect();
+        self.is_joint().then(|| Self::Member(others.join(",")))
     }
 
     /// Returns whether `signer` matches this principal as a writer.
@@ -79,8 +99,8 @@ impl Who {
     pub(super) fn owns_as(&self, signer: &Signer) -> bool {
         match (self, signer) {
             (_, Signer::Vote) => true,
-            (Self::Member(ours) | Self::Client(ours, _), Signer::Member { member, .. }) => {
-                **member == *ours
+            (Self::Member(_) | Self::Client(..), Signer::Member { member, .. }) => {
+                self.accounts().any(|ours| ours == &**member)
             }
             (Self::Everybody | Self::Member(_), _) => false,
             (Self::Client(..) | Self::Key(_), _) => self.writes_as(signer),

@@ -1,10 +1,12 @@
 //! Writes the state of `records` as a snapshot, and rebuilds it from a snapshot or from the local
 //! database.
 //!
-//! Only the ordered tree is stored, because the map and the spaces can be derived from it. A
-//! snapshot consists of the version (u8), the height (u64), the tree's entries in ascending key
-//! order, and a final entry with an empty key. Entries are encoded like the rows of a page.
+//! Only the ordered tree is stored, because the map, the spaces and the counters can be derived
+//! from it. A snapshot consists of the version (u8), the height (u64), the tree's entries in
+//! ascending key order, and a final entry with an empty key. Entries are encoded like the rows of a
+//! page.
 
+use std::collections::BTreeMap;
 use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -13,16 +15,26 @@ use super::super::map::{Edit, KEY, Map};
 use super::super::read::{Cursor, ReadError, check_end, cursor_over};
 use super::super::tree::{BODY, Cache, Loader, read_row, write_row};
 use super::super::{Chunks, RestoreError, TableEntries};
+use super::counters::Counters;
 use super::draft::State;
 use super::form::unknown;
+use super::removals::Removals;
 use super::rights::Spaces;
-use super::rows::{ENTRY, Head, SPACE};
+use super::rows::{self, EARLIER, ENTRY, Head, PAYER, REMOVAL, SPACE, Version};
 use super::space::Space;
 
 const VERSION: u8 = 1;
 
 /// How many keys are buffered before they are inserted into the map together.
 const BUFFERED_ENTRIES_MAX: usize = if cfg!(test) { 100 } else { 1 << 16 };
+
+/// The state, with everything that is derived from its rows.
+pub(super) struct Loaded {
+    pub(super) state: State,
+    pub(super) spaces: Spaces,
+    pub(super) counters: Counters,
+    pub(super) removals: Removals,
+}
 
 pub(super) fn write(
     state: &State,
@@ -37,11 +49,11 @@ pub(super) fn write(
         .chain([end.into()])
 }
 
-/// Decodes a snapshot into its height, state and spaces.
+/// Decodes a snapshot into its height and state.
 pub(super) fn restore(
     chunks: Chunks<'_>,
     cache: &mut Cache,
-) -> Result<(u64, State, Spaces), RestoreError> {
+) -> Result<(u64, Loaded), RestoreError> {
     let mut stream = Stream {
         chunks,
         buffer: BytesMut::new(),
@@ -63,16 +75,12 @@ pub(super) fn restore(
         builder.add(key, body)?;
     }
     stream.end()?;
-    let (state, spaces) = builder.finish();
-    Ok((height, state, spaces))
+    Ok((height, builder.finish()))
 }
 
 /// Rebuilds the state from `entries`. Sorted input, which the local database provides, is streamed.
 /// Unsorted input is collected in memory first.
-pub(super) fn load(
-    entries: TableEntries<'_>,
-    cache: &mut Cache,
-) -> Result<(State, Spaces), RestoreError> {
+pub(super) fn load(entries: TableEntries<'_>, cache: &mut Cache) -> Result<Loaded, RestoreError> {
     let mut builder = StateBuilder::new(cache);
     while let Some((key, body)) = entries.next().transpose()? {
         if key <= builder.last {
@@ -102,6 +110,12 @@ struct StateBuilder<'a> {
     map: Map,
     edits: Vec<Edit>,
     spaces: Spaces,
+    counters: Counters,
+    removals: Removals,
+    /// The payers of the spaces that have not been read yet.
+    payers: BTreeMap<Bytes, String>,
+    /// The last erased version number of each key that has erased versions in its history.
+    forgotten: BTreeMap<Bytes, u64>,
     last: Bytes,
     count: u64,
 }
@@ -114,6 +128,10 @@ impl<'a> StateBuilder<'a> {
             map: Map::new(),
             edits: Vec::new(),
             spaces: Spaces::default(),
+            counters: Counters::default(),
+            removals: Removals::default(),
+            payers: BTreeMap::new(),
+            forgotten: BTreeMap::new(),
             last: Bytes::new(),
             count: 0,
         }
@@ -127,14 +145,36 @@ impl<'a> StateBuilder<'a> {
         match &key[..] {
             [ENTRY, name @ ..] => {
                 KEY.check(name.len())?;
-                let value = Head::from_body(&body)?.version.value;
+                let head = Head::from_body(&body)?;
+                self.counters.add_newest(name, &head.version);
+                if head.oldest <= head.forgotten && head.oldest < head.version.number {
+                    self.forgotten
+                        .insert(Bytes::copy_from_slice(name), head.forgotten);
+                }
+                let value = head.version.value;
                 let edit =
                     |value: Bytes| Edit::of_digest(Bytes::copy_from_slice(name), Some(&value));
                 self.edits.extend(value.map(edit));
             }
             [SPACE, prefix @ ..] => {
                 let space = Space::from_body(prefix, &body);
-                self.spaces.insert(space.or(Err(unknown("row", SPACE)))?);
+                let payer = self.payers.remove(prefix);
+                self.spaces
+                    .insert(space.or(Err(unknown("row", SPACE)))?, payer);
+            }
+            [EARLIER, ..] => {
+                let name = rows::key_in_earlier(&key).unwrap_or_default();
+                let forgotten = self.forgotten.get(name).copied().unwrap_or(0);
+                self.counters
+                    .add_earlier(name, &Version::read(&body, forgotten)?);
+            }
+            [PAYER, prefix @ ..] => {
+                let payer = String::from_utf8_lossy(&body).into_owned();
+                self.payers.insert(Bytes::copy_from_slice(prefix), payer);
+            }
+            [REMOVAL, _, ..] => {
+                self.removals
+                    .load(Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&body));
             }
             key_of_fence if Loader::is_fence(key_of_fence) => self.fences.push(key.clone()),
             _ => {}
@@ -155,9 +195,14 @@ impl<'a> StateBuilder<'a> {
         fences.chain(rows).collect()
     }
 
-    fn finish(mut self) -> (State, Spaces) {
+    fn finish(mut self) -> Loaded {
         self.map.apply(self.edits);
-        (State::new(self.map, self.loader.finish()), self.spaces)
+        Loaded {
+            state: State::new(self.map, self.loader.finish()),
+            spaces: self.spaces,
+            counters: self.counters,
+            removals: self.removals,
+        }
     }
 }
 

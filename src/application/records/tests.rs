@@ -2,17 +2,20 @@
 
 mod forms;
 mod past;
+mod quotas;
 mod reads;
+mod removals;
 mod rights;
 mod state;
 
 use std::collections::BTreeSet;
 
+use consortium_blocks::quota::{Resource, Shares};
 use consortium_crypto::PublicKey;
 use serde_json::json;
 
+use super::super::Signer;
 use super::super::tree::tests::Counted;
-use super::super::{Signer, kv};
 use super::*;
 
 const SECOND: u64 = 1_000_000;
@@ -21,15 +24,22 @@ const SECOND: u64 = 1_000_000;
 struct Ledger {
     records: Records,
     time_us: u64,
+    format: u8,
+    shares: Shares,
 }
 
 impl Ledger {
     fn new() -> Self {
-        let mut records = Records::new();
+        Self::of(2, Records::new())
+    }
+
+    fn of(format: u8, mut records: Records) -> Self {
         records.use_store(Arc::new(Counted::default()));
         Self {
             records,
             time_us: 0,
+            format,
+            shares: Shares::default(),
         }
     }
 
@@ -45,7 +55,9 @@ impl Ledger {
             operations: &bytes,
             sealed: true,
         };
-        let signers = Signers::new(each, Arc::new(members));
+        let signers = Signers::new(each, Arc::new(members))
+            .under(LedgerRules::new(self.format, 0))
+            .with_shares(Arc::new(self.shares.clone()));
         self.records.execute_signed(&block, &signers).results
     }
 
@@ -60,6 +72,33 @@ impl Ledger {
     /// The word for the code of [`Ledger::does`].
     fn says(&mut self, who: &str, operation: Value) -> &'static str {
         code_name(self.does(who, operation).code).expect("a known code")
+    }
+
+    fn used(&self, resource: Resource, account: &str) -> u64 {
+        let mut all = self.records.usage().resources.into_iter();
+        let found = all
+            .find(|it| it.resource == resource)
+            .expect("a resource of records");
+        found.accounts.get(account).copied().unwrap_or(0)
+    }
+
+    /// Returns a member that has loaded this one's stored rows, and checks its recount.
+    fn reloaded(&self) -> Self {
+        let (ours, mut records) = (&self.records, Records::new());
+        records.limits = ours.limits;
+        let loaded = records.load(&mut ours.entries().map(Ok), ours.height);
+        loaded.expect("the rows load");
+        assert_eq!(records.state_digest(), ours.state_digest());
+        assert_eq!(records.draft.counters, ours.draft.counters);
+        assert_eq!(
+            (&records.spaces, &records.removals),
+            (&ours.spaces, &ours.removals)
+        );
+        Self {
+            records,
+            shares: self.shares.clone(),
+            ..*self
+        }
     }
 
     fn root(&self) -> Digest {

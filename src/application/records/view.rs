@@ -9,7 +9,7 @@ use consortium_crypto::Digest;
 
 use super::super::kv::view::{malformed, requested_key};
 use super::super::map::KEY;
-use super::super::{QueryError, Reader, kv};
+use super::super::{QueryError, Reader, Usage, kv};
 use super::draft::State;
 use super::operation::Operation;
 use super::proof;
@@ -24,6 +24,8 @@ pub(super) struct View {
     pub(super) height: u64,
     pub(super) state: State,
     pub(super) sealed: Sealed,
+    /// The usage in the newest state. It is empty in a view of a past state.
+    pub(super) usage: Usage,
 }
 
 impl View {
@@ -78,7 +80,12 @@ impl Reader for View {
             height,
             state: state.clone(),
             sealed: [(height, (*root, state.clone()))].into(),
+            usage: Usage::default(),
         }))
+    }
+
+    fn usage(&self) -> Usage {
+        self.usage.clone()
     }
 }
 

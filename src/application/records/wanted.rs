@@ -11,14 +11,14 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, PublicKey};
 
 use super::super::read::cursor_over;
 use super::super::tree::{Tree, Walk, read_row, write_row};
 use super::super::{Change, Reader, kv};
 use super::forgettable::digest_in;
 use super::operation::{Condition, Operation};
-use super::rows::{self, ENTRY, Head, SPACE, Version};
+use super::rows::{self, ENTRY, ERASED, Head, SPACE, Version};
 use super::space::Space;
 
 /// The tag byte of an internal request that reads raw rows. The tag is followed by the row count
@@ -131,7 +131,8 @@ impl Prefixes {
     }
 
     /// Updates the set of key prefixes with erasable values from `changes`, which must be sorted by
-    /// key. Returns the changed keys that lie under one of those prefixes.
+    /// key. Returns the changed keys that lie under one of those prefixes, and the keys that a vote
+    /// has removed from one.
     pub fn touched(&mut self, changes: &[Change]) -> Vec<Bytes> {
         let of_kind = |kind: u8| {
             let first = changes.partition_point(|(row, _)| row.first() < Some(&kind));
@@ -141,16 +142,16 @@ impl Prefixes {
         for (row, body) in of_kind(SPACE) {
             self.note(row, body.as_deref().unwrap_or_default());
         }
-        if self.0.is_empty() {
-            return Vec::new();
-        }
-        let keys = of_kind(ENTRY).map(|(row, _)| &row[1..]);
-        let keys = keys.filter(|key| self.around(key).is_some());
+        let keys = of_kind(ENTRY).take_while(|_| !self.0.is_empty());
+        let keys = keys
+            .map(|(row, _)| &row[1..])
+            .filter(|key| self.around(key).is_some());
+        let keys = keys.chain(of_kind(ERASED).map(|(row, _)| &row[1..]));
         keys.map(Bytes::copy_from_slice).collect()
     }
 
-    /// Returns the next page of keys in these spaces, including deleted ones, starting at the key
-    /// `from`. The page is empty at the end.
+    /// Returns the next page of keys in these spaces, including deleted ones and those that a vote
+    /// has removed, starting at the key `from`. The page is empty at the end.
     pub fn keys(&self, reader: &dyn Reader, from: &[u8]) -> Vec<Bytes> {
         let later = self.0.range::<[u8], _>((Excluded(from), Unbounded));
         let mut pages = self.around(from).into_iter().chain(later).map(|prefix| {
@@ -158,8 +159,18 @@ impl Prefixes {
             read_rows(reader, &row, 1 + prefix.len(), PAGE_ROWS)
         });
         let rows = pages.find(|rows| !rows.is_empty()).unwrap_or_default();
-        let keys = rows.iter().map(|(row, _)| &row[1..]);
-        keys.map(Bytes::copy_from_slice).collect()
+        let pages = [
+            rows,
+            read_rows(reader, &rows::row(ERASED, from), 1, PAGE_ROWS),
+        ];
+        // Beyond the end of either page, that page's kind of key may be missing.
+        let end = pages
+            .iter()
+            .filter_map(|page| Some(&page.last()?.0[1..]))
+            .min();
+        let keys = pages.iter().flatten().map(|(row, _)| &row[1..]);
+        let keys: BTreeSet<&[u8]> = keys.filter(|key| Some(*key) <= end).collect();
+        keys.into_iter().map(Bytes::copy_from_slice).collect()
     }
 
     fn note(&mut self, row: &[u8], body: &[u8]) {
@@ -176,6 +187,24 @@ impl Prefixes {
     }
 }
 
+/// Returns the state of a key whose versions up to `number` are all gone.
+fn erased(number: u64) -> Head {
+    Head {
+        oldest: number,
+        forgotten: number,
+        is_due: false,
+        version: Version {
+            number,
+            height: 0,
+            time_us: 0,
+            client: PublicKey(Digest::ZERO),
+            signer: None,
+            value: None,
+            is_forgotten: false,
+        },
+    }
+}
+
 /// Reads the version history of one key whose values are erasable. Each version contains a salted
 /// digest in place of the value.
 #[doc(hidden)]
@@ -186,10 +215,18 @@ pub struct StandIns<'a> {
 }
 
 impl<'a> StandIns<'a> {
-    /// Looks up `key`. Returns `None` if it has no version or its values are not erasable.
+    /// Looks up `key`. Returns `None` if it has no version or its values are not erasable. A key
+    /// that a vote has removed from a forgettable space appears as deleted and forgotten.
     pub fn of(reader: &'a dyn Reader, key: &'a [u8]) -> Option<Self> {
-        forgettable_space(reader, key)?;
-        let head = Head::from_body(&read_body(reader, &rows::row(ENTRY, key))?).ok()?;
+        let body =
+            forgettable_space(reader, key).and_then(|_| read_body(reader, &rows::row(ENTRY, key)));
+        let head = match body {
+            Some(body) => Head::from_body(&body).ok()?,
+            None => erased(rows::read_erased(&read_body(
+                reader,
+                &rows::row(ERASED, key),
+            )?)?),
+        };
         Some(Self { reader, key, head })
     }
 

@@ -40,6 +40,17 @@ fn fence(level: u8, low: &[u8]) -> Bytes {
     [&[FENCE, level], low].concat().into()
 }
 
+/// The leaf in which a key belongs. It is the same on every member, wherever the leaf is kept.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Place {
+    pub(crate) hash: Digest,
+    pub(crate) bytes: u64,
+    /// Whether the leaf is oversized.
+    pub(crate) is_long: bool,
+    /// Whether the leaf is oversized and its only row has this key.
+    pub(crate) is_long_row: bool,
+}
+
 /// A sorted, authenticated collection of rows. A clone is an independent snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
@@ -66,7 +77,11 @@ impl Tree {
 
     /// Returns the body of the row with this `key`.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
-        let found = walk::get(&self.root, key, Node::page);
+        let leaf = self.leaf(key);
+        if leaf.long_key().is_some_and(|other| other != key) {
+            return None;
+        }
+        let found = walk::get(leaf, key, Node::page);
         found.expect("a member's own tree must have no missing page")
     }
 
@@ -74,18 +89,51 @@ impl Tree {
     /// for a normal leaf gets an oversized leaf of its own. Returns the size of the leaf in which
     /// `key` belongs if that leaf is oversized, and 0 otherwise.
     pub(crate) fn long_row_bytes(&self, key: &[u8]) -> usize {
+        let bytes = self.leaf(key).bytes() as usize;
+        if bytes > LEAF_BYTES_MAX { bytes } else { 0 }
+    }
+
+    /// Describes the leaf in which `key` belongs, without reading it.
+    pub(crate) fn place_of(&self, key: &[u8]) -> Place {
+        let leaf = self.leaf(key);
+        Place {
+            hash: leaf.hash(),
+            bytes: leaf.bytes(),
+            is_long: leaf.long_key().is_some(),
+            is_long_row: leaf.long_key() == Some(key),
+        }
+    }
+
+    /// Returns the size of the leaves that a scan of `prefix` opens, without reading them. It stops
+    /// counting once the size exceeds `most`.
+    pub(crate) fn scan_bytes(&self, prefix: &[u8], most: u64) -> u64 {
+        let mut bytes = 0;
+        add_scan_bytes(&self.root, prefix, most, &mut bytes);
+        bytes
+    }
+
+    fn leaf(&self, key: &[u8]) -> &Node {
         let mut node = &self.root;
         while node.level() > 0 {
             node = &node.below()[node.whole_page().child_of(key)];
         }
-        let bytes = node.bytes() as usize;
-        if bytes > LEAF_BYTES_MAX { bytes } else { 0 }
+        node
     }
 
     /// Passes the rows under a key prefix to a closure, in order, until the closure returns false.
-    pub(crate) fn scan(&self, prefix: &[u8], mut each: impl FnMut(Bytes, Bytes) -> bool) {
+    pub(crate) fn scan(&self, prefix: &[u8], each: impl FnMut(Bytes, Bytes) -> bool) {
+        self.scan_from(prefix, prefix, each);
+    }
+
+    /// Like [`Tree::scan`], but starts at the key `from`.
+    pub(crate) fn scan_from(
+        &self,
+        from: &[u8],
+        prefix: &[u8],
+        mut each: impl FnMut(Bytes, Bytes) -> bool,
+    ) {
         let mut each = |key: Bytes, body| Ok(key.starts_with(prefix) && each(key, body));
-        let scanned = walk::scan(&self.root, prefix, &Node::page, &mut each);
+        let scanned = walk::scan(&self.root, from.max(prefix), &Node::page, &mut each);
         scanned.expect("a member's own tree must have no missing page");
     }
 
@@ -149,6 +197,21 @@ impl Tree {
         }
         levels.into_iter().rev().flatten().collect()
     }
+}
+
+/// Adds the leaves below `node` that a scan of `prefix` opens to `bytes`, including the one at
+/// which the scan ends. Returns whether the count continues after this node.
+fn add_scan_bytes(node: &Node, prefix: &[u8], most: u64, bytes: &mut u64) -> bool {
+    if node.level() == 0 {
+        *bytes += 1 + node.bytes();
+        return *bytes <= most;
+    }
+    let page = node.whole_page();
+    let children = page.rows().zip(node.below()).skip(page.child_of(prefix));
+    children.enumerate().all(|(index, ((low, _), child))| {
+        let is_beyond = index > 0 && !low.starts_with(prefix);
+        add_scan_bytes(child, prefix, if is_beyond { 0 } else { most }, bytes)
+    })
 }
 
 /// Groups adjacent `siblings` into runs of at most `most` bytes. A node that alone exceeds `most`

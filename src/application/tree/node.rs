@@ -34,6 +34,8 @@ pub(super) struct Leaf {
     hash: Digest,
     /// The total size of its rows.
     bytes: usize,
+    /// The key of its only row, if the leaf is oversized. Looking for another key needs no read.
+    long_key: Option<Box<[u8]>>,
     place: RwLock<Location>,
 }
 
@@ -86,9 +88,12 @@ pub(super) struct Inner {
 
 impl Leaf {
     pub(super) fn new(page: Page) -> Arc<Self> {
+        let bytes = page.row_bytes().len();
+        let long_row = page.rows().next().filter(|_| bytes > LEAF_BYTES_MAX);
         Arc::new(Self {
             hash: page.hash(),
-            bytes: page.row_bytes().len(),
+            bytes,
+            long_key: long_row.map(|(key, _)| key.into()),
             place: RwLock::new(Location::Memory(page)),
         })
     }
@@ -154,6 +159,14 @@ impl Node {
             Self::Leaf(leaf) => leaf.bytes as u64,
             Self::Inner(inner) => inner.bytes,
             Self::Missing => 0,
+        }
+    }
+
+    /// Returns the key of the only row of an oversized leaf.
+    pub(super) fn long_key(&self) -> Option<&[u8]> {
+        match self {
+            Self::Leaf(leaf) => leaf.long_key.as_deref(),
+            Self::Inner(_) | Self::Missing => None,
         }
     }
 

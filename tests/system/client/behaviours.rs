@@ -219,7 +219,7 @@ fn a_follower_gets_every_kind_of_operation(scene: &mut Scene<'_>) {
     let mismatch = submit(&kv::Operation::CompareAndSet { key, old, new });
     scene.fails(&mismatch, "rejected");
     scene.ok(&write("transact", &space, "text"));
-    let writers = format!("{},member-1,member-0", "ab".repeat(32));
+    let writers = format!("{},member-1,member-0", "aa".repeat(32));
     scene.run(&format!("space create {prefix} --writers {writers}"));
     scene.run(&format!("space remove {prefix}"));
     let client = scene.key("client").replace('/', "-");

@@ -1,0 +1,282 @@
+//! Enforces the quotas of format 3 while a block executes: the accounts' shares of the storage, and
+//! the bounds on the work of an operation and of a block.
+//!
+//! Work is counted in bytes, from the sizes of pages and before they are read. It never depends on
+//! which pages are in memory, so all members count the same. A block's work is divided between the
+//! accounts like any other resource, so costly operations cannot get other accounts' rejected.
+//!
+//! The constants and the rejection texts are part of certified results, so they must not change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use consortium_blocks::quota::{Division, Resource, UNNAMED, beyond_share};
+use consortium_crypto::Digest;
+
+use super::super::kv::{self, STATE_BYTES_MAX};
+use super::super::tree::LEAF_BYTES_MAX;
+use super::super::{Outcome, Signer, Signers};
+use super::counters::Tally;
+use super::draft::{Draft, ROWS_BYTES_MAX};
+use super::operation::Code;
+use super::rights::{SPACES_MAX, refused};
+
+/// The most conditions and changes that one transaction can have together, from format 3.
+pub const KEYS_MAX: usize = 4096;
+/// The work that any operation may do. Every operation on a single key needs less.
+pub const OPERATION_WORK: u64 = 4 << 20;
+/// The work that an operation may do in addition for each of its bytes.
+pub const WORK_PER_BYTE: u64 = 8;
+/// The work for each key that an operation names, in addition to the pages that it touches.
+const KEY_WORK: u64 = 1 << 10;
+/// The number of keys that the operations of a block may name. It is several times what a full
+/// block of the shortest puts needs.
+const BLOCK_KEYS: u64 = 256 << 10;
+/// The bytes of results and of oversized pages that a block may use beyond what its operations'
+/// own sizes allow.
+const BLOCK_LONG_BYTES: u64 = 64 << 20;
+/// Each account has at least this much of [`BLOCK_LONG_BYTES`], which is enough for any operation.
+const LONG_BYTES_MIN: u64 = OPERATION_WORK;
+/// The bytes of a result that never count towards [`BLOCK_LONG_BYTES`].
+const SHORT_RESULT_BYTES: u64 = 256;
+
+/// How much of each resource the ledger has. Only tests use other limits than the default ones.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limits(pub(super) [(Resource, u64); 3]);
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self::new(STATE_BYTES_MAX, ROWS_BYTES_MAX, SPACES_MAX as u64)
+    }
+}
+
+impl Limits {
+    pub(super) fn new(key_bytes: u64, stored_bytes: u64, spaces: u64) -> Self {
+        Self([
+            (Resource::KeyBytes, key_bytes),
+            (Resource::StoredBytes, stored_bytes),
+            (Resource::Spaces, spaces),
+        ])
+    }
+}
+
+/// A resource with the part of its common room that is still free. Room that an operation releases
+/// becomes free in the next block.
+struct Room<'a> {
+    division: Division<'a>,
+    common: u64,
+    free: u64,
+}
+
+/// One kind of work that the accounts divide within a block.
+struct BlockWork<'a> {
+    division: Division<'a>,
+    share_min: u64,
+    free: u64,
+    used: Tally,
+}
+
+impl<'a> BlockWork<'a> {
+    fn new(limit: u64, share_min: u64, signers: &'a Signers) -> Self {
+        let division = Division::new(limit, signers.members());
+        Self {
+            division,
+            share_min,
+            free: division.common(),
+            used: Tally::default(),
+        }
+    }
+
+    fn take(&mut self, signer: &Signer, amount: u64) -> Result<(), Outcome> {
+        if amount == 0 || *signer == Signer::Vote {
+            return Ok(());
+        }
+        let account = signer.account();
+        let share = self.division.share(account).max(self.share_min);
+        let beyond = beyond_share(self.used.of(account), share, amount);
+        let why = "the signer has used its share of this block's work: submit the operation again";
+        self.free = self
+            .free
+            .checked_sub(beyond)
+            .ok_or_else(|| refused(Code::Crowded, why))?;
+        self.used.add(account, amount);
+        Ok(())
+    }
+}
+
+/// What the operations of one block may still use.
+pub(super) struct Budget<'a> {
+    rooms: BTreeMap<Resource, Room<'a>>,
+    keys: BlockWork<'a>,
+    long_bytes: BlockWork<'a>,
+    /// The oversized pages whose rewriting is paid for, each with [`Draft::applications`].
+    rewritten: BTreeSet<(u64, Digest)>,
+    /// The work that has been counted for all operations.
+    pub(super) work: u64,
+}
+
+impl<'a> Budget<'a> {
+    /// Creates the budget for a block. `used` has the use of each resource in `limits`.
+    pub(super) fn new(limits: Limits, used: [&Tally; 3], signers: &'a Signers) -> Self {
+        let rooms = limits
+            .0
+            .into_iter()
+            .zip(used)
+            .map(|((resource, limit), used)| {
+                let division = signers.division(resource, limit);
+                let (common, free) = (division.common(), division.free(used.iter()));
+                (
+                    resource,
+                    Room {
+                        division,
+                        common,
+                        free,
+                    },
+                )
+            });
+        Self {
+            rooms: rooms.collect(),
+            keys: BlockWork::new(BLOCK_KEYS, KEYS_MAX as u64, signers),
+            long_bytes: BlockWork::new(BLOCK_LONG_BYTES, LONG_BYTES_MIN, signers),
+            rewritten: BTreeSet::new(),
+            work: 0,
+        }
+    }
+
+    /// Takes room for `account`, either for all `needs` or for none. Each need is a resource, the
+    /// accounts' use of it, and the amount to add.
+    pub(super) fn take<const N: usize>(
+        &mut self,
+        account: &str,
+        needs: [(Resource, &Tally, u64); N],
+    ) -> Result<(), Outcome> {
+        let mut taken = [0; N];
+        for ((resource, used, more), taken) in needs.iter().zip(&mut taken) {
+            let room = &self.rooms[resource];
+            let share = room.division.share(account);
+            *taken = beyond_share(used.of(account), share, *more);
+            if *taken
+                > room
+                    .free
+                    .saturating_sub(resource.held_back(account, room.common))
+            {
+                return Err(full(account, *resource, share));
+            }
+        }
+        for ((resource, ..), taken) in needs.iter().zip(taken) {
+            self.rooms
+                .entry(*resource)
+                .and_modify(|room| room.free -= taken);
+        }
+        Ok(())
+    }
+}
+
+fn full(account: &str, resource: Resource, share: u64) -> Outcome {
+    let name = resource.name();
+    let why = if account == UNNAMED {
+        format!(
+            "keys without a name have used their share of {name} ({share}) and their part of the \
+             common room: sign as a member or as a named client"
+        )
+    } else {
+        format!(
+            "{account} has used its share of {name} ({share}) and the common room is full: free \
+             some, or ask the members to vote for a larger share"
+        )
+    };
+    kv::outcome(kv::Code::Full, why.into())
+}
+
+/// Returns the rejection of an operation that would do too much work.
+pub(super) fn costly() -> Outcome {
+    let why =
+        "the operation touches too many keys or too much stored data: split it into smaller ones";
+    refused(Code::Costly, why)
+}
+
+/// Counts the work of one operation. Below format 3 it has no budget, and allows everything.
+pub(super) struct Meter<'a, 'b> {
+    pub(super) budget: Option<&'a mut Budget<'b>>,
+    signer: &'a Signer,
+    /// The work that the operation may still do.
+    left: u64,
+    /// The bytes of results and oversized pages that the operation's own size still allows.
+    prepaid: u64,
+    /// The ordinary pages that have been counted.
+    pages: BTreeSet<Digest>,
+}
+
+impl<'a, 'b> Meter<'a, 'b> {
+    /// Starts to count an operation of `bytes` bytes.
+    pub(super) fn new(
+        budget: Option<&'a mut Budget<'b>>,
+        signer: &'a Signer,
+        bytes: usize,
+    ) -> Self {
+        let by_size = WORK_PER_BYTE * bytes as u64;
+        Self {
+            budget,
+            signer,
+            left: OPERATION_WORK + by_size,
+            prepaid: SHORT_RESULT_BYTES + by_size,
+            pages: BTreeSet::new(),
+        }
+    }
+
+    /// Counts `count` keys that the operation names or finds.
+    pub(super) fn keys(&mut self, count: usize) -> Result<(), Outcome> {
+        self.spend(KEY_WORK * count as u64)?;
+        match &mut self.budget {
+            Some(budget) => budget.keys.take(self.signer, count as u64),
+            None => Ok(()),
+        }
+    }
+
+    /// Counts reading `row`, and also changing it if `is_written` is set.
+    pub(super) fn touch(
+        &mut self,
+        draft: &Draft,
+        row: &[u8],
+        is_written: bool,
+    ) -> Result<(), Outcome> {
+        let Some(budget) = &self.budget else {
+            return Ok(());
+        };
+        let place = draft.state.tree.place_of(row);
+        let page = (draft.applications, place.hash);
+        let read = match draft.buffered_bytes(row) {
+            Some(bytes) if bytes > LEAF_BYTES_MAX as u64 => bytes,
+            None if place.is_long_row => place.bytes,
+            Some(_) | None => 0,
+        };
+        // Putting a row next to a long one rewrites that too, but only once for all such rows.
+        let rewrites = is_written && place.is_long && !budget.rewritten.contains(&page);
+        self.long(read.max(if rewrites { place.bytes } else { 0 }))?;
+        if let Some(budget) = self.budget.as_mut().filter(|_| rewrites) {
+            budget.rewritten.insert(page);
+        }
+        if !place.is_long && self.pages.insert(place.hash) {
+            self.spend(place.bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Counts `bytes` of results, of oversized pages or of a scan.
+    pub(super) fn long(&mut self, bytes: u64) -> Result<(), Outcome> {
+        self.spend(bytes)?;
+        let unpaid = bytes.saturating_sub(self.prepaid);
+        self.prepaid -= bytes - unpaid;
+        match &mut self.budget {
+            Some(budget) => budget.long_bytes.take(self.signer, unpaid),
+            None => Ok(()),
+        }
+    }
+
+    fn spend(&mut self, work: u64) -> Result<(), Outcome> {
+        if let Some(budget) = &mut self.budget {
+            self.left = self.left.checked_sub(work).ok_or_else(costly)?;
+            budget.work += work;
+        }
+        Ok(())
+    }
+}

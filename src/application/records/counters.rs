@@ -1,0 +1,171 @@
+//! Counts how much memory and disk space each account uses.
+//!
+//! Each retained version is charged to the account that signed it, and each key with a value to the
+//! account that wrote that value. The counters are in no row and no digest. They follow from the
+//! rows, so a member recounts them while it loads its state, and it keeps them in every format.
+//! A ledger that is upgraded to format 3 therefore has nothing to convert.
+//!
+//! Results depend on these charges, so they must not change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::super::kv::ENTRY_BYTES;
+use super::super::map::VALUE_BYTES_MAX;
+use super::forgettable::{STAND_IN_BYTES, digest_in};
+use super::rows::{Head, Version};
+
+/// The charge for a version's metadata, in addition to its key and value.
+const VERSION_BYTES: u64 = 128;
+/// The charge for a forgettable value until it is erased. The ledger sees only the value's digest,
+/// so it must assume the maximum size.
+const FORGETTABLE_BYTES: u64 = VALUE_BYTES_MAX as u64;
+
+/// Returns the charge in `key_bytes` for a key that has a value. The map stores the value's digest.
+pub(super) fn key_charge(key: &[u8]) -> u64 {
+    key.len() as u64 + 32 + ENTRY_BYTES
+}
+
+/// Returns the charge in `stored_bytes` for a new version with this value.
+pub(super) fn version_charge(key: &[u8], value: Option<&[u8]>) -> u64 {
+    let elsewhere = u64::from(value.is_some_and(is_stand_in)) * FORGETTABLE_BYTES;
+    (key.len() + value.map_or(0, <[u8]>::len)) as u64 + VERSION_BYTES + elsewhere
+}
+
+fn is_stand_in(value: &[u8]) -> bool {
+    value.len() == STAND_IN_BYTES && digest_in(value).is_some()
+}
+
+/// Returns whether members keep a forgettable value for `version`.
+fn is_kept_elsewhere(version: &Version) -> bool {
+    !version.is_forgotten && version.value.as_deref().is_some_and(is_stand_in)
+}
+
+fn stored_charge(key: &[u8], version: &Version) -> u64 {
+    let value = version.value.as_deref();
+    if version.is_voted_deletion() {
+        0
+    } else if version.is_forgotten && value.is_some_and(is_stand_in) {
+        version_charge(key, value) - FORGETTABLE_BYTES
+    } else {
+        version_charge(key, value)
+    }
+}
+
+/// An amount for each account that has any. Cloning it takes constant time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Tally(Arc<BTreeMap<String, u64>>);
+
+impl Tally {
+    pub(super) fn of(&self, account: &str) -> u64 {
+        self.0.get(account).copied().unwrap_or(0)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.0
+            .iter()
+            .map(|(account, used)| (account.as_str(), *used))
+    }
+
+    pub(super) fn to_map(&self) -> Arc<BTreeMap<String, u64>> {
+        Arc::clone(&self.0)
+    }
+
+    pub(super) fn add(&mut self, account: &str, amount: u64) {
+        let accounts = Arc::make_mut(&mut self.0);
+        match accounts.get_mut(account) {
+            Some(used) => *used += amount,
+            None if amount > 0 => drop(accounts.insert(account.to_owned(), amount)),
+            None => {}
+        }
+    }
+
+    pub(super) fn subtract(&mut self, account: &str, amount: u64) {
+        let accounts = Arc::make_mut(&mut self.0);
+        match accounts.get_mut(account) {
+            Some(used) if *used > amount => *used -= amount,
+            Some(_) | None => drop(accounts.remove(account)),
+        }
+    }
+}
+
+/// The accounts' use of memory and disk space.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Counters {
+    pub(super) key_bytes: Tally,
+    pub(super) stored_bytes: Tally,
+    /// For each key, the accounts of its earlier versions whose forgettable values are still kept,
+    /// with their numbers. With this, `forget` releases them without reading the key's history.
+    unerased: BTreeMap<Bytes, Vec<(Box<str>, u64)>>,
+}
+
+impl Counters {
+    /// Counts `version` as the newest version of `key`.
+    pub(super) fn add_newest(&mut self, key: &[u8], version: &Version) {
+        let account = version.account();
+        self.stored_bytes.add(account, stored_charge(key, version));
+        if version.value.is_some() {
+            self.key_bytes.add(account, key_charge(key));
+        }
+    }
+
+    /// Reverses [`Counters::add_newest`].
+    pub(super) fn remove_newest(&mut self, key: &[u8], version: &Version) {
+        let account = version.account();
+        self.stored_bytes
+            .subtract(account, stored_charge(key, version));
+        if version.value.is_some() {
+            self.key_bytes.subtract(account, key_charge(key));
+        }
+    }
+
+    /// Counts `version` as an earlier version of `key`.
+    pub(super) fn add_earlier(&mut self, key: &[u8], version: &Version) {
+        let account = version.account();
+        self.stored_bytes.add(account, stored_charge(key, version));
+        if is_kept_elsewhere(version) {
+            let accounts = self
+                .unerased
+                .entry(Bytes::copy_from_slice(key))
+                .or_default();
+            match accounts.binary_search_by(|(other, _)| (**other).cmp(account)) {
+                Ok(index) => accounts[index].1 += 1,
+                Err(index) => accounts.insert(index, (account.into(), 1)),
+            }
+        }
+    }
+
+    /// Reverses [`Counters::add_earlier`].
+    pub(super) fn remove_earlier(&mut self, key: &[u8], version: &Version) {
+        let account = version.account();
+        self.stored_bytes
+            .subtract(account, stored_charge(key, version));
+        if let Some(accounts) = self
+            .unerased
+            .get_mut(key)
+            .filter(|_| is_kept_elsewhere(version))
+        {
+            accounts.retain_mut(|(other, count)| {
+                *count -= u64::from(**other == *account);
+                *count > 0
+            });
+            if accounts.is_empty() {
+                self.unerased.remove(key);
+            }
+        }
+    }
+
+    /// Releases the forgettable values of all versions of `key`. `head` is its state before that.
+    pub(super) fn forget(&mut self, key: &[u8], head: &Head) {
+        if is_kept_elsewhere(&head.version) {
+            self.stored_bytes
+                .subtract(head.version.account(), FORGETTABLE_BYTES);
+        }
+        for (account, count) in self.unerased.remove(key).unwrap_or_default() {
+            self.stored_bytes
+                .subtract(&account, count * FORGETTABLE_BYTES);
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Executes the operations that create, change and remove spaces, and those that remove an account.
+//!
+//! As in `execute`, all checks happen before the first change. The texts are part of certified
+//! results, so they must not change.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use consortium_blocks::quota::Resource;
+use consortium_crypto::{Digest, Domain};
+
+use super::super::read::cursor_over;
+use super::super::tree::LEAF_BYTES_MAX;
+use super::super::{Outcome, Signer};
+use super::execute::Step;
+use super::operation::{Code, SpaceChange};
+use super::removals::Kind;
+use super::reserved;
+use super::rights::refused;
+use super::rows::{self, APPROVALS, ENTRY, Head, SPACE};
+use super::space::{Keep, Rules, Space};
+
+/// Creating a space (an owned key prefix) purges the history of the deleted keys under its prefix.
+/// To bound that work, the creation fails if there are more deleted keys than this.
+const DELETED_MAX: usize = 1024;
+/// From format 3, a prefix counts as occupied if looking for its keys would take more work.
+const SCAN_WORK_MAX: u64 = 1 << 20;
+
+impl Step<'_, '_> {
+    pub(super) fn create_space(&mut self, prefix: Bytes, rules: Rules) -> Result<(), Outcome> {
+        let space = self.new_space(prefix, rules)?;
+        let deleted = self.deleted_keys(&space.prefix)?;
+        self.take_space(space.first_account())?;
+        // The history of deleted keys would otherwise appear to belong to the new owner.
+        for (key, head) in deleted {
+            self.draft.purge(&key, head);
+        }
+        self.spaces.store(self.draft, space, None);
+        Ok(())
+    }
+
+    pub(super) fn claim_space(&mut self, prefix: Bytes, rules: Rules) -> Result<(), Outcome> {
+        let space = self.new_space(prefix, rules)?;
+        let (account, prefix) = (space.first_account(), &space.prefix);
+        if self.removals.has(Kind::Claim, prefix) || self.removals.claim_of(account).is_some() {
+            let why = "this member or this prefix has a claim in progress: wait until it ends";
+            return Err(refused(Code::Occupied, why));
+        }
+        self.take_space(account)?;
+        self.removals
+            .set(self.draft, Kind::Claim, prefix, Some(space.to_body()));
+        Ok(())
+    }
+
+    /// Changes a space. `operation` is the encoded operation, on which joint owners must agree.
+    pub(super) fn change_space(
+        &mut self,
+        prefix: &[u8],
+        change: &SpaceChange,
+        operation: &[u8],
+    ) -> Result<Bytes, Outcome> {
+        let space = self
+            .spaces
+            .changed(prefix, change, self.signer, self.signers)?;
+        let before = self.spaces.owned(prefix, self.signer)?.clone();
+        if !self.has_quotas() {
+            self.spaces.store(self.draft, space, None);
+            return Ok(Bytes::new());
+        }
+        self.check_not_removed(Some(&before))?;
+        if let Some(waiting) = self.wait_for_owners(&before, operation) {
+            return Ok(waiting);
+        }
+        if !space.rules.keep.covers(before.rules.keep) {
+            self.removals
+                .set(self.draft, Kind::Trim, prefix, Some(Bytes::new()));
+        }
+        let payer = self.payer_after(&before, &space);
+        self.spaces.store(self.draft, space, payer);
+        Ok(Bytes::new())
+    }
+
+    /// Removes a space. `operation` is the encoded operation, on which joint owners must agree.
+    pub(super) fn remove_space(
+        &mut self,
+        prefix: &[u8],
+        operation: &[u8],
+    ) -> Result<Bytes, Outcome> {
+        let space = self.spaces.owned(prefix, self.signer)?.clone();
+        if self.has_quotas() && space.rules.is_forgettable && *self.signer == Signer::Vote {
+            return self.clear_space(prefix).map(|()| Bytes::new());
+        }
+        self.check_not_removed(Some(&space))?;
+        let was_written = self.heads(prefix, 1)?.is_none_or(|found| !found.is_empty());
+        self.spaces.check_remove(prefix, was_written, self.signer)?;
+        if let Some(waiting) = self.wait_for_owners(&space, operation) {
+            return Ok(waiting);
+        }
+        self.spaces.remove(self.draft, prefix);
+        Ok(Bytes::new())
+    }
+
+    pub(super) fn clear_space(&mut self, prefix: &[u8]) -> Result<(), Outcome> {
+        self.check_vote()?;
+        self.spaces.owned(prefix, self.signer)?;
+        self.removals
+            .set(self.draft, Kind::Space, prefix, Some(Bytes::new()));
+        Ok(())
+    }
+
+    pub(super) fn remove_account(&mut self, account: &str) -> Result<(), Outcome> {
+        self.check_vote()?;
+        if let Some(prefix) = self.removals.claim_of(account) {
+            self.removals.set(self.draft, Kind::Claim, &prefix, None);
+        }
+        let from = Some(Bytes::from_static(&[SPACE]));
+        self.removals
+            .set(self.draft, Kind::Account, account.as_bytes(), from);
+        Ok(())
+    }
+
+    /// Checks that neither the signer's account nor `space` is being removed.
+    pub(super) fn check_not_removed(&self, space: Option<&Space>) -> Result<(), Outcome> {
+        if let Some(space) = space.filter(|it| self.removals.has(Kind::Space, &it.prefix)) {
+            return Err(space.refused(Code::Fixed, "it is being removed"));
+        }
+        let account = self.signer.account().as_bytes();
+        if *self.signer != Signer::Vote && self.removals.has(Kind::Account, account) {
+            let why = "the signer's entries are being removed by vote: wait until that has ended";
+            return Err(refused(Code::Denied, why));
+        }
+        Ok(())
+    }
+
+    fn check_vote(&self) -> Result<(), Outcome> {
+        if *self.signer == Signer::Vote {
+            Ok(())
+        } else {
+            Err(refused(
+                Code::NeedsVote,
+                "removing entries takes the members' vote",
+            ))
+        }
+    }
+
+    /// Validates and returns the space that the signer wants to create.
+    fn new_space(&self, prefix: Bytes, rules: Rules) -> Result<Space, Outcome> {
+        reserved::check_space(&prefix, self.signer)?;
+        let space = self
+            .spaces
+            .created(prefix, rules, self.signer, self.signers)?;
+        if self.has_quotas() {
+            reserved::check_member_space(&space.prefix, self.signer, self.signers)?;
+            self.check_not_removed(None)?;
+        }
+        Ok(space)
+    }
+
+    /// Takes the room for one more space of `account`.
+    fn take_space(&mut self, account: &str) -> Result<(), Outcome> {
+        match &mut self.meter.budget {
+            Some(budget) => budget.take(account, [(Resource::Spaces, &self.spaces.counts, 1)]),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns who pays for a changed space in place of its owner. An owner accepts a space with
+    /// the first change that it makes itself, if it has room. A vote needs no acceptance.
+    fn payer_after(&mut self, before: &Space, after: &Space) -> Option<String> {
+        let payer = self.spaces.payer(before).to_owned();
+        let (is_vote, is_kept) = (*self.signer == Signer::Vote, before.owner == after.owner);
+        let is_same = after.first_account() == payer;
+        let is_accepted = if is_kept && self.spaces.unaccepted_payer(&after.prefix).is_none() {
+            true
+        } else if after.owner.member().is_none() {
+            is_same
+        } else if is_kept {
+            !is_vote && (is_same || self.take_space(after.first_account()).is_ok())
+        } else {
+            is_vote || is_same && !after.owner.is_joint()
+        };
+        (!is_accepted).then_some(payer)
+    }
+
+    /// Records that a joint owner asks for `operation`, in place of its earlier request. Returns
+    /// the result to give if other owners have yet to ask for the same.
+    fn wait_for_owners(&mut self, space: &Space, operation: &[u8]) -> Option<Bytes> {
+        let member = self.signer.member().filter(|_| space.owner.is_joint())?;
+        let (row, wanted) = (
+            rows::row(APPROVALS, &space.prefix),
+            Digest::of(Domain::Operation, operation),
+        );
+        let stored = self.draft.row(&row).unwrap_or_default();
+        let mut cursor = cursor_over(&stored);
+        let requests = std::iter::repeat_with(|| cursor.array().map_or(Digest::ZERO, Digest));
+        let mut requests: BTreeMap<&str, Digest> = space.owner.accounts().zip(requests).collect();
+        requests.insert(member, wanted);
+        let missing = requests.iter().filter(|(_, request)| **request != wanted);
+        let missing: Vec<&str> = missing.map(|(owner, _)| *owner).collect();
+        if missing.is_empty() {
+            return None;
+        }
+        let body: Vec<u8> = requests.values().flat_map(|request| request.0).collect();
+        self.draft.set(row, Some(body.into()));
+        Some(format!("waiting for {}", missing.join(",")).into())
+    }
+
+    /// Returns the deleted keys under `prefix`, which is to become a space. Fails if any key under
+    /// it has a value, or if there is too much to purge.
+    fn deleted_keys(&mut self, prefix: &[u8]) -> Result<Vec<(Bytes, Head)>, Outcome> {
+        let occupied = || {
+            refused(
+                Code::Occupied,
+                "the prefix has entries, or too many deleted ones",
+            )
+        };
+        let found = self.heads(prefix, DELETED_MAX + 1)?.ok_or_else(occupied)?;
+        let stays = |(_, head): &(Bytes, Head)| {
+            let earlier = head.version.number - head.oldest;
+            head.version.value.is_some() || earlier >= Keep::OUTSIDE.versions.into()
+        };
+        if found.len() > DELETED_MAX || found.iter().any(stays) {
+            return Err(occupied());
+        }
+        let mut count = || {
+            self.meter.keys(found.len())?;
+            found.iter().try_for_each(|(key, head)| {
+                let mut earlier =
+                    (head.oldest..head.version.number).map(|it| rows::earlier(key, it));
+                earlier.try_for_each(|row| self.meter.touch(self.draft, &row, true))
+            })
+        };
+        match count() {
+            Err(refusal) if refusal.code == Code::Costly as u16 => Err(occupied()),
+            counted => counted.map(|()| found),
+        }
+    }
+
+    /// Returns up to `count` keys under `prefix` with their newest versions, stopping at the first
+    /// key that has a value. Returns `None` if the prefix has too many rows to look at.
+    fn heads(
+        &mut self,
+        prefix: &[u8],
+        count: usize,
+    ) -> Result<Option<Vec<(Bytes, Head)>>, Outcome> {
+        let prefix = rows::row(ENTRY, prefix);
+        if self.has_quotas() {
+            let work = self.draft.scan_work(&prefix, SCAN_WORK_MAX);
+            // An ordinary prefix needs two pages, which the charge for its key covers.
+            self.meter.long(
+                work.min(SCAN_WORK_MAX)
+                    .saturating_sub(2 * (1 + LEAF_BYTES_MAX as u64)),
+            )?;
+            if work > SCAN_WORK_MAX {
+                return Ok(None);
+            }
+        }
+        let mut found = Vec::new();
+        self.draft.rows_of(&prefix, |row, body| {
+            let head = Head::from_body(&body).ok();
+            let is_deleted = head
+                .as_ref()
+                .is_none_or(|head| head.version.value.is_none());
+            found.extend(head.map(|head| (row.slice(1..), head)));
+            is_deleted && found.len() < count
+        });
+        Ok(Some(found))
+    }
+}

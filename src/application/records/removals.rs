@@ -1,0 +1,455 @@
+//! Removals that can be too large for one block, from format 3.
+//!
+//! An operation only records such a removal as a row. After the operations of each block, the
+//! removals in progress do a bounded amount of work, and store where to continue. They advance only
+//! while the ledger produces blocks.
+//!
+//! Invariants:
+//! - Between any two blocks, each key has an unbroken history, so that every query can be proved.
+//! - A forgettable space is removed only after its last entry.
+//! - The constants determine the state after each block, so they must not change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use consortium_blocks::quota::UNNAMED;
+use consortium_crypto::{Digest, PublicKey};
+
+use super::super::Block;
+use super::draft::Draft;
+use super::reserved::first_segment;
+use super::rights::Spaces;
+use super::rows::{self, EARLIER, ENTRY, ERASED, Head, REMOVAL, SPACE, Version};
+use super::space::Space;
+
+/// The work that all removals together do in one block.
+const BLOCK_WORK: u64 = 16 << 20;
+/// The size of the rows that are read together.
+const BATCH_BYTES: u64 = 256 << 10;
+/// The work of reading a batch of rows, in addition to their size.
+const BATCH_WORK: u64 = 32 << 10;
+/// The work of looking at one row or one space, in addition to its size.
+const ITEM_WORK: u64 = 128;
+
+/// A kind of removal. Its row key is `j`, this byte, and the prefix or the account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(super) enum Kind {
+    /// Removes an account's spaces and entries. The body is the row key at which to continue.
+    Account = b'a',
+    /// Removes strangers' entries under a prefix, and then creates a space there. The body is the
+    /// space.
+    Claim = b'c',
+    /// Removes the entries of a space, and then the space. The body is empty.
+    Space = b's',
+    /// Drops the versions that a space no longer retains. The body is the row key at which to
+    /// continue.
+    Trim = b't',
+}
+
+impl Kind {
+    const ALL: [Self; 4] = [Self::Account, Self::Claim, Self::Space, Self::Trim];
+
+    fn row(self, target: &[u8]) -> Bytes {
+        [&[REMOVAL, self as u8], target].concat().into()
+    }
+}
+
+/// The rows of the removals in progress. Cloning it takes constant time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Removals(Arc<BTreeMap<Bytes, Bytes>>);
+
+impl Removals {
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub(super) fn has(&self, kind: Kind, target: &[u8]) -> bool {
+        !self.0.is_empty() && self.0.contains_key(&kind.row(target))
+    }
+
+    /// Iterates over the prefixes that are being claimed, with the bodies of their rows.
+    fn claims(&self) -> impl Iterator<Item = (&[u8], &Bytes)> {
+        let start = &[REMOVAL, Kind::Claim as u8][..];
+        let rows = self
+            .0
+            .range(Bytes::from_static(&[REMOVAL, Kind::Claim as u8])..);
+        rows.map_while(move |(row, body)| Some((row.strip_prefix(start)?, body)))
+    }
+
+    /// Returns whether `key` lies under a prefix that is being claimed.
+    pub(super) fn is_claimed(&self, key: &[u8]) -> bool {
+        self.claims().any(|(prefix, _)| key.starts_with(prefix))
+    }
+
+    /// Returns the prefix that `account` is claiming. It can claim only one at a time.
+    pub(super) fn claim_of(&self, account: &str) -> Option<Bytes> {
+        let spaces = self
+            .claims()
+            .map(|(prefix, body)| Space::from_body(prefix, body));
+        let mut spaces = spaces.flatten();
+        Some(
+            spaces
+                .find(|space| space.owner.member() == Some(account))?
+                .prefix,
+        )
+    }
+
+    /// Adds a row that was loaded from storage.
+    pub(super) fn load(&mut self, row: Bytes, body: Bytes) {
+        Arc::make_mut(&mut self.0).insert(row, body);
+    }
+
+    /// Starts or updates a removal, or ends it if `body` is `None`.
+    pub(super) fn set(
+        &mut self,
+        draft: &mut Draft,
+        kind: Kind,
+        target: &[u8],
+        body: Option<Bytes>,
+    ) {
+        let (row, all) = (kind.row(target), Arc::make_mut(&mut self.0));
+        match &body {
+            Some(body) => all.insert(row.clone(), body.clone()),
+            None => all.remove(&row),
+        };
+        draft.set(row, body);
+    }
+}
+
+/// Says that the block's work is used up, and at which row key the removal continues.
+struct Paused(Bytes);
+
+/// Does one block's work on the removals.
+pub(super) struct Remover<'a> {
+    pub(super) draft: &'a mut Draft,
+    pub(super) spaces: &'a mut Spaces,
+    pub(super) removals: &'a mut Removals,
+    pub(super) block: &'a Block<'a>,
+    /// The work that has been done in this block.
+    pub(super) work: u64,
+}
+
+impl Remover<'_> {
+    /// Advances the removals. The one that goes first changes with each block, so that a large
+    /// removal cannot hold up the others. Returns the work that was done.
+    pub(super) fn run(mut self) -> u64 {
+        let all = Arc::clone(&self.removals.0);
+        let first = self.block.height.checked_rem(all.len() as u64).unwrap_or(0);
+        for (row, body) in all.iter().cycle().skip(first as usize).take(all.len()) {
+            let kind = Kind::ALL
+                .into_iter()
+                .find(|kind| row.get(1) == Some(&(*kind as u8)));
+            let Some(kind) = kind.filter(|_| self.removals.0.contains_key(row)) else {
+                continue;
+            };
+            if self.work >= BLOCK_WORK {
+                break;
+            }
+            self.work += BATCH_WORK;
+            let target = &row[2..];
+            let done = match kind {
+                Kind::Account => self.remove_account(&String::from_utf8_lossy(target), body),
+                Kind::Claim => self.claim(target, body),
+                Kind::Space => self.remove_space(target),
+                Kind::Trim => self.trim(target, body),
+            };
+            match (done, kind) {
+                (Ok(()), _) => self.removals.set(self.draft, kind, target, None),
+                (Err(Paused(from)), Kind::Account | Kind::Trim) => {
+                    self.removals.set(self.draft, kind, target, Some(from));
+                }
+                // The rows that these have handled are gone, so they continue at their prefix.
+                (Err(_), Kind::Claim | Kind::Space) => {}
+            }
+        }
+        self.work
+    }
+
+    fn claim(&mut self, prefix: &[u8], body: &[u8]) -> Result<(), Paused> {
+        let space = Space::from_body(prefix, body).ok();
+        let Some(space) = space.filter(|_| self.spaces.overlapping(prefix).is_none()) else {
+            return Ok(());
+        };
+        let owner = space.owner.member().unwrap_or(UNNAMED);
+        let is_reserved = first_segment(prefix) == Some(owner);
+        let is_empty = self.each_head(prefix, &[], |this, key, head| {
+            let writer = head.version.account();
+            let is_stranger = writer == UNNAMED || is_reserved && writer != owner;
+            let goes = is_stranger || head.version.value.is_none();
+            if goes {
+                this.remove_key(key, head)?;
+            }
+            Ok(goes)
+        })?;
+        if is_empty {
+            self.spaces.store(self.draft, space, None);
+        }
+        Ok(())
+    }
+
+    fn remove_space(&mut self, prefix: &[u8]) -> Result<(), Paused> {
+        self.each_head(prefix, &[], |this, key, head| {
+            this.remove_key(key, head).map(|()| true)
+        })?;
+        self.spaces.remove(self.draft, prefix);
+        Ok(())
+    }
+
+    fn trim(&mut self, prefix: &[u8], from: &[u8]) -> Result<(), Paused> {
+        let Some(keep) = self.spaces.at(prefix).map(|space| space.rules.keep) else {
+            return Ok(());
+        };
+        let trimmed = self.each_head(prefix, from, |this, key, mut head| {
+            if head.oldest == head.version.number {
+                return Ok(true);
+            }
+            if keep.versions > 0 {
+                let kept = (head.version.number + 1).saturating_sub(keep.versions.into());
+                this.drop_while(key, &mut head, |oldest| oldest.number < kept)?;
+            }
+            if keep.seconds > 0 {
+                head.is_due = true;
+                this.draft
+                    .set(rows::due(this.block.timestamp_us, key), Some(Bytes::new()));
+            }
+            this.set_head(key, &head);
+            Ok(true)
+        });
+        trimmed.map(drop)
+    }
+
+    /// Removes the account's spaces, then the keys that it wrote last, and then its earlier
+    /// versions. The first byte of `from` says which of these steps has been reached.
+    fn remove_account(&mut self, account: &str, mut from: &[u8]) -> Result<(), Paused> {
+        if let [SPACE, prefix @ ..] = from {
+            self.remove_spaces_of(account, prefix)?;
+            from = &[ENTRY];
+        }
+        let has_more = |this: &Self| this.draft.counters.stored_bytes.of(account) > 0;
+        let is_theirs = |it: &Version| it.account() == account && !it.is_voted_deletion();
+        if from.first() == Some(&ENTRY) && has_more(self) {
+            self.each_head(&[], from, |this, key, head| {
+                if is_theirs(&head.version) {
+                    this.remove_newest(key, head, &is_theirs)?;
+                }
+                Ok(has_more(this))
+            })?;
+        }
+        if !has_more(self) {
+            return Ok(());
+        }
+        let scanned = self.each_row(&[EARLIER], from, |this, row, body| {
+            let version = Version::read(body, 0).ok().filter(is_theirs);
+            if let Some((version, key)) = version.zip(rows::key_in_earlier(row)) {
+                this.remove_earlier(key, version.number, &is_theirs)?;
+            }
+            Ok(has_more(this))
+        });
+        scanned.map(drop)
+    }
+
+    fn remove_spaces_of(&mut self, account: &str, from: &[u8]) -> Result<(), Paused> {
+        let mut from = from.to_vec();
+        while let Some(space) = self.spaces.first_from(&from) {
+            let prefix = space.prefix.clone();
+            self.pause_at(&rows::row(SPACE, &prefix))?;
+            self.work += ITEM_WORK;
+            from = [&prefix, &[0][..]].concat();
+            let payer = self.spaces.unaccepted_payer(&prefix);
+            if payer != Some(account) && !space.owner.accounts().any(|it| it == account) {
+                continue;
+            }
+            // A key has no account of its own, so its space belongs to whoever pays for it.
+            if space.owner.member().is_none() && self.spaces.payer(space) != account {
+                continue;
+            }
+            self.work += BATCH_WORK;
+            let others = space
+                .owner
+                .without(account)
+                .filter(|_| payer != Some(account));
+            if let Some(owner) = others {
+                let (space, payer) = (
+                    Space {
+                        owner,
+                        ..space.clone()
+                    },
+                    payer.map(str::to_owned),
+                );
+                self.spaces.store(self.draft, space, payer);
+            } else if space.rules.is_forgettable {
+                self.removals
+                    .set(self.draft, Kind::Space, &prefix, Some(Bytes::new()));
+            } else if !self.removals.has(Kind::Space, &prefix) {
+                self.spaces.remove(self.draft, &prefix);
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes a key that the account wrote last. In another owner's space, the other writers'
+    /// versions must stay, so a key that has any is only deleted.
+    fn remove_newest(
+        &mut self,
+        key: &[u8],
+        mut head: Head,
+        is_theirs: &dyn Fn(&Version) -> bool,
+    ) -> Result<(), Paused> {
+        if self.spaces.of(key).is_none() {
+            return self.remove_key(key, head);
+        }
+        self.drop_while(key, &mut head, is_theirs)?;
+        if head.oldest == head.version.number {
+            return self.remove_key(key, head);
+        }
+        self.set_head(key, &head);
+        if head.version.value.is_some() {
+            let deletion = Version {
+                number: 0,
+                height: self.block.height,
+                time_us: self.block.timestamp_us,
+                client: PublicKey(Digest::ZERO),
+                signer: None,
+                value: None,
+                is_forgotten: false,
+            };
+            self.work += self
+                .draft
+                .row_work(&rows::earlier(key, head.version.number));
+            self.draft
+                .write(key, self.spaces.of(key), Some(head), deletion);
+        }
+        Ok(())
+    }
+
+    /// Drops the account's version `number` of `key`. A history cannot have gaps, so all older
+    /// versions go too. In another owner's space, only the account's own oldest versions go.
+    fn remove_earlier(
+        &mut self,
+        key: &[u8],
+        number: u64,
+        is_theirs: &dyn Fn(&Version) -> bool,
+    ) -> Result<(), Paused> {
+        self.work += self.draft.row_work(&rows::row(ENTRY, key));
+        let Some(mut head) = self.draft.head(key).filter(|head| head.oldest <= number) else {
+            return Ok(());
+        };
+        if self.spaces.of(key).is_none() {
+            let dropped = self.drop_while(key, &mut head, |oldest| oldest.number <= number);
+            dropped.map_err(|_| Paused(rows::earlier(key, number)))?;
+        } else if head.oldest == number {
+            let dropped = self.drop_while(key, &mut head, is_theirs);
+            dropped.map_err(|_| Paused(rows::earlier(key, head.oldest)))?;
+        } else {
+            return Ok(());
+        }
+        self.set_head(key, &head);
+        Ok(())
+    }
+
+    /// Removes a key with all its versions.
+    fn remove_key(&mut self, key: &[u8], mut head: Head) -> Result<(), Paused> {
+        self.drop_while(key, &mut head, |_| true)?;
+        if self
+            .spaces
+            .of(key)
+            .is_some_and(|space| space.rules.is_forgettable)
+        {
+            let (row, number) = (rows::row(ERASED, key), head.version.number.to_le_bytes());
+            self.work += self.draft.row_work(&row);
+            self.draft.set(row, Some(Bytes::copy_from_slice(&number)));
+        }
+        self.work += self.draft.row_work(&rows::row(ENTRY, key));
+        self.draft.purge(key, head);
+        Ok(())
+    }
+
+    /// Drops the oldest earlier version of `key` as long as `goes` accepts it. It stores `head` if
+    /// it pauses, and otherwise the caller must.
+    fn drop_while(
+        &mut self,
+        key: &[u8],
+        head: &mut Head,
+        goes: impl Fn(&Version) -> bool,
+    ) -> Result<(), Paused> {
+        while head.oldest < head.version.number {
+            if self.work >= BLOCK_WORK {
+                self.set_head(key, head);
+                return Err(Paused(rows::row(ENTRY, key)));
+            }
+            self.work += self.draft.row_work(&rows::earlier(key, head.oldest));
+            if self
+                .draft
+                .oldest(key, head)
+                .is_some_and(|oldest| !goes(&oldest))
+            {
+                break;
+            }
+            self.draft.drop_oldest(key, head);
+        }
+        Ok(())
+    }
+
+    fn set_head(&mut self, key: &[u8], head: &Head) {
+        self.work += self.draft.row_work(&rows::row(ENTRY, key));
+        self.draft.set_head(key, head);
+    }
+
+    fn pause_at(&self, row: &[u8]) -> Result<(), Paused> {
+        if self.work >= BLOCK_WORK {
+            Err(Paused(Bytes::copy_from_slice(row)))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Like [`Remover::each_row`], for the keys under `prefix` with their newest versions.
+    fn each_head(
+        &mut self,
+        prefix: &[u8],
+        from: &[u8],
+        mut each: impl FnMut(&mut Self, &[u8], Head) -> Result<bool, Paused>,
+    ) -> Result<bool, Paused> {
+        self.each_row(&rows::row(ENTRY, prefix), from, |this, row, body| {
+            each(
+                this,
+                &row[1..],
+                Head::from_body(body).expect("a stored entry must decode"),
+            )
+        })
+    }
+
+    /// Calls `each` for the rows under `prefix`, starting at the row key `from`, until it returns
+    /// false. Returns whether it reached the end. `each` gets a row as it was before its batch.
+    fn each_row(
+        &mut self,
+        prefix: &[u8],
+        from: &[u8],
+        mut each: impl FnMut(&mut Self, &Bytes, &Bytes) -> Result<bool, Paused>,
+    ) -> Result<bool, Paused> {
+        let mut from = Bytes::copy_from_slice(from.max(prefix));
+        loop {
+            self.pause_at(&from)?;
+            self.draft.apply();
+            let (mut batch, mut bytes) = (Vec::new(), 0);
+            self.draft.state.tree.scan_from(&from, prefix, |row, body| {
+                bytes += ITEM_WORK + (row.len() + body.len()) as u64;
+                batch.push((row, body));
+                bytes < BATCH_BYTES
+            });
+            self.work += BATCH_WORK + bytes;
+            for (row, body) in &batch {
+                self.pause_at(row)?;
+                if !each(self, row, body)? {
+                    return Ok(false);
+                }
+            }
+            match batch.last().filter(|_| bytes >= BATCH_BYTES) {
+                Some((last, _)) => from = [last, &[0][..]].concat().into(),
+                None => return Ok(true),
+            }
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! From format 3, storage is divided between the accounts and work is bounded.
+
+use rand::rngs::ChaCha8Rng;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+
+/// Returns a ledger on which each member has a share of 4 spaces, 4,000 `key_bytes` and 400,000
+/// `stored_bytes`. Unnamed keys have a quarter of that, and the common room is 27/4 of it.
+fn small(format: u8) -> Ledger {
+    Ledger::of(format, Records::with_limits(36_000, 3_600_000, 36))
+}
+
+/// Executes `count` operations in one block, and returns how many succeeded and the last outcome.
+fn flood(
+    ledger: &mut Ledger,
+    who: &str,
+    count: usize,
+    make: impl Fn(usize) -> Value,
+) -> (usize, Outcome) {
+    let block: Vec<_> = (0..count).map(|it| (who, bytes(&make(it)))).collect();
+    let mut results = ledger.block(&block);
+    let done = results.iter().filter(|it| it.code == 0).count();
+    (done, results.pop().expect("one result for each operation"))
+}
+
+/// Returns a key that is charged 400 `key_bytes`.
+fn key(who: &str, number: usize) -> String {
+    format!("{who:_<8}{number:040}")
+}
+
+#[test]
+fn a_member_gets_the_common_room_but_not_another_share() {
+    let mut ledger = small(3);
+    let (done, last) = flood(&mut ledger, "bob/app", 200, |it| put(&key("b", it), ""));
+    assert_eq!(done, (27_000 + 4_000) / 400);
+    assert_eq!(code_name(last.code), Some("full"));
+    assert!(
+        last.bytes
+            .starts_with(b"bob has used its share of key_bytes (4000)")
+    );
+    assert_eq!(
+        flood(&mut ledger, "alice", 200, |it| put(&key("a", it), "")).0,
+        10
+    );
+    assert_eq!(
+        flood(&mut ledger, "stranger", 200, |it| put(&key("s", it), "")).0,
+        2
+    );
+    assert_eq!(ledger.says("other stranger", put(&key("s", 9), "")), "full");
+
+    // At the limit, a member can still update and delete, and a vote can still write.
+    assert_eq!(ledger.says("bob", put(&key("b", 0), "new")), "done");
+    assert_eq!(ledger.says("bob", put(&key("a", 0), "taken over")), "full");
+    assert_eq!(ledger.says("bob", del(&key("b", 0))), "done");
+    assert_eq!(ledger.says("bob", put(&key("b", 500), "")), "done");
+    assert_eq!(ledger.says("vote", put(&key("v", 0), "")), "done");
+    ledger.shares.set(Resource::KeyBytes, "alice", Some(6_000));
+    assert_eq!(
+        flood(&mut ledger, "alice", 200, |it| put(&key("c", it), "")).0,
+        5
+    );
+}
+
+#[test]
+fn unnamed_keys_leave_half_of_the_common_room() {
+    let mut ledger = small(3);
+    let (done, last) = flood(&mut ledger, "stranger", 200, |it| put(&key("s", it), ""));
+    assert_eq!(done, (13_500 + 1_000) / 400);
+    assert!(
+        last.bytes
+            .starts_with(b"keys without a name have used their share of key_bytes")
+    );
+}
+
+#[test]
+fn a_ledger_that_one_member_exhausted_before_the_upgrade_has_room_for_the_others() {
+    let mut ledger = small(2);
+    let long = "x".repeat(100_000);
+    assert_eq!(
+        flood(&mut ledger, "bob", 50, |it| space(
+            &format!("s{it}/"),
+            &["bob"]
+        ))
+        .0,
+        50
+    );
+    assert_eq!(flood(&mut ledger, "bob", 40, |_| put("s0/k", &long)).0, 40);
+    ledger.format = 3;
+    for mut ledger in [ledger.reloaded(), ledger] {
+        assert_eq!(ledger.says("bob", space("more/", &["bob"])), "full");
+        assert_eq!(ledger.says("bob", put("s0/k", "1")), "full");
+        assert_eq!(ledger.says("bob", del("s0/k")), "done");
+        assert_eq!(
+            flood(&mut ledger, "alice", 9, |it| space(
+                &format!("t{it}/"),
+                &["alice"]
+            ))
+            .0,
+            4
+        );
+        assert_eq!(flood(&mut ledger, "alice", 9, |_| put("t0/k", &long)).0, 3);
+
+        // A vote for a shorter history gives the room back without another write.
+        assert_eq!(
+            ledger.block(&[("vote", bytes(&change("s0/", json!({"keep_versions": 2}))))])[0].code,
+            0
+        );
+        assert_eq!(ledger.history("s0/k").len(), 2);
+        assert_eq!(ledger.says("bob", put("s0/k", &long)), "done");
+    }
+}
+
+#[test]
+fn a_forgettable_value_is_charged_at_its_maximum_size_until_it_is_erased() {
+    let mut ledger = small(3);
+    ledger.does(
+        "alice",
+        create("p/", &["bob"], json!({"forgettable": true})),
+    );
+    let digest = format!("forgettable:{}", Digest::ZERO);
+    assert_eq!(flood(&mut ledger, "bob", 3, |_| put("p/1", &digest)).0, 3);
+    let versions = 3 * (3 + 76 + 128);
+    assert_eq!(
+        ledger.used(Resource::StoredBytes, "bob"),
+        versions + 3 * 131_072
+    );
+    ledger.does("alice", json!({"forget": {"key": "p/1"}}));
+    assert_eq!(
+        ledger.reloaded().used(Resource::StoredBytes, "bob"),
+        versions
+    );
+}
+
+#[test]
+fn a_space_that_is_handed_over_is_charged_to_its_maker_until_it_is_accepted() {
+    let mut ledger = small(3);
+    let counts =
+        |ledger: &Ledger| ["alice", "bob"].map(|it| ledger.reloaded().used(Resource::Spaces, it));
+    ledger.does("bob", space("s/", &["bob"]));
+    ledger.does("bob", change("s/", json!({"owner": "alice"})));
+    assert_eq!(counts(&ledger), [0, 1]);
+    ledger.does("alice", change("s/", json!({})));
+    assert_eq!(counts(&ledger), [1, 0]);
+}
+
+#[test]
+fn work_is_bounded_for_an_operation_and_divided_within_a_block() {
+    let mut ledger = Ledger::of(3, Records::new());
+    let value = Bytes::from(vec![7; 128_000]);
+    let puts = (0..500).map(|it| {
+        let all = Transaction::default().put(key("k", it), value.clone());
+        ("alice", Operation::Transact(all).to_bytes().expect("short"))
+    });
+    let results = ledger.block(&puts.collect::<Vec<_>>());
+    assert!(
+        results.iter().all(|it| it.code == 0),
+        "writing pays for itself"
+    );
+
+    let deletes = |count| {
+        let all: Vec<Value> = (0..count).map(|it| del(&key("k", it))).collect();
+        json!({"transact": {"do": all}})
+    };
+    assert_eq!(ledger.says("bob", deletes(100)), "costly");
+
+    let get = |who, it| (who, bytes(&json!({"get": {"key": key("k", it)}})));
+    let mut block: Vec<_> = (0..500).map(|it| get("bob", it)).collect();
+    block.extend([get("alice", 499), get("stranger", 498), get("bob", 0)]);
+    let results = ledger.block(&block);
+    let returned: usize = results.iter().map(|it| it.bytes.len()).sum();
+    assert!((48 << 20..64 << 20).contains(&returned), "{returned}");
+    let codes = results[499..].iter().map(|it| code_name(it.code));
+    assert!(codes.eq(["crowded", "done", "done", "done"].map(Some)));
+
+    // Short rows next to a long one are cheap, whether they are read or written.
+    let near = |it| put(&format!("{}/{it}", key("k", 7)), "");
+    assert_eq!(flood(&mut ledger, "bob", 600, near).0, 600);
+    assert_eq!(ledger.says("bob", deletes(20)), "done");
+}
+
+#[test]
+fn a_transaction_of_too_many_keys_is_rejected_only_from_format_3() {
+    let conditions = vec![(Bytes::from("a"), Condition::Version(0)); KEYS_MAX];
+    let all = Transaction {
+        conditions,
+        changes: Vec::new(),
+    };
+    let operation = Operation::Transact(all.delete("a"))
+        .to_bytes()
+        .expect("short");
+    for (format, want) in [(2, "done"), (3, "costly")] {
+        let mut ledger = Ledger::of(format, Records::new());
+        let checked = ledger
+            .records
+            .check_under(LedgerRules::new(format, 0), &operation);
+        assert_eq!(checked.is_ok(), format == 2);
+        assert_eq!(
+            code_name(ledger.block(&[("bob", operation.clone())])[0].code),
+            Some(want)
+        );
+    }
+}
+
+fn any_operation(rng: &mut ChaCha8Rng) -> (&'static str, Vec<u8>) {
+    const WHO: [&str; 5] = ["alice", "bob", "bob/app", "stranger", "vote"];
+    let who = WHO[rng.random_range(0..WHO.len())];
+    let prefix = ["p/", "q/", "r/", "bob/"][rng.random_range(0..4)];
+    let key = format!("{prefix}{}", rng.random_range(0..4));
+    let (versions, seconds) = (rng.random_range(0..4), rng.random_range(0..4));
+    let operation = match rng.random_range(0..40) {
+        0..3 => {
+            let rules = json!({
+                "forgettable": prefix == "p/", "keep_versions": versions * 2,
+                "keep_seconds": seconds, "evict": rng.random_bool(0.5),
+            });
+            create(prefix, &["everybody"], rules)
+        }
+        3 | 4 => change(
+            prefix,
+            json!({"keep_versions": versions, "keep_seconds": seconds}),
+        ),
+        5 | 6 => change(
+            prefix,
+            json!({"owner": (["alice", "bob", "alice,bob"][versions % 3])}),
+        ),
+        7 => json!({"remove_space": {"prefix": prefix}}),
+        8 => json!({"clear_space": {"prefix": prefix}}),
+        9 => json!({"remove_account": {"account": (["alice", "bob", ""][versions % 3])}}),
+        10..13 => json!({"forget": {"key": key}}),
+        13..19 => del(&key),
+        19..22 => json!({"transact": {"do": [del(&key), put("x", "1")]}}),
+        22..31 => put(&key, &format!("forgettable:{}", Digest::ZERO)),
+        _ => put(&key, &"v".repeat([0, 50, 5_000][versions % 3])),
+    };
+    (who, bytes(&operation))
+}
+
+#[test]
+fn the_counters_equal_a_recount_and_a_restarted_member_goes_on_alike() {
+    for seed in 0..6 {
+        println!("seed {seed}");
+        let (mut ledger, mut rng) = (small(2), ChaCha8Rng::seed_from_u64(seed));
+        for height in 0..40 {
+            ledger.format = if height < 2 * seed { 2 } else { 3 };
+            ledger.time_us += u64::from(rng.random_bool(0.05)) * 40 * 86_400 * SECOND;
+            let mut restarted = ledger.reloaded();
+            let block: Vec<_> = (0..25).map(|_| any_operation(&mut rng)).collect();
+            assert_eq!(ledger.block(&block), restarted.block(&block));
+            assert_eq!(ledger.root(), restarted.root());
+        }
+        let mut restored = Records::new();
+        let mut chunks = ledger.records.snapshot(4 << 10).chunks.map(Ok);
+        restored
+            .restore(&mut chunks)
+            .expect("the snapshot is whole");
+        assert_eq!(restored.draft.counters, ledger.records.draft.counters);
+        ledger.ask(Query::List(Range::of(""), Some(Moment::Height(20))));
+    }
+}
