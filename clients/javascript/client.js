@@ -294,7 +294,8 @@ export class Client {
       throw new LedgerError("conflict", "this id was used for another operation", "Use a new id.");
     }
     if (proved.code === 0) return proved;
-    const hasWords = proved.code >= WORDS_FROM && proved.code <= WORDS_TO;
+    const isFull = proved.codeName === "full";
+    const hasWords = isFull || (proved.code >= WORDS_FROM && proved.code <= WORDS_TO);
     const reason = (hasWords && text(proved.result)) || "nothing changed";
     const help = "The rejection is recorded in the ledger. To try again, use a new id.";
     throw Object.assign(new LedgerError(proved.codeName, `${proved.codeName}: ${reason}`, help), {

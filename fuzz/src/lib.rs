@@ -14,6 +14,7 @@ use self::budget::{Allowance, Budget};
 
 mod archives;
 mod budget;
+mod costs;
 mod fixture;
 mod frames;
 mod input;
@@ -23,9 +24,18 @@ mod proofs;
 mod rows;
 
 /// All fuzz targets. Each has a program of the same name in `fuzz/fuzz_targets/`.
-pub const TARGETS: [&Target; 6] = [&OPERATIONS, &PROOFS, &ROWS, &FRAMES, &ARCHIVES, &PGOUTPUT];
+pub const TARGETS: [&Target; 7] = [
+    &OPERATIONS,
+    &COSTS,
+    &PROOFS,
+    &ROWS,
+    &FRAMES,
+    &ARCHIVES,
+    &PGOUTPUT,
+];
 
 pub use self::archives::ARCHIVES;
+pub use self::costs::COSTS;
 pub use self::frames::FRAMES;
 pub use self::operations::OPERATIONS;
 pub use self::pgoutput::PGOUTPUT;

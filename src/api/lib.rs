@@ -26,6 +26,7 @@ mod scopes;
 mod server;
 mod startup;
 mod upgrade;
+mod usage;
 
 pub use self::checkpoints::*;
 #[doc(hidden)]
@@ -44,3 +45,4 @@ pub use self::scopes::{ScopeError, Scopes};
 pub use self::server::*;
 pub use self::startup::*;
 pub use self::upgrade::*;
+pub use self::usage::*;

@@ -19,7 +19,10 @@ const GROUPS: [(&str, &[&str]); 9] = [
         "Reading and verifying",
         &["list", "history", "diff", "block", "verify"],
     ),
-    ("Controlling who may write", &["space", "client", "forget"]),
+    (
+        "Controlling who may write",
+        &["space", "client", "forget", "usage"],
+    ),
     ("Sharing PostgreSQL tables", &["share", "apply", "row"]),
     (
         "Running a member",

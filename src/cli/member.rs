@@ -17,7 +17,7 @@ use std::str::FromStr;
 
 use clap::{Args, Subcommand};
 
-pub(crate) use self::application_ballot::move_application;
+pub(crate) use self::application_ballot::{move_application, move_shares};
 use consortium_admin::Cluster;
 
 use self::show::{Listed, Log};

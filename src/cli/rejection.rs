@@ -17,6 +17,13 @@ use crate::application::{code_name, kv};
 use crate::client::Client;
 use crate::node::shell_quoting::word;
 
+/// The beginnings of the reasons for `denied` that have nothing to do with a space's writers.
+const OWN_ADVICE: [&str; 3] = [
+    "the prefix ",
+    "a member is creating ",
+    "the signer's entries ",
+];
+
 /// Returns an error if the submitted transaction executed but was rejected.
 pub(super) async fn judge(
     client: &Client,
@@ -33,6 +40,12 @@ pub(super) async fn judge(
 pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outcome) -> Failure {
     let result = describe(Kind::of(operation), outcome);
     let what = format!("the transaction was recorded but changed nothing: {result}");
+    if code_name(outcome.code) == Some(kv::Code::Full.name()) {
+        return Failure::refused(
+            what,
+            next!["see who uses the room with ", on_ledger("usage")],
+        );
+    }
     // In a program with its own application, the same codes mean something else.
     let code = code_name(outcome.code).and(Code::try_from(outcome.code).ok());
     let Some(code) = code else {
@@ -40,6 +53,9 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
     };
     let spaces = || on_ledger("space show");
     let next = match code {
+        // These reasons contain their own advice.
+        Code::Denied if OWN_ADVICE.iter().any(|it| outcome.value.starts_with(it)) => "".into(),
+        Code::Costly | Code::Crowded => "see the limits on work in docs/operate/quotas.md".into(),
         Code::Denied => denied(client, operation, outcome).await,
         Code::NeedsVote => "repeat the command with --vote to ask the members to vote on this \
              change"
@@ -47,7 +63,8 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
         Code::Occupied => next![
             "choose a prefix that has no entries and overlaps none of the spaces in ",
             spaces(),
-            "; a forgettable space can be removed only if nothing was written to it",
+            ". From format 3, `space create --evict` removes the entries of keys without a name. \
+             Before that, a forgettable space can be removed only if nothing was written to it",
         ],
         Code::BadRules => next![
             "check the names with ",

@@ -177,6 +177,11 @@ impl Api {
         self.get("/v1/upgrade", limit).await
     }
 
+    /// Returns each member's use of the shared resources (`GET /v1/usage`).
+    pub async fn usage(&self, limit: Duration) -> Result<consortium_api::Usage, AskError> {
+        self.get("/v1/usage", limit).await
+    }
+
     /// Returns one page of the history of committees, starting at the view (epoch) `from`
     /// (`GET /v1/views`).
     pub async fn views(&self, from: ViewId, limit: Duration) -> Result<Views, AskError> {

@@ -19,7 +19,8 @@ use consortium_bootstrap::Pin;
 use consortium_committee::{Certificate, Height, MemberId, Taken, View};
 use consortium_crypto::Digest;
 use consortium_membership::register::Register;
-use consortium_replica::{Change, Fault, Overview, Untimely};
+use consortium_replica::ledger::Remembered;
+use consortium_replica::{Change, Fault, Ledger, Overview, Untimely};
 use tokio::sync::watch;
 
 use self::lag::{Lag, OwnPosition};
@@ -71,6 +72,9 @@ struct State {
     health: ViewHealth,
     /// The applied headers that have no certificate yet.
     uncertified: BTreeMap<Height, Header>,
+    /// The accounts' use of the table of remembered transactions, and the height at which it was
+    /// counted.
+    remembered: (Option<Height>, Vec<Remembered>),
 }
 
 impl State {
@@ -134,6 +138,7 @@ impl SharedStatus {
                 dir: None,
                 health: ViewHealth::default(),
                 uncertified: BTreeMap::new(),
+                remembered: Default::default(),
             }),
             lag: Lag::new(Instant::now()),
             executed,
@@ -427,6 +432,20 @@ impl SharedStatus {
     /// Returns the newest applied block.
     pub(crate) fn tip(&self) -> Tip {
         self.state().tip.clone()
+    }
+
+    /// Publishes the accounts' use of the table of remembered transactions, once for each height.
+    pub(crate) fn count_remembered(&self, ledger: &Ledger) {
+        let height = Some(ledger.height());
+        if self.state().remembered.0 != height {
+            let counted = ledger.remembered_by_account();
+            self.state().remembered = (height, counted);
+        }
+    }
+
+    /// Returns the accounts' use of the table of remembered transactions.
+    pub(crate) fn remembered(&self) -> Vec<Remembered> {
+        self.state().remembered.1.clone()
     }
 
     /// Returns the newest certified block.

@@ -62,7 +62,8 @@ class Rejected(Error):
     """A transaction is recorded in a block, but changed nothing. `code` says why: `denied`, ..."""
 
     def __init__(self, result: "Result") -> None:
-        why = result.value.decode(errors="replace") if 6 <= result.code < 256 else ""
+        has_reason = result.code == 3 or 6 <= result.code < 256
+        why = result.value.decode(errors="replace") if has_reason else ""
         super().__init__(f"{result.code_name}: {why}" if why else result.code_name)
         self.result, self.code = result, result.code_name
 

@@ -184,6 +184,11 @@ pub trait Host: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(Refusal::NotFound { what })))
     }
 
+    /// Returns each member's use of the shared resources. Must respond from memory.
+    fn usage(&self) -> crate::Usage {
+        crate::Usage::default()
+    }
+
     /// Returns what this member knows about its peers through gossip. Must respond from memory.
     fn overlay(&self) -> Answer<'_, OverlayStatus> {
         let what = "an overlay".into();

@@ -263,6 +263,10 @@ pub(super) async fn upgrade(
     member.state.read(member.host.upgrade()).await.map(Json)
 }
 
+pub(super) async fn usage(member: Member, _: Ask<NoQuery>) -> Json<crate::Usage> {
+    Json(member.host.usage())
+}
+
 pub(super) async fn checkpoints(
     member: Member,
     _: Ask<NoQuery>,

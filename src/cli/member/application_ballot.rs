@@ -16,7 +16,7 @@ use super::submit_operation::{OperationResult, check_format, submit_as, unreadab
 use crate::api::{Outcome, Submitted};
 use crate::cli::outcome::{Kind, describe};
 use crate::crypto::Digest;
-use crate::membership::register::{Act, Done, MOVED_BYTES_MAX, Operation, Refusal};
+use crate::membership::register::{Act, Done, MOVED_BYTES_MAX, Operation, Refusal, ShareChange};
 
 /// Opens a ballot on `operation` as the member in `--dir`. In a `dev` ledger, all members vote in
 /// turn.
@@ -35,6 +35,15 @@ pub(crate) async fn move_application(common: &Common, operation: Bytes) -> Resul
         ));
     };
     vote(common, &targets, act.name(), bytes, id).await
+}
+
+/// Opens a ballot on an account's shares, in the same way as [`move_application`].
+pub(crate) async fn move_shares(common: &Common, change: ShareChange) -> Result<(), Failure> {
+    let (targets, act) = (Targets::find(common)?, Act::MoveShares(change));
+    let id = act
+        .ballot()
+        .expect("a proposal to change shares must have a ballot id");
+    vote(common, &targets, act.name(), act.to_bytes(), id).await
 }
 
 /// Approves the application ballot `id`.

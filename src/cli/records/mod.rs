@@ -3,6 +3,7 @@
 mod read;
 pub(super) mod show;
 mod space;
+mod usage;
 
 use std::path::PathBuf;
 
@@ -71,6 +72,12 @@ pub(crate) enum RecordsCommand {
     /// Erase all past and current values of a key in a forgettable space (owner only).
     #[command(after_help = "Example:  consortium forget people/17 --as alice")]
     Forget(ForgetArgs),
+    /// Show each member's use of the shared resources, or vote on shares and removals.
+    #[command(after_help = usage::HELP)]
+    Usage {
+        #[command(subcommand)]
+        command: Option<usage::UsageCommand>,
+    },
 }
 
 /// The options that all paginated reads share.
@@ -124,6 +131,7 @@ pub(super) fn key_of(text: &str, is_hex: bool) -> Result<Bytes, Failure> {
 pub(crate) async fn run(common: &Common, command: &RecordsCommand) -> Result<(), Failure> {
     match command {
         RecordsCommand::Forget(args) => forgettable::forget(common, args).await,
+        RecordsCommand::Usage { command } => usage::run(common, command.as_ref()).await,
         RecordsCommand::Space(command) => space::run(common, command).await,
         RecordsCommand::List {
             prefix,

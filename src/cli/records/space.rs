@@ -16,9 +16,10 @@ use super::super::output::{Output, say};
 use super::super::rejection::rejection;
 use super::super::signing::{self, Signing};
 use super::read::{self, Reader};
-use super::{Reading, key_of, show};
+use super::{Reading, key_of, show, usage};
 use crate::api::Wait;
 use crate::application::records::{Keep, Mode, Operation, Query, Range, Rules, SpaceChange, Who};
+use crate::blocks::NAME_BYTES_MAX;
 use crate::cli::member::move_application;
 use crate::client::Options;
 
@@ -45,6 +46,10 @@ pub(crate) enum SpaceCommand {
         /// Keep values out of the blocks, so that the owner can erase them with `forget`.
         #[arg(long, conflicts_with = "grow")]
         forgettable: bool,
+        /// First remove the entries that keys without a name wrote under the prefix, with their
+        /// history.
+        #[arg(long)]
+        evict: bool,
         #[command(flatten)]
         terms: Terms,
     },
@@ -65,8 +70,8 @@ pub(crate) enum SpaceCommand {
     Change {
         /// The prefix of the space.
         prefix: String,
-        /// Transfer the space to this owner.
-        #[arg(long, value_name = "WHO")]
+        /// Transfer the space to this owner, or to several members jointly (alice,bob).
+        #[arg(long, value_name = "WHO", value_parser = owner)]
         owner: Option<Who>,
         /// Writers to add, separated by commas.
         #[arg(long, value_name = "WHO", value_delimiter = ',')]
@@ -91,6 +96,9 @@ pub(crate) enum SpaceCommand {
         /// Put the removal to a vote of the members.
         #[arg(long)]
         vote: bool,
+        /// Also remove the entries of the space, with their history.
+        #[arg(long, requires = "vote")]
+        entries: bool,
         /// Read PREFIX as hexadecimal.
         #[arg(long)]
         hex: bool,
@@ -129,6 +137,19 @@ impl Terms {
     }
 }
 
+/// Parses an owner. The ledger wants joint owners in sorted order.
+fn owner(text: &str) -> Result<Who, String> {
+    let members: BTreeSet<&str> = text.split(',').collect();
+    let sorted = Vec::from_iter(members).join(",");
+    if sorted.contains(',') && (sorted.len() > NAME_BYTES_MAX || sorted.contains('/')) {
+        return Err(format!(
+            "joint owners must be members, whose names and commas \
+             take at most {NAME_BYTES_MAX} bytes"
+        ));
+    }
+    sorted.parse::<Who>().map_err(|why| why.to_string())
+}
+
 fn seconds(text: &str) -> Result<u32, String> {
     let age = humantime::parse_duration(text).map_err(|why| why.to_string())?;
     // Round up, because 0 would mean forever.
@@ -146,6 +167,7 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
             prefix,
             writers,
             forgettable,
+            evict,
             terms,
         } => {
             let rules = Rules {
@@ -158,7 +180,12 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
                 is_forgettable: *forgettable,
             };
             let prefix = key_of(prefix, terms.hex)?;
-            let operation = Operation::CreateSpace(prefix.clone(), rules);
+            let create = if *evict {
+                Operation::ClaimSpace
+            } else {
+                Operation::CreateSpace
+            };
+            let operation = create(prefix.clone(), rules);
             submit(common, prefix, bytes_of(&operation)?, &terms.signing).await?;
             say(if *forgettable {
                 "note: the owner can erase values in this space with `consortium forget KEY`, but \
@@ -197,12 +224,21 @@ pub(super) async fn run(common: &Common, command: &SpaceCommand) -> Result<(), F
         SpaceCommand::Remove {
             prefix,
             vote,
+            entries,
             hex,
             signing,
         } => {
             let prefix = key_of(prefix, *hex)?;
-            let operation = Operation::RemoveSpace(prefix.clone());
-            decide(common, prefix, operation, signing, *vote).await
+            let remove = if *entries {
+                Operation::ClearSpace
+            } else {
+                Operation::RemoveSpace
+            };
+            decide(common, prefix.clone(), remove(prefix), signing, *vote).await?;
+            if *entries {
+                usage::note_finish();
+            }
+            Ok(())
         }
     }
 }
@@ -254,12 +290,14 @@ async fn submit(
     signing: &Signing,
 ) -> Result<(), Failure> {
     let reader = Reader::find(common, false).await?;
-    let query = Query::Spaces(Range::of(prefix));
+    let query = Query::Spaces(Range::of(prefix.clone()));
     // Read the current settings to find the owner. As a side benefit, this query gives a clear
     // error if the ledger does not run the `records` application.
     let before = reader.first(query.clone()).await?.answer.spaces;
     note_unknown_names(&reader, &operation).await;
-    let owner = before.first().and_then(|space| space.owner.member());
+    let owner = before
+        .first()
+        .and_then(|space| space.owner.accounts().next());
     let options = Options {
         limit: reader.targets.limit,
         ..Options::default()
@@ -270,7 +308,27 @@ async fn submit(
     if let Some(refusal) = submitted.result.as_ref().filter(|result| result.code != 0) {
         return Err(rejection(&client, &operation, refusal).await);
     }
+    let is_claim = matches!(
+        Operation::from_bytes(&operation),
+        Ok(Operation::ClaimSpace(..))
+    );
+    if is_claim {
+        usage::finish(&reader.targets, &client).await?;
+    }
     let after = reader.first(query).await?.answer.spaces;
+    if is_claim && after.iter().all(|space| space.prefix != prefix) {
+        return Err(Failure::refused(
+            "no space was created, because a member has an entry or a space under the prefix",
+            next!["see who wrote the entries with ", on_ledger("list")],
+        ));
+    }
+    if let Some(waiting) = submitted.result.as_ref().filter(|it| !it.value.is_empty()) {
+        let waiting = &waiting.value;
+        say(format!(
+            "note: the space is owned jointly and is unchanged so far. It is {waiting} to \
+             run the same command"
+        ));
+    }
     let document = after.first().map(|space| space.to_json());
     Output::new(common).document(&document, |_| show::spaces(&after))
 }
@@ -283,7 +341,9 @@ async fn submit(
 /// ballot is after the last vote.
 async fn note_unknown_names(reader: &Reader, operation: &[u8]) {
     let named: Vec<Who> = match Operation::from_bytes(operation) {
-        Ok(Operation::CreateSpace(_, rules)) => rules.writers.into_iter().collect(),
+        Ok(Operation::CreateSpace(_, rules) | Operation::ClaimSpace(_, rules)) => {
+            rules.writers.into_iter().collect()
+        }
         Ok(Operation::ChangeSpace(_, change)) => {
             change.add_writers.into_iter().chain(change.owner).collect()
         }
@@ -291,5 +351,10 @@ async fn note_unknown_names(reader: &Reader, operation: &[u8]) {
     };
     let named = named.iter().filter(|who| who.member().is_some());
     let names: Vec<String> = named.map(ToString::to_string).collect();
+    let names: Vec<String> = names
+        .iter()
+        .flat_map(|it| it.split(','))
+        .map(str::to_owned)
+        .collect();
     signing::note_unknown_signers(&reader.targets, &names).await;
 }

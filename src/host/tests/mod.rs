@@ -1,5 +1,6 @@
 //! Tests of the decisions, on small hand-made inputs.
 
+mod quotas;
 mod recovery;
 mod save_barrier;
 mod upgrade;

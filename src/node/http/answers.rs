@@ -140,8 +140,10 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
             Settled::Answered(Verdict::Expired, _) => refused(Refusal::Expired {
                 reason: "the transaction's expiry height has passed or is too far ahead".into(),
             }),
-            Settled::Answered(Verdict::Busy, _) => refused(Refusal::Busy {
-                retry_after_ms: 1_000,
+            Settled::Answered(Verdict::Busy, _) => api::Settled::Refused(api::Refused {
+                client,
+                sequence,
+                error: no_room_to_remember(),
             }),
             Settled::Answered(Verdict::NotListed, _) => refused(Refusal::NotListed),
         }
@@ -150,6 +152,20 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
     Answers {
         certificate,
         transactions,
+    }
+}
+
+/// Returns the `busy` error for a transaction that the ledger has no room to remember.
+fn no_room_to_remember() -> api::Problem {
+    let help = "The request had no effect. Room returns as transactions expire, so send it again \
+                later, with an earlier expiry if you can. GET /v1/usage shows who uses the room.";
+    api::Problem {
+        message: "busy: the signer has no room left for remembered transactions".into(),
+        help: help.into(),
+        ..Refusal::Busy {
+            retry_after_ms: 1_000,
+        }
+        .into()
     }
 }
 

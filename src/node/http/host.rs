@@ -109,7 +109,10 @@ impl api::Host for Handle {
     fn warnings(&self) -> Vec<String> {
         let net = self.parts.net.upgrade();
         let remarks = net.map_or_else(Vec::new, |net| peer_warnings::remarks(&net));
-        remarks.iter().map(ToString::to_string).collect()
+        let remarks = remarks.iter().map(ToString::to_string);
+        remarks
+            .chain(super::usage::usage(&self.parts).warnings)
+            .collect()
     }
 
     fn block(&self, height: Height, page: api::Page) -> Answer<'_, api::Block> {
@@ -199,6 +202,10 @@ impl api::Host for Handle {
 
     fn upgrade(&self) -> Answer<'_, api::UpgradeStatus> {
         self.read(|parts| Ok(super::upgrade::status(parts)))
+    }
+
+    fn usage(&self) -> api::Usage {
+        super::usage::usage(&self.parts)
     }
 
     fn overlay(&self) -> Answer<'_, api::OverlayStatus> {

@@ -27,6 +27,7 @@ pub(crate) fn scrape(handle: &Handle) -> String {
     let mut registry = Registry::with_prefix("consortium");
     chain(handle, &mut registry);
     kept(handle, &mut registry);
+    super::usage::register_metrics(&handle.parts, &mut registry);
     misbehaviour(handle, &mut registry);
     counted(handle, &mut registry);
     network(handle, &mut registry);

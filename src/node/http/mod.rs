@@ -23,5 +23,6 @@ pub(super) mod signed_reply;
 pub(super) mod signers;
 pub(super) mod startup;
 mod upgrade;
+mod usage;
 mod values;
 mod view_status;

@@ -362,6 +362,7 @@ impl Driver {
         }
         self.shared_status
             .set(self.replica.overview(), self.barrier.held());
+        self.shared_status.count_remembered(self.replica.ledger());
         self.shared_status.refuses(self.replica.untimely());
     }
 

@@ -8,7 +8,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use consortium_api::{Submitted, Wait};
@@ -33,6 +33,18 @@ use super::rows::Limits;
 /// and members must be able to execute that block well within the leader timeout.
 const UNDER_WAY_MAX: usize = 512;
 const UNDER_WAY_BYTES_MAX: usize = 256 << 10;
+/// The most changes in one operation. From format 3, the ledger bounds the stored data that an
+/// operation touches, and this many fit however they are scattered, unless they replace long rows.
+const CHANGES_MAX: usize = 256;
+/// The most changes in one operation after the ledger has rejected one as too much work. This many
+/// fit even if they all replace the longest rows.
+const CAREFUL_CHANGES_MAX: usize = 8;
+/// How long operations stay that small and are sent one at a time.
+const CAREFUL_FOR: Duration = Duration::from_secs(60);
+/// Deleting a piece of a large row counts as this many changes, because it moves a long value.
+const PIECE_CHANGES: usize = 16;
+/// Each change counts as at least this many bytes in flight, which bounds the work of a block.
+const CHANGE_BYTES_MIN: usize = 64;
 /// The bytes reserved in each operation for the replication position. The operation contains both
 /// the expected old position and the new one, each with its key.
 const POSITIONS_BYTES: usize = 1024;
@@ -52,6 +64,9 @@ pub(super) struct Backlog {
     pub(super) rows: u64,
     /// The time at which the oldest pending change was committed in the database.
     pub(super) since: Option<SystemTime>,
+    /// When the ledger last rejected an operation as too much work. It is kept here because it
+    /// must outlast the outbox.
+    pub(super) too_costly_at: Option<Instant>,
 }
 
 /// An operation in flight.
@@ -84,6 +99,8 @@ pub(super) struct Outbox<'a> {
     is_open: bool,
     draft: BTreeMap<String, Option<Bytes>>,
     draft_bytes: usize,
+    /// The number of changes in the draft, weighted by [`PIECE_CHANGES`].
+    draft_changes: usize,
     under_way: VecDeque<Sent>,
     under_way_bytes: usize,
     /// The WAL position in the last durable operation.
@@ -130,6 +147,7 @@ impl<'a> Outbox<'a> {
             is_open: false,
             draft: BTreeMap::new(),
             draft_bytes: 0,
+            draft_changes: 0,
             under_way: VecDeque::new(),
             under_way_bytes: 0,
             durable_lsn: 0,
@@ -150,7 +168,8 @@ impl<'a> Outbox<'a> {
         let prefix = Piece::prefix(&self.plan.owner, self.position.totals.rows);
         let mut listed = self.list(prefix.clone()).await?;
         while let Some((index, _)) = listed.next().await? {
-            self.set(format!("{prefix}{index}"), None).await?;
+            self.set_counting(format!("{prefix}{index}"), None, PIECE_CHANGES)
+                .await?;
         }
         Ok(())
     }
@@ -266,6 +285,7 @@ impl<'a> Outbox<'a> {
             let json = head.as_ref().map(|head| head.to_json().into());
             changes.push((self.index_key(&row), json));
         }
+        let first_piece = changes.len();
         if let Some(LargeRow { id, pieces, .. }) = old {
             changes.extend((0..pieces).map(|index| (Piece::key(owner, id, index), None)));
         }
@@ -273,9 +293,16 @@ impl<'a> Outbox<'a> {
         let bytes = changes.iter().map(|(key, value)| size(key, value.as_ref()));
         let bytes: usize = bytes.sum();
         // If the new row nearly fills an operation, the old pieces are deleted in the next one.
-        self.make_room(bytes.min(room(self.plan))).await?;
-        for (key, value) in changes {
-            self.set(key, value).await?;
+        // The same goes for pieces that are too many for one operation.
+        let count = first_piece + PIECE_CHANGES * (changes.len() - first_piece);
+        self.make_room(bytes.min(room(self.plan)), count).await?;
+        for (index, (key, value)) in changes.into_iter().enumerate() {
+            let count = if index < first_piece {
+                1
+            } else {
+                PIECE_CHANGES
+            };
+            self.set_counting(key, value, count).await?;
         }
         let totals = &mut self.position.totals;
         totals.rows += 1;
@@ -333,6 +360,22 @@ impl<'a> Outbox<'a> {
             return std::future::pending().await;
         };
         let told = (&mut oldest.told).await.or(Err(ClientError::Closed))??;
+        let codes = [Code::Costly as u16, Code::Crowded as u16];
+        if told
+            .result
+            .as_ref()
+            .is_some_and(|it| codes.contains(&it.code))
+        {
+            let too_costly_at = Some(Instant::now());
+            self.backlog.set(Backlog {
+                too_costly_at,
+                ..self.backlog.get()
+            });
+            return Err(Halt::passing(
+                "the changes replace too many long rows at once, so they will be sent in \
+                 smaller parts",
+            ));
+        }
         judge(&told)?;
         self.under_way_bytes -= oldest.bytes;
         (self.durable_lsn, self.durable_rows) = (oldest.lsn, oldest.rows);
@@ -354,16 +397,39 @@ impl<'a> Outbox<'a> {
         Ok(())
     }
 
-    async fn make_room(&mut self, bytes: usize) -> Result<(), Halt> {
-        if self.draft_bytes + bytes > room(self.plan) {
+    fn is_careful(&self) -> bool {
+        let at = self.backlog.get().too_costly_at;
+        at.is_some_and(|at| at.elapsed() < CAREFUL_FOR)
+    }
+
+    /// Sends the draft unless it has room for `count` more changes with these `bytes`.
+    async fn make_room(&mut self, bytes: usize, count: usize) -> Result<(), Halt> {
+        let most = if self.is_careful() {
+            CAREFUL_CHANGES_MAX
+        } else {
+            CHANGES_MAX
+        };
+        let is_crowded = self.draft_changes > 0 && self.draft_changes + count > most;
+        if is_crowded || self.draft_bytes + bytes > room(self.plan) {
             self.send().await?;
         }
         Ok(())
     }
 
     async fn set(&mut self, key: String, value: Option<Bytes>) -> Result<(), Halt> {
+        self.set_counting(key, value, 1).await
+    }
+
+    /// Adds a change to the draft that counts as `count` changes.
+    async fn set_counting(
+        &mut self,
+        key: String,
+        value: Option<Bytes>,
+        count: usize,
+    ) -> Result<(), Halt> {
         let bytes = size(&key, value.as_ref());
-        self.make_room(bytes).await?;
+        self.make_room(bytes, count).await?;
+        self.draft_changes += count;
         self.draft_bytes += bytes;
         self.draft.insert(key, value);
         Ok(())
@@ -372,7 +438,8 @@ impl<'a> Outbox<'a> {
     /// Sends the accumulated changes and the new replication position as one ledger operation. If
     /// the limit on operations in flight has been reached, it waits first.
     pub(super) async fn send(&mut self) -> Result<(), Halt> {
-        while self.under_way.len() >= UNDER_WAY_MAX || self.under_way_bytes > UNDER_WAY_BYTES_MAX {
+        let most = if self.is_careful() { 1 } else { UNDER_WAY_MAX };
+        while self.under_way.len() >= most || self.under_way_bytes > UNDER_WAY_BYTES_MAX {
             self.settle().await?;
         }
         self.position.step += 1;
@@ -392,9 +459,12 @@ impl<'a> Outbox<'a> {
             .extend(changes.map(|(key, row)| (key.into(), row)));
         (self.draft_bytes, self.is_open) = (0, self.position.is_open());
         let operation = bytes_of(&Operation::Transact(all))?;
-        self.under_way_bytes += operation.len();
+        let bytes = operation
+            .len()
+            .max(CHANGE_BYTES_MIN * mem::take(&mut self.draft_changes));
+        self.under_way_bytes += bytes;
         self.under_way.push_back(Sent {
-            bytes: operation.len(),
+            bytes,
             lsn: self.position.lsn,
             rows: self.position.totals.rows,
             committed: self.committed,
@@ -408,6 +478,7 @@ impl<'a> Outbox<'a> {
         self.backlog.set(Backlog {
             rows: self.position.totals.rows - self.durable_rows,
             since: self.under_way.front().map(|oldest| oldest.committed),
+            ..self.backlog.get()
         });
     }
 }
@@ -461,8 +532,8 @@ fn judge(told: &Submitted) -> Result<(), Halt> {
                 code_name(result.code).unwrap_or_default(),
                 plain(&result.value)
             ),
-            "run `consortium space show _tables/` to see who may write, and see \
-             docs/use/records.md for the limits",
+            "run `consortium space show _tables/` to see who may write, and \
+             `consortium usage` to see how much room is left",
         )),
         Some(_) | None => Err(Halt::passing(
             "the replication position stored on the ledger has changed unexpectedly",

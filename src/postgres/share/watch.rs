@@ -88,7 +88,7 @@ fn report_lag(plan: &Plan<'_>, exchange: &Exchange, slot: Option<&tokio_postgres
         lsn.map(u64::from)
     };
     let shared = lsn(1).map(|confirmed| confirmed.max(exchange.shared_lsn.get()));
-    let Backlog { rows, since } = exchange.backlog.get();
+    let Backlog { rows, since, .. } = exchange.backlog.get();
     plan.report.lag(Lag {
         rows,
         bytes: (lsn(0).zip(shared)).map_or(0, |(end, shared)| end.saturating_sub(shared)),

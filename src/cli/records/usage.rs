@@ -1,0 +1,266 @@
+//! The `usage` commands, which show how the members use the shared resources, and put changes of
+//! shares and removals of an account's data to a vote. See `docs/operate/quotas.md`.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+
+use super::super::args::Common;
+use super::super::failure::Failure;
+use super::super::member::{move_application, move_shares};
+use super::super::next_step::{next, on_ledger};
+use super::super::output::{Output, say, table};
+use super::super::signing::Signing;
+use super::super::target::Targets;
+use crate::api::{Usage, Wait};
+use crate::application::kv;
+use crate::application::records::Operation;
+use crate::blocks::quota::{Resource, UNNAMED};
+use crate::client::{Client, Options};
+use crate::membership::register::ShareChange;
+
+pub(super) const HELP: &str = "\
+Examples:
+  consortium usage
+  consortium usage share alice --stored-bytes 20GiB
+  consortium usage remove mallory";
+
+/// The units of sizes, with the power of two that each stands for, largest first.
+const UNITS: [(&str, u32); 4] = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum UsageCommand {
+    /// Put a change of an account's shares to a vote of the members.
+    #[command(after_help = "Example:  consortium usage share alice --stored-bytes 20GiB")]
+    Share {
+        #[command(flatten)]
+        account: Account,
+        /// Memory for keys, such as 500MiB, or 'default'.
+        #[arg(long, value_name = "SIZE", value_parser = share)]
+        key_bytes: Option<Share>,
+        /// Disk space for values and their history, such as 20GiB, or 'default'.
+        #[arg(long, value_name = "SIZE", value_parser = share)]
+        stored_bytes: Option<Share>,
+        /// Number of spaces, or 'default'.
+        #[arg(long, value_name = "N", value_parser = share)]
+        spaces: Option<Share>,
+        /// Number of remembered transactions, or 'default'.
+        #[arg(long, value_name = "N", value_parser = share)]
+        transactions: Option<Share>,
+        #[command(flatten)]
+        signing: Signing,
+    },
+    /// Put the removal of all spaces and entries of an account to a vote of the members.
+    #[command(after_help = "Example:  consortium usage remove mallory")]
+    Remove {
+        #[command(flatten)]
+        account: Account,
+        #[command(flatten)]
+        signing: Signing,
+    },
+    /// Submit empty transactions until all removals have ended, because they advance with blocks.
+    #[command(after_help = "Example:  consortium usage finish")]
+    Finish {
+        #[command(flatten)]
+        signing: Signing,
+    },
+}
+
+/// A member, or the keys without a name.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct Account {
+    /// The member's name.
+    #[arg(value_name = "MEMBER", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    name: Option<String>,
+    /// Choose the account that all keys without a name share.
+    #[arg(long)]
+    unnamed: bool,
+}
+
+/// A share, or `None` for the default share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Share(Option<u64>);
+
+fn share(text: &str) -> Result<Share, &'static str> {
+    if text == "default" {
+        return Ok(Share(None));
+    }
+    let with_unit = UNITS
+        .iter()
+        .find_map(|(unit, power)| Some((text.strip_suffix(unit)?, *power)));
+    let (digits, power) = with_unit.unwrap_or((text, 0));
+    let amount = digits
+        .parse::<u64>()
+        .ok()
+        .and_then(|it| it.checked_mul(1 << power));
+    let wrong = "use a whole number, which may end in KiB, MiB, GiB or TiB, or 'default'";
+    amount.map(|it| Share(Some(it))).ok_or(wrong)
+}
+
+pub(super) async fn run(common: &Common, command: Option<&UsageCommand>) -> Result<(), Failure> {
+    let targets = Targets::find(common)?;
+    let usage = read(&targets).await?;
+    match command {
+        None => {
+            Output::new(common).document(&usage, shown)?;
+            notes(&usage);
+            Ok(())
+        }
+        Some(UsageCommand::Share {
+            account,
+            key_bytes,
+            stored_bytes,
+            spaces,
+            transactions,
+            signing,
+        }) => {
+            let given = Resource::ALL
+                .iter()
+                .zip([key_bytes, stored_bytes, spaces, transactions]);
+            let given = given.filter_map(|(resource, share)| Some((*resource, share.as_ref()?.0)));
+            let shares: BTreeMap<_, _> = given.collect();
+            if shares.is_empty() {
+                let next = "give --key-bytes, --stored-bytes, --spaces or --transactions";
+                return Err(Failure::usage("no share was specified", next));
+            }
+            let change = ShareChange::new(account.known_in(&usage)?, shares);
+            move_shares(&signing.of_member(common)?, change).await
+        }
+        Some(UsageCommand::Remove { account, signing }) => {
+            let operation = Operation::RemoveAccount(account.known_in(&usage)?).to_bytes();
+            let operation = operation.map_err(|why| Failure::usage(why, "check the name"))?;
+            move_application(&signing.of_member(common)?, operation.into()).await?;
+            note_finish();
+            Ok(())
+        }
+        Some(UsageCommand::Finish { signing }) => {
+            let options = Options {
+                limit: targets.limit,
+                ..Options::default()
+            };
+            let client = targets
+                .client_of(signing.or_member(common, None)?, options)
+                .await?;
+            let usage = finish(&targets, &client).await?;
+            Output::new(common).document(&usage, shown)
+        }
+    }
+}
+
+impl Account {
+    /// Returns the account's name. A mistyped name is caught here, before anyone votes on it.
+    fn known_in(&self, usage: &Usage) -> Result<String, Failure> {
+        if !usage.has_shares {
+            return Err(Failure::refused(
+                "this needs a ledger of format 3",
+                "see docs/operate/upgrade.md for how to upgrade the ledger",
+            ));
+        }
+        let mut accounts = usage.resources.iter().flat_map(|it| &it.accounts);
+        match &self.name {
+            Some(name) if !accounts.any(|it| it.member == self.name) => Err(Failure::refused(
+                format!("no member is named {name:?}, and no former member of that name has data"),
+                next!["list the accounts with ", on_ledger("usage")],
+            )),
+            Some(name) if !self.unnamed => Ok(name.clone()),
+            Some(_) | None => Ok(UNNAMED.into()),
+        }
+    }
+}
+
+async fn read(targets: &Targets) -> Result<Usage, Failure> {
+    targets
+        .first(async |api, limit| api.usage(limit).await)
+        .await
+}
+
+/// Makes the ledger produce blocks until no removal is left, and returns the usage after that.
+pub(super) async fn finish(targets: &Targets, client: &Client) -> Result<Usage, Failure> {
+    let nothing = kv::Operation::Raw { bytes: &[] }.to_bytes();
+    let nothing = Bytes::from(nothing.expect("an empty operation must be within the size limits"));
+    let since = client.submit(nothing.clone(), Wait::Durable).await?.height;
+    loop {
+        // A member that lags may not know of the removal yet.
+        let usage = read(targets).await?;
+        if usage.removals == 0 && usage.height >= since {
+            return Ok(usage);
+        }
+        client.submit(nothing.clone(), Wait::Durable).await?;
+    }
+}
+
+/// Explains how to complete a removal that was put to a vote.
+pub(super) fn note_finish() {
+    say(
+        "note: once the ballot has passed, the removal advances with each block. On a \
+         quiet ledger, complete it with `consortium usage finish`",
+    );
+}
+
+fn shown(usage: &Usage) -> String {
+    let mut rows = Vec::new();
+    for report in &usage.resources {
+        let is_bytes = Resource::ALL
+            .iter()
+            .any(|it| it.name() == report.resource && it.is_bytes());
+        let mut row = |account: &str, amounts: [u64; 3]| {
+            let names = [report.resource.clone(), account.to_owned()];
+            rows.push([&names[..], &amounts.map(|it| amount(it, is_bytes))].concat());
+        };
+        for it in &report.accounts {
+            row(
+                it.member.as_deref().unwrap_or("(unnamed keys)"),
+                [it.used, it.share, it.available],
+            );
+        }
+        let taken = report.common.saturating_sub(report.common_free);
+        row("(common room)", [taken, report.common, report.common_free]);
+    }
+    table(
+        &["resource", "account", "used", "share", "available"],
+        &rows,
+    )
+}
+
+fn amount(amount: u64, is_bytes: bool) -> String {
+    match UNITS
+        .iter()
+        .find(|(_, power)| is_bytes && amount >> power > 0)
+    {
+        Some((unit, power)) => format!("{:.1} {unit}", amount as f64 / (1_u64 << power) as f64),
+        None => amount.to_string(),
+    }
+}
+
+fn notes(usage: &Usage) {
+    if !usage.has_shares {
+        say("note: this ledger's format has no shares, so one member can use all of a resource");
+    }
+    if usage.removals > 0 {
+        say(format!(
+            "note: removals in progress: {}. \
+ `consortium usage finish` completes them",
+            usage.removals
+        ));
+    }
+    for warning in &usage.warnings {
+        say(format!("warning: {warning}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_share_is_a_number_with_an_optional_unit_or_the_default() {
+        for (text, want) in [("7", Some(7)), ("20GiB", Some(20 << 30)), ("default", None)] {
+            assert_eq!(share(text), Ok(Share(want)));
+        }
+        for text in ["", "GiB", "1.5GiB", "20GB", "-1", "99999999TiB"] {
+            assert!(share(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! Reports each account's use of the shared resources, for `GET /v1/usage`, the metrics and the
+//! member's warnings.
+//!
+//! The application counts the storage, and the ledger counts the remembered transactions. Both
+//! numbers are in memory. They can be a few blocks apart.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicU64;
+
+use consortium_api::{AccountUsage, ResourceUsage, Usage};
+use consortium_blocks::quota::{Division, Resource, UNNAMED};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+use crate::handle::Parts;
+
+/// A warning appears when less than one part in this many of some room is left.
+const WARNING_PARTS: u64 = 5;
+
+/// Returns the use of all resources in the newest state.
+pub(super) fn usage(parts: &Parts) -> Usage {
+    let (_, register) = parts.shared_status.register();
+    let (members, shares) = (register.voters_names(), register.shares());
+    let reader = parts.latest.get();
+    let (stored, remembered) = (reader.usage(), parts.shared_status.remembered());
+    let mut usage = Usage::default();
+    usage.height.0 = reader.height();
+    usage.has_shares = register.rules_in_effect().has_quotas();
+    usage.removals = stored.removals as u64;
+
+    let none = BTreeMap::new();
+    let counts = remembered
+        .iter()
+        .map(|it| (it.account.clone(), it.count))
+        .collect();
+    let departed = remembered
+        .iter()
+        .map(|it| (it.account.clone(), it.departed))
+        .collect();
+    let remembered_max = parts.who.genesis.parameters.remembered_max.into();
+    let stored = stored
+        .resources
+        .iter()
+        .map(|it| (it.resource, it.limit, &*it.accounts, &none));
+    for (resource, limit, used, departed) in
+        stored.chain([(Resource::Transactions, remembered_max, &counts, &departed)])
+    {
+        let division = Division::new(limit, &members).voted(&shares, resource);
+        let division = usage.has_shares.then_some(division);
+        let names = members.iter().map(|name| &**name).chain([UNNAMED]);
+        let report = report(resource, limit, division, names.collect(), used, departed);
+        usage.warnings.extend(warnings(&report));
+        usage.resources.push(report);
+    }
+    usage
+}
+
+/// Describes one resource. Without a `division`, all of it is common room. `departed` is what uses
+/// up an account's share in addition to `used`.
+fn report<'a>(
+    resource: Resource,
+    limit: u64,
+    division: Option<Division<'_>>,
+    current: BTreeSet<&'a str>,
+    used: &'a BTreeMap<String, u64>,
+    departed: &BTreeMap<String, u64>,
+) -> ResourceUsage {
+    let mut report = ResourceUsage::default();
+    report.resource = resource.name().into();
+    (report.limit, report.used) = (limit, used.values().sum());
+    let amounts = used.iter().map(|(account, used)| (account.as_str(), *used));
+    (report.common, report.common_free) = match division {
+        Some(division) => (division.common(), division.free(amounts)),
+        None => (limit, limit.saturating_sub(report.used)),
+    };
+    let mut names = current.clone();
+    names.extend(used.keys().map(String::as_str));
+    for name in names {
+        let of = |amounts: &BTreeMap<String, u64>| amounts.get(name).copied().unwrap_or(0);
+        let held_back = division.map_or(0, |_| resource.held_back(name, report.common));
+        let mut account = AccountUsage::default();
+        account.member = (name != UNNAMED).then(|| name.to_owned());
+        account.used = of(used);
+        account.share = division.map_or(0, |division| division.share(name));
+        if current.contains(name) {
+            let own = account
+                .share
+                .saturating_sub(of(used).saturating_add(of(departed)));
+            account.available = own.saturating_add(report.common_free.saturating_sub(held_back));
+        }
+        report.accounts.push(account);
+    }
+    report
+}
+
+/// Warns if the common room is nearly full, and names the accounts that have little left.
+fn warnings(report: &ResourceUsage) -> Vec<String> {
+    let name = |account: &AccountUsage| match &account.member {
+        Some(member) => member.clone(),
+        None => "keys without a name".into(),
+    };
+    let resource = &report.resource;
+    let remedy = if resource == Resource::Transactions.name() {
+        "sign with an earlier expiry, or vote for a larger share with `consortium usage share`"
+    } else {
+        "free some, or vote with `consortium usage share` or `consortium usage remove`"
+    };
+    let mut warnings = Vec::new();
+    let largest = report
+        .accounts
+        .iter()
+        .max_by_key(|it| it.used.saturating_sub(it.share));
+    if let Some(largest) = largest.filter(|_| report.common_free < report.common / WARNING_PARTS) {
+        let percent = 100 - u128::from(report.common_free) * 100 / u128::from(report.common);
+        warnings.push(format!(
+            "the common room for {resource} is {percent}% full, and the largest user is {}: \
+             {remedy}",
+            name(largest)
+        ));
+    }
+    let is_near =
+        |it: &&AccountUsage| it.share > 0 && it.available < it.used.div_ceil(WARNING_PARTS - 1);
+    let near: Vec<String> = report
+        .accounts
+        .iter()
+        .filter(is_near)
+        .take(8)
+        .map(name)
+        .collect();
+    if !near.is_empty() {
+        warnings.push(format!(
+            "little or no room for {resource} is left for {}: {remedy}",
+            near.join(", ")
+        ));
+    }
+    warnings
+}
+
+/// Registers the metrics on usage. The label `member` is empty for the keys without a name.
+pub(super) fn register_metrics(parts: &Parts, registry: &mut Registry) {
+    type Gauges = Family<Vec<(&'static str, String)>, Gauge<u64, AtomicU64>>;
+    let usage = usage(parts);
+    let [limit, free, used, share, available] = [(); 5].map(|()| Gauges::default());
+    for report in &usage.resources {
+        let resource = ("resource", report.resource.clone());
+        limit
+            .get_or_create(&vec![resource.clone()])
+            .set(report.limit);
+        free.get_or_create(&vec![resource.clone()])
+            .set(report.common_free);
+        for account in &report.accounts {
+            let name = account.member.clone().unwrap_or_default();
+            let labels = vec![resource.clone(), ("member", name)];
+            used.get_or_create(&labels).set(account.used);
+            share.get_or_create(&labels).set(account.share);
+            available.get_or_create(&labels).set(account.available);
+        }
+    }
+    for (name, help, gauges) in [
+        (
+            "usage_limit",
+            "how much of the resource the ledger has",
+            limit,
+        ),
+        (
+            "usage_common_free",
+            "the unused part of the resource's common room",
+            free,
+        ),
+        (
+            "usage_used",
+            "how much of the resource the member uses",
+            used,
+        ),
+        (
+            "usage_share",
+            "how much of the resource the member may always use",
+            share,
+        ),
+        (
+            "usage_available",
+            "how much more of the resource the member could use now",
+            available,
+        ),
+    ] {
+        registry.register(name, help, gauges);
+    }
+    let removals = Gauge::<u64, AtomicU64>::default();
+    removals.set(usage.removals);
+    let help = "removals that are being carried out over several blocks";
+    registry.register("usage_removals", help, removals);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    #[test]
+    fn a_warning_comes_while_a_fifth_of_the_room_is_still_left() {
+        let members: BTreeSet<Arc<str>> = ["alice".into(), "bob".into()].into();
+        for (bob, available, count) in [(2_000, 1_100, 0), (2_600, 500, 2), (3_100, 0, 2)] {
+            let used = [("bob".to_owned(), bob)].into();
+            let (division, names) = (Division::new(3_600, &members), ["alice", "bob"].into());
+            let report = report(
+                Resource::Spaces,
+                3_600,
+                Some(division),
+                names,
+                &used,
+                &BTreeMap::new(),
+            );
+            assert_eq!(report.accounts[0].available, 400 + available);
+            assert_eq!(report.accounts[1].available, available);
+            let warnings = warnings(&report);
+            assert_eq!(warnings.len(), count, "{warnings:?}");
+            assert!(
+                warnings.iter().all(|it| it.contains(" bob: ")),
+                "{warnings:?}"
+            );
+        }
+    }
+}
