@@ -235,6 +235,9 @@ impl Consortium {
     pub(super) fn on_elsewhere(&mut self, now: Time, from: MemberId, view: ViewId, out: &mut Out) {
         let ours = self.view.id();
         if view > ours {
+            if self.is_paused() {
+                return; // We could not execute that member's blocks.
+            }
             self.catch_up(now, Input::Ahead(from), out);
         }
         let elsewhere = self.handover.elsewhere();
