@@ -11,6 +11,7 @@ mod load;
 mod overlays;
 mod records;
 mod rollbacks;
+mod upgrades;
 
 use consortium_committee::Height;
 use consortium_machine::{Input, Span};
