@@ -19,6 +19,7 @@
 //! cargo run --release --example campaign -- restart --blocks 1000000   # root for cold starts
 //! cargo run --release --example campaign -- steady --minutes 60
 //! cargo run --release --example campaign -- neighbours --old FILE      # an earlier release
+//! cargo run --release --example campaign -- upgrade --old FILE         # an earlier release
 //! cargo run --release --example campaign -- overlay --overlay hyparview --minutes 10
 //! cargo run --release --example campaign -- large --members 100
 //! cargo run --release --example campaign -- bench                      # etcd
@@ -59,6 +60,7 @@ mod syncs;
 mod table_changes;
 mod table_migrations;
 mod tables;
+mod upgrade;
 mod views;
 
 #[path = "../../tests/support/history.rs"]
@@ -129,6 +131,8 @@ enum Campaign {
     Steady(steady::Words),
     /// Run an earlier release and this one in the same committee
     Neighbours(neighbours::Words),
+    /// Replace an earlier release member by member under load, and upgrade the ledger's format
+    Upgrade(upgrade::Arguments),
     /// Run many observers on an overlay with packet loss, and then kill a third of them
     Overlay(overlay::Words),
     /// Run a very large committee through a view change and the recovery of a wiped member
@@ -176,6 +180,7 @@ fn main() -> ExitCode {
         Campaign::Restart(words) => restart::run(&plan, &words),
         Campaign::Steady(words) => steady::run(&plan, &words),
         Campaign::Neighbours(words) => neighbours::run(&plan, &words),
+        Campaign::Upgrade(arguments) => upgrade::run(&plan, &arguments),
         Campaign::Overlay(words) => Ok(overlay::run(&plan, &words)),
         Campaign::Large(words) => Ok(large::run(&plan, &words)),
         Campaign::Bench(words) => bench::run(&plan, &words).map(Value::String),

@@ -76,7 +76,7 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
 }
 
 /// Starts a member, and waits until it is ready and the ledger has made progress.
-fn back(run: &mut Run, plan: &Plan, number: usize) {
+pub(crate) fn back(run: &mut Run, plan: &Plan, number: usize) {
     run.members.start(number);
     run.members.until("a ready member", |members| {
         members.is_ready(number).then_some(())

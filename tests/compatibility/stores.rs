@@ -44,14 +44,7 @@ fn a_ledger_of_format_2_goes_on_with_its_names_spaces_and_history() {
     fs::remove_dir_all(place.path("ledger/member-3/data/tables")).expect("is there");
     let _dev = Dev::start(&place, &[]);
     place.agree(&["--dir", "ledger"], MEMBERS);
-    let said = told(&place, "said");
-    for (line, before) in said.as_object().expect("answers by their words") {
-        for dir in ["ledger/member-0", "ledger/member-3"] {
-            let words: Vec<&str> = line.split(' ').chain(["--dir", dir]).collect();
-            let now = place.json(&words);
-            assert!(still_says(&now, before), "{line} of {dir}: {now:#}");
-        }
-    }
+    repeats_its_answers(&place);
     let put = |key| {
         [
             "submit",
@@ -70,6 +63,59 @@ fn a_ledger_of_format_2_goes_on_with_its_names_spaces_and_history() {
         "it is no writer"
     );
     place.done(&put("billing"));
+}
+
+#[test]
+fn a_ledger_of_format_2_is_upgraded_with_its_history_and_proofs() {
+    let place = Place::new();
+    unpack("format-2", &place);
+    settle_ports(&place);
+    let dev = Dev::start(&place, &[]);
+    let upgraded = place.json(&["upgrade", "consent", "--format", "3", "--dir", "ledger"]);
+    assert_eq!(upgraded["rules"], json!({"format": 3, "revision": 0}));
+    let put = "submit --dir ledger --key billing put invoices/20 due";
+    says_what_it_said(&place);
+    repeats_its_answers(&place);
+    place.done(&put.split(' ').collect::<Vec<_>>());
+    place.agree(&["--dir", "ledger"], MEMBERS);
+    place.done(&["archive", "archive", "--dir", "ledger/member-0"]);
+    assert_eq!(dev.0.end("INT"), Some(0));
+
+    // This replays each member's log, and the archive from genesis, across the switch.
+    verifies(&place);
+    for proof in ["list.proof", "history.proof"] {
+        place.done(&[
+            "verify",
+            "--genesis",
+            "ledger/genesis.json",
+            "--proof",
+            proof,
+        ]);
+    }
+    let restore = "restore --archive archive --genesis ledger/genesis.json --dir successor";
+    place.done(&restore.split(' ').collect::<Vec<_>>());
+    assert_eq!(told(&place, "successor/genesis")["version"], 3);
+
+    // One member starts from its database, and another crosses the switch from a checkpoint.
+    fs::remove_dir_all(place.path("ledger/member-3/data/tables")).expect("is there");
+    let _dev = Dev::start(&place, &[]);
+    place.agree(&["--dir", "ledger"], MEMBERS);
+    for dir in ["ledger/member-0", "ledger/member-3"] {
+        let status = place.json(&["upgrade", "status", "--dir", dir]);
+        assert_eq!(status["since"], upgraded["since"], "{dir}");
+    }
+}
+
+/// Asserts that the queries recorded with the ledger of format 2 still have the same answers.
+fn repeats_its_answers(place: &Place) {
+    let said = told(place, "said");
+    for (line, before) in said.as_object().expect("answers by their words") {
+        for dir in ["ledger/member-0", "ledger/member-3"] {
+            let words: Vec<&str> = line.split(' ').chain(["--dir", dir]).collect();
+            let now = place.json(&words);
+            assert!(still_says(&now, before), "{line} of {dir}: {now:#}");
+        }
+    }
 }
 
 #[test]

@@ -32,6 +32,7 @@ mod restore;
 mod rights;
 mod signers;
 mod standing;
+mod upgrade;
 mod verbs;
 mod views;
 

@@ -121,3 +121,27 @@ fn who_puts_something_in_wakes_the_reader() {
     queue.send(5).expect("the owner listens");
     assert_eq!(owner.join().expect("the owner ends well"), 5);
 }
+
+#[test]
+fn a_batch_with_an_unknown_operation_is_dropped_until_format_3_is_in_effect() {
+    use consortium_blocks::{Batch, LedgerRules, SignedGroup, Transaction, codec};
+
+    use crate::intake::verifier::Checks;
+
+    let application = Box::new(consortium_application::kv::Kv::new());
+    let checks = Checks::new(frame_checker(), application, Arc::default());
+    for operation in [&b"\xff"[..], b"\x00\xff"] {
+        let transaction = Transaction {
+            sequence: 1,
+            expiry: Height(9),
+            operation: operation.into(),
+        };
+        let groups = vec![SignedGroup::sign(&CHAIN, &secret(9), &[transaction])];
+        let frame = Message::Batch(codec::encode(&Batch { groups }).into()).to_bytes();
+        for (format, inputs) in [(2, 0), (3, 1)] {
+            checks.use_rules(LedgerRules::new(format, 0));
+            let checked = checks.check_frames([(member(1), frame.clone())]);
+            assert_eq!(checked.len(), inputs, "format {format}");
+        }
+    }
+}

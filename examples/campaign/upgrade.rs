@@ -1,0 +1,92 @@
+//! Upgrades a ledger that an earlier release founded, under load.
+//!
+//! The members are replaced one by one, and each consents at once, so the remaining old members
+//! order and execute those consents. After each consent, a checkpoint must form and the old program
+//! must refuse to start on that member's data. The old program also keeps working as a client.
+//!
+//! ```text
+//! git worktree add ../earlier f9668fb
+//! cargo build --release --bin consortium --manifest-path ../earlier/Cargo.toml
+//! cargo run --release --example campaign -- upgrade --old ../earlier/target/release/consortium
+//! ```
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::neighbours::back;
+use super::{Lacking, Plan, Run, report};
+
+#[derive(Args)]
+pub(crate) struct Arguments {
+    /// Path of a binary that founds ledgers of format 2
+    #[arg(long, value_name = "FILE")]
+    old: PathBuf,
+}
+
+pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, Lacking> {
+    if !old.is_file() {
+        return Err(Lacking(format!("no such file: {}", old.display())));
+    }
+    let founder = Plan {
+        program: old.clone(),
+        ..plan.clone()
+    };
+    let mut run = founder.start("upgrade", |members, _| {
+        members.program.clone_from(&plan.program);
+        (0..plan.members).for_each(|number| members.run_by(number, Some(old)));
+    });
+    run.load.wait_for(plan.enough());
+    let mut status = Value::Null;
+    for number in 0..plan.members {
+        eprintln!("member {number} gets the new release and consents");
+        assert_eq!(run.members.end_one(number), Some(0));
+        run.members.run_by(number, None);
+        back(&mut run, plan, number);
+        status = of_member(&run, number, &["upgrade", "consent", "--format", "3"]);
+        let is_last = number + 1 == plan.members;
+        assert_eq!(status["rules"]["format"], if is_last { 3 } else { 2 });
+        // A member whose snapshot differs halts, which the final check of the history finds.
+        of_member(&run, number, &["checkpoint", "now"]);
+        assert_excluded(&mut run, old, number);
+        back(&mut run, plan, number);
+        assert_client_works(&run, old, number);
+    }
+    let leader = run.members.leader();
+    eprintln!("killing the leader, member {leader}");
+    run.members.kill(leader);
+    run.load.wait_for(plan.enough());
+    back(&mut run, plan, leader);
+    let facts = json!({ "rules": status["rules"], "since": status["since"] });
+    Ok(report("upgrade", &run.finish(), facts))
+}
+
+/// Runs a command of the new program for one member, and returns its output.
+fn of_member(run: &Run, number: usize, command: &[&str]) -> Value {
+    let dir = run.members.folder(number).display().to_string();
+    let options = ["--dir", &dir, "--timeout", "120"];
+    run.members.told(&[command, &options].concat())
+}
+
+/// Stops a member that has consented, and asserts that the old program refuses its data.
+fn assert_excluded(run: &mut Run, old: &Path, number: usize) {
+    assert_eq!(run.members.end_one(number), Some(0));
+    run.members.run_by(number, Some(old));
+    run.members.start(number);
+    assert_eq!(run.members.ended(number), Some(1));
+    run.members.run_by(number, None);
+}
+
+/// Asserts that the old program can read and verify the newest events of a member.
+fn assert_client_works(run: &Run, old: &Path, number: usize) {
+    let status = run.members.until("a status", |it| it.status(number));
+    let from = status.tip.sequence.saturating_sub(100).to_string();
+    let mut tail = Command::new(old);
+    tail.args(["tail", "--from", &from, "--dir"]);
+    let output = tail.arg(run.members.folder(number)).output();
+    let output = output.expect("the old program runs");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "the old client fails: {said}");
+}

@@ -1,0 +1,126 @@
+//! Upgrades by consent and closed ledgers, with real members.
+//!
+//! The rules are tested in detail in `consortium::ledger`, continuing after a pause in the
+//! simulator, and the program of an earlier release in `campaign upgrade`.
+
+use std::fs;
+
+use consortium::blocks::{Genesis, LedgerRules};
+use consortium::committee::MemberId;
+use consortium::membership::register::Register;
+use consortium::membership::register::upgrade::{Payload, Upgrade};
+use serde_json::{Value, json};
+
+use crate::support::{Dev, Place, code, err};
+
+fn words(line: &str) -> Vec<&str> {
+    line.split(' ').collect()
+}
+
+fn assert_refused(place: &Place, line: &str, says: &str) {
+    let output = place.run(&words(line));
+    assert_ne!(code(&output), 0, "{line}");
+    assert!(err(&output).contains(says), "{line}: {}", err(&output));
+}
+
+/// Asserts that only a named client may write, and only until its name is revoked.
+fn assert_closed(place: &Place) {
+    let put = "submit --dir ledger/alice --key billing put greeting hello";
+    assert_refused(place, put, "client add NAME");
+    place.done(&words("client add billing --dir ledger/alice"));
+    place.done(&words(put));
+    place.done(&words("client strike billing --dir ledger/alice"));
+    assert_refused(place, put, "client add NAME");
+}
+
+#[test]
+fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
+    let place = Place::new();
+    let json = |line: &str| place.json(&words(line));
+    let _dev = Dev::start(&place, &words("--names alice,bob --format 2"));
+    let close = "member client admit members --dir ledger";
+    assert_refused(&place, close, "needs format 3");
+    let too_new = "upgrade consent --format 200 --dir ledger/alice";
+    assert_refused(&place, too_new, "supports only format");
+    assert!(!place.path("ledger/alice/upgrade.toml").exists());
+
+    let pending = json("upgrade consent --format 3 --dir ledger/alice");
+    let members = pending["members"].as_array().expect("a list").iter();
+    let consents: Vec<&Value> = members.map(|member| &member["consents"]).collect();
+    assert_eq!(consents, [true, false]);
+    assert_eq!(pending["rules"]["format"], 2);
+    assert_refused(&place, "upgrade now --dir ledger/alice", "Missing: bob");
+    let is_fenced = |name: &str| {
+        let text = fs::read_to_string(place.path(&format!("ledger/{name}/data/STORE")));
+        text.expect("it exists").contains("for ledger format 3")
+    };
+    assert_eq!(["alice", "bob"].map(is_fenced), [true, false]);
+
+    let done = json("upgrade consent --format 3 --dir ledger/bob");
+    assert_eq!(done["rules"], json!({"format": 3, "revision": 0}));
+    place.done(&words("submit --dir ledger put greeting hello"));
+    assert_eq!(json(close)["result"], "done");
+    place.agree(&["--dir", "ledger"], 2);
+    assert_closed(&place);
+}
+
+#[test]
+fn a_ledger_can_be_founded_for_members_and_their_clients() {
+    let place = Place::new();
+    let init = "init --dir ledger --names alice --clients members";
+    assert_refused(&place, &format!("{init} --format 2"), "needs format 3");
+    place.done(&words(init));
+    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
+    let genesis: Value = serde_json::from_str(&text).expect("JSON");
+    assert_eq!(genesis["parameters"]["clients"], "members");
+    let _member = place.start("ledger/alice");
+    assert_closed(&place);
+}
+
+/// Returns a switch to the next format, signed as a future release of the only member would sign.
+fn future_switch(place: &Place) -> String {
+    let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
+    let register = Register::genesis(&Genesis::from_json(&text).expect("a genesis file"));
+    let identity = consortium::node::keys::identity(&place.path("ledger/alice")).expect("a key");
+    let from = register.rules_in_effect();
+    let to = LedgerRules::new(from.format() + 1, 0);
+    let signature = register.sign_consent(Upgrade { from, to }, &identity);
+    let consent = (
+        MemberId::of(&identity.public()),
+        signature.expect("a member"),
+    );
+    let switch = Payload::Switch(Upgrade { from, to }, [consent].into());
+    hex::encode(switch.to_operation().to_bytes())
+}
+
+#[test]
+fn a_member_that_lacks_the_new_format_certifies_the_switch_and_says_what_to_install() {
+    let place = Place::new();
+    let dev = Dev::start(&place, &["--names", "alice"]);
+    let switch = future_switch(&place);
+    place.done(&words(&format!(
+        "submit --dir ledger --as alice raw {switch}"
+    )));
+    let assert_paused = || {
+        let note = place.until("a pause", || {
+            let output = place.run(&words("status --dir ledger/alice -o json"));
+            let status: Value = serde_json::from_slice(&output.stdout).ok()?;
+            let member = &status["members"][0];
+            let note = member["note"].as_str()?.to_owned();
+            (member["state"] == "paused").then_some(note)
+        });
+        assert!(note.contains("uses format 4 from block 2"), "{note}");
+        assert_refused(
+            &place,
+            "submit --dir ledger/alice --timeout 1 put a b",
+            "paused",
+        );
+    };
+    assert_paused();
+    assert_eq!(dev.0.end("INT"), Some(0));
+    place.done(&words(
+        "verify --genesis ledger/genesis.json --dir ledger/alice",
+    ));
+    let _member = place.start("ledger/alice");
+    assert_paused();
+}
