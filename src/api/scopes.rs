@@ -135,7 +135,10 @@ fn all_keys(operation: &[u8], holds: impl FnMut(&[u8], Use) -> bool) -> bool {
 
 fn all_application_keys(operation: &[u8], mut holds: impl FnMut(&[u8], Use) -> bool) -> bool {
     use kv::Operation::{CompareAndSet, Delete, Get, Put, Raw};
-    use records::Operation::{ChangeSpace, CreateSpace, Forget, RemoveSpace, Transact};
+    use records::Operation::{
+        ChangeSpace, ClaimSpace, ClearSpace, CreateSpace, Forget, RemoveAccount, RemoveSpace,
+        Transact,
+    };
     match kv::Operation::from_bytes(operation) {
         Ok(Put { key, .. } | Delete { key }) => holds(key, Use::Write),
         Ok(Get { key } | CompareAndSet { key, .. }) => holds(key, Use::Read),
@@ -146,9 +149,16 @@ fn all_application_keys(operation: &[u8], mut holds: impl FnMut(&[u8], Use) -> b
                     && all.changes.iter().all(|(key, _)| holds(key, Use::Write))
             }
             // These report whether entries exist, so they could be used to search for keys.
-            Ok(CreateSpace(key, _) | ChangeSpace(key, _) | RemoveSpace(key) | Forget(key)) => {
-                holds(&key, Use::Read)
-            }
+            Ok(
+                CreateSpace(key, _)
+                | ClaimSpace(key, _)
+                | ChangeSpace(key, _)
+                | RemoveSpace(key)
+                | ClearSpace(key)
+                | Forget(key),
+            ) => holds(&key, Use::Read),
+            // This names no key, and its result does not depend on any.
+            Ok(RemoveAccount(_)) => true,
             Ok(_) | Err(_) => false,
         },
     }
@@ -282,6 +292,14 @@ mod tests {
             of_records(records::Operation::Transact(all.put(change, "1")))
         };
         let remove = of_records(records::Operation::RemoveSpace("a".into()));
+        let claim = |prefix: &'static str| {
+            of_records(records::Operation::ClaimSpace(
+                prefix.into(),
+                records::Rules::default(),
+            ))
+        };
+        let clear = of_records(records::Operation::ClearSpace("a".into()));
+        let account = of_records(records::Operation::RemoveAccount("bob".into()));
         let vote = Act::MoveApplication(get(b"b").into()).to_bytes();
         for (name, operation, may_submit, is_visible) in [
             ("put inside", put(b"a,1"), true, true),
@@ -293,6 +311,10 @@ mod tests {
             ("change outside", transact("a,1", "b"), true, false),
             ("condition outside", transact("b", "a,1"), false, false),
             ("wider space", remove, false, false),
+            ("claim inside", claim("a,1"), true, true),
+            ("claim outside", claim("b"), false, false),
+            ("clearing a wider space", clear, false, false),
+            ("removing an account", account, true, false),
             ("vote on a get", vote, false, false),
             ("unknown", vec![0x7e, 1, 2], false, false),
         ] {

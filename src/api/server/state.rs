@@ -197,7 +197,7 @@ impl Member {
     /// operations and proofs reveal.
     pub(super) fn has_known_application(&self) -> bool {
         self.host.genesis().is_some_and(|genesis| {
-            [kv::PLUGIN.name, records::PLUGIN.name].contains(&&*genesis.parameters.application)
+            [kv::PLUGIN.name, records::PLUGIN.name].contains(&genesis.parameters.application_name())
         })
     }
 

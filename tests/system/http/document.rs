@@ -225,6 +225,8 @@ fn a_member_answers_as_its_document_says() {
         "/v1/status",
         "/v1/membership",
         "/v1/signers",
+        "/v1/upgrade",
+        "/v1/usage",
         "/v1/overlay",
         "/v1/overlay/events",
         "/v1/views",
