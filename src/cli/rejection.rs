@@ -18,7 +18,9 @@ use crate::client::Client;
 use crate::node::shell_quoting::word;
 
 /// The beginnings of the reasons for `denied` that have nothing to do with a space's writers.
-const OWN_ADVICE: [&str; 3] = [
+const OWN_ADVICE: [&str; 5] = [
+    "the all-zero key ",
+    "the value has the form ",
     "the prefix ",
     "a member is creating ",
     "the signer's entries ",

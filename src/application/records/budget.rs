@@ -34,8 +34,13 @@ const BLOCK_KEYS: u64 = 256 << 10;
 /// The bytes of results and of oversized pages that a block may use beyond what its operations'
 /// own sizes allow.
 const BLOCK_LONG_BYTES: u64 = 64 << 20;
-/// Each account has at least this much of [`BLOCK_LONG_BYTES`], which is enough for any operation.
-const LONG_BYTES_MIN: u64 = OPERATION_WORK;
+/// The bytes of ordinary pages that a block may touch beyond what its operations' own sizes allow.
+const BLOCK_PAGE_BYTES: u64 = 64 << 20;
+/// The bytes of ordinary pages that never count towards [`BLOCK_PAGE_BYTES`]. A put touches three
+/// pages: those of its entry, of the version that it replaces, and of the one that it drops.
+const PUT_PAGE_BYTES: u64 = 3 * LEAF_BYTES_MAX as u64;
+/// Each account has at least this much of both bounds on bytes, which is enough for any operation.
+const SHARE_BYTES_MIN: u64 = OPERATION_WORK;
 /// The bytes of a result that never count towards [`BLOCK_LONG_BYTES`].
 const SHORT_RESULT_BYTES: u64 = 256;
 
@@ -108,8 +113,10 @@ pub(super) struct Budget<'a> {
     rooms: BTreeMap<Resource, Room<'a>>,
     keys: BlockWork<'a>,
     long_bytes: BlockWork<'a>,
-    /// The oversized pages whose rewriting is paid for, each with [`Draft::applications`].
-    rewritten: BTreeSet<(u64, Digest)>,
+    page_bytes: BlockWork<'a>,
+    /// The ordinary pages that are paid for, and the oversized ones whose rewriting is, each with
+    /// [`Draft::applications`].
+    paid: BTreeSet<(u64, Digest)>,
     /// The work that has been counted for all operations.
     pub(super) work: u64,
 }
@@ -136,8 +143,9 @@ impl<'a> Budget<'a> {
         Self {
             rooms: rooms.collect(),
             keys: BlockWork::new(BLOCK_KEYS, KEYS_MAX as u64, signers),
-            long_bytes: BlockWork::new(BLOCK_LONG_BYTES, LONG_BYTES_MIN, signers),
-            rewritten: BTreeSet::new(),
+            long_bytes: BlockWork::new(BLOCK_LONG_BYTES, SHARE_BYTES_MIN, signers),
+            page_bytes: BlockWork::new(BLOCK_PAGE_BYTES, SHARE_BYTES_MIN, signers),
+            paid: BTreeSet::new(),
             work: 0,
         }
     }
@@ -202,6 +210,8 @@ pub(super) struct Meter<'a, 'b> {
     left: u64,
     /// The bytes of results and oversized pages that the operation's own size still allows.
     prepaid: u64,
+    /// The same for ordinary pages.
+    prepaid_pages: u64,
     /// The ordinary pages that have been counted.
     pages: BTreeSet<Digest>,
 }
@@ -219,6 +229,7 @@ impl<'a, 'b> Meter<'a, 'b> {
             signer,
             left: OPERATION_WORK + by_size,
             prepaid: SHORT_RESULT_BYTES + by_size,
+            prepaid_pages: PUT_PAGE_BYTES + by_size,
             pages: BTreeSet::new(),
         }
     }
@@ -250,13 +261,19 @@ impl<'a, 'b> Meter<'a, 'b> {
             Some(_) | None => 0,
         };
         // Putting a row next to a long one rewrites that too, but only once for all such rows.
-        let rewrites = is_written && place.is_long && !budget.rewritten.contains(&page);
+        let rewrites = is_written && place.is_long && !budget.paid.contains(&page);
         self.long(read.max(if rewrites { place.bytes } else { 0 }))?;
         if let Some(budget) = self.budget.as_mut().filter(|_| rewrites) {
-            budget.rewritten.insert(page);
+            budget.paid.insert(page);
         }
         if !place.is_long && self.pages.insert(place.hash) {
             self.spend(place.bytes)?;
+            if let Some(budget) = self.budget.as_mut().filter(|it| !it.paid.contains(&page)) {
+                let unpaid = place.bytes.saturating_sub(self.prepaid_pages);
+                self.prepaid_pages -= place.bytes - unpaid;
+                budget.page_bytes.take(self.signer, unpaid)?;
+                budget.paid.insert(page);
+            }
         }
         Ok(())
     }

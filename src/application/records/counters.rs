@@ -34,18 +34,20 @@ pub(super) fn version_charge(key: &[u8], value: Option<&[u8]>) -> u64 {
     (key.len() + value.map_or(0, <[u8]>::len)) as u64 + VERSION_BYTES + elsewhere
 }
 
-fn is_stand_in(value: &[u8]) -> bool {
+pub(super) fn is_stand_in(value: &[u8]) -> bool {
     value.len() == STAND_IN_BYTES && digest_in(value).is_some()
 }
 
-/// Returns whether members keep a forgettable value for `version`.
+/// Returns whether `version` is charged for a forgettable value that the members still keep.
 fn is_kept_elsewhere(version: &Version) -> bool {
-    !version.is_forgotten && version.value.as_deref().is_some_and(is_stand_in)
+    !version.is_voted()
+        && !version.is_forgotten
+        && version.value.as_deref().is_some_and(is_stand_in)
 }
 
 fn stored_charge(key: &[u8], version: &Version) -> u64 {
     let value = version.value.as_deref();
-    if version.is_voted_deletion() {
+    if version.is_voted() {
         0
     } else if version.is_forgotten && value.is_some_and(is_stand_in) {
         version_charge(key, value) - FORGETTABLE_BYTES
@@ -106,7 +108,7 @@ impl Counters {
     pub(super) fn add_newest(&mut self, key: &[u8], version: &Version) {
         let account = version.account();
         self.stored_bytes.add(account, stored_charge(key, version));
-        if version.value.is_some() {
+        if version.value.is_some() && !version.is_voted() {
             self.key_bytes.add(account, key_charge(key));
         }
     }
@@ -116,7 +118,7 @@ impl Counters {
         let account = version.account();
         self.stored_bytes
             .subtract(account, stored_charge(key, version));
-        if version.value.is_some() {
+        if version.value.is_some() && !version.is_voted() {
             self.key_bytes.subtract(account, key_charge(key));
         }
     }

@@ -17,8 +17,8 @@ use super::super::Change;
 use super::super::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
 use super::super::map::{Edit, Map, key_path};
 use super::super::tree::{Cache, Tree};
-use super::counters::Counters;
-use super::rows::{self, DUE, ENTRY, ERASED, Head, Version};
+use super::counters::{Counters, version_charge};
+use super::rows::{self, CHARGE, DUE, ENTRY, ERASED, Head, Version};
 use super::space::{Keep, Space};
 
 /// The limit on the total size of all rows, including history. Above it, a put fails with `Full`.
@@ -36,6 +36,8 @@ const DROPPED_MAX: u64 = 16;
 const EXPIRED_MAX: usize = 64;
 /// The work of visiting a row, in addition to the size of its page.
 const ROW_WORK: u64 = 256;
+/// Charges for expiry rows end on the hour, which bounds the number of their rows for one account.
+const CHARGE_STEP_US: u64 = 3_600_000_000;
 
 /// The two Merkle trees of the state at one point in time. Cloning it takes constant time.
 #[derive(Clone, Debug)]
@@ -191,6 +193,45 @@ impl Draft {
         }
         self.counters.remove_newest(key, &head.version);
         self.set(rows::row(ENTRY, key), None);
+    }
+
+    /// Charges the last writer of a purged key for its expiry row. That row stays until it is due,
+    /// because its time is unknown here. The charge is at most what purging `head` has refunded.
+    pub(super) fn charge_expiry_row(&mut self, key: &[u8], head: &Head, now_us: u64) {
+        if !head.is_due || head.version.is_voted() {
+            return;
+        }
+        let until_us = after(now_us, Keep::OUTSIDE)
+            .div_ceil(CHARGE_STEP_US)
+            .saturating_mul(CHARGE_STEP_US);
+        let (account, more) = (head.version.account(), version_charge(key, None));
+        let row = rows::charge(until_us, account);
+        let before = self
+            .row(&row)
+            .and_then(|body| rows::read_charge(&row, &body));
+        let amount = more + before.map_or(0, |(.., amount)| amount);
+        self.counters.stored_bytes.add(account, more);
+        self.set(row, Some(Bytes::copy_from_slice(&amount.to_le_bytes())));
+    }
+
+    /// Ends the charges for expiry rows, once all rows up to a charge's time are gone. This runs
+    /// before each block, from format 3.
+    pub(super) fn end_charges(&mut self, now_us: u64) {
+        let (mut before_us, mut ended) = (now_us, Vec::new());
+        self.state.tree.scan(&[DUE], |row, _| {
+            before_us = rows::read_due(&row).map_or(now_us, |(at, _)| at.min(now_us));
+            false
+        });
+        self.state.tree.scan(&[CHARGE], |row, body| {
+            let charge = rows::read_charge(&row, &body).filter(|(at, ..)| *at < before_us);
+            let Some((_, account, amount)) = charge else {
+                return false;
+            };
+            self.counters.stored_bytes.subtract(account, amount);
+            ended.push(row);
+            ended.len() < EXPIRED_MAX
+        });
+        ended.into_iter().for_each(|row| self.set(row, None));
     }
 
     /// Returns the size of the buffered body of `row`, if a change to it is buffered.

@@ -17,7 +17,7 @@ use super::super::map::value_digest;
 use super::super::tree::LEAF_BYTES_MAX;
 use super::super::{Block, Outcome, Signer, Signers};
 use super::budget::{KEYS_MAX, Meter, costly};
-use super::counters::{key_charge, version_charge};
+use super::counters::{is_stand_in, key_charge, version_charge};
 use super::draft::{Draft, versions_to_drop};
 use super::operation::{Code, Condition, Operation, Transaction};
 use super::removals::Removals;
@@ -49,8 +49,7 @@ struct Growth {
 impl Growth {
     /// Adds the change of `key` from `head` to `new`, which `account` makes.
     fn add(&mut self, account: &str, key: &[u8], head: &Option<Head>, new: Option<&[u8]>) {
-        let is_own =
-            |head: &Head| head.version.value.is_some() && head.version.account() == account;
+        let is_own = |head: &Head| head.version.value.is_some() && head.version.is_by(account);
         if new.is_some() {
             self.stored_bytes += version_charge(key, new);
             self.key_bytes += u64::from(!head.as_ref().is_some_and(is_own)) * key_charge(key);
@@ -233,7 +232,7 @@ impl Step<'_, '_> {
             return Err(reserved::refusal());
         }
         if self.has_quotas() {
-            self.check_quota_write(key, head.as_ref(), new.is_some())?;
+            self.check_quota_write(key, head.as_ref(), new)?;
         } else if new.is_some() && self.draft.is_full() {
             return Err(bare_outcome(kv::Code::Full));
         }
@@ -245,12 +244,24 @@ impl Step<'_, '_> {
         &mut self,
         key: &[u8],
         head: Option<&Head>,
-        is_put: bool,
+        new: Option<&[u8]>,
     ) -> Result<(), Outcome> {
+        // Anyone can sign for this key, and its versions would pass for the free ones of a vote.
+        if self.signer.key() == Some(&PublicKey(Digest::ZERO)) {
+            let why = "the all-zero key cannot write: sign with another key";
+            return Err(refused(Code::Denied, why));
+        }
+        let is_put = new.is_some();
         let (space, account) = (self.spaces.of(key), self.signer.account());
-        let is_own = head.is_some_and(|head| head.version.account() == account);
+        let is_own = head.is_some_and(|head| head.version.is_by(account));
         if space.is_none() && (is_put || !is_own) {
             reserved::check_member_key(key, self.signer, self.signers)?;
+        }
+        // Such a value is charged at the maximum size, which only erasing it refunds.
+        if new.is_some_and(is_stand_in) && !space.is_some_and(|it| it.rules.is_forgettable) {
+            let why = "the value has the form of a salted digest, which only a forgettable space \
+                       takes: choose another value";
+            return Err(refused(Code::Denied, why));
         }
         if is_put {
             self.check_not_removed(space)?;

@@ -14,7 +14,7 @@ use super::super::tree::LEAF_BYTES_MAX;
 use super::super::{Outcome, Signer};
 use super::execute::Step;
 use super::operation::{Code, SpaceChange};
-use super::removals::Kind;
+use super::removals::{Kind, is_evicted};
 use super::reserved;
 use super::rights::refused;
 use super::rows::{self, APPROVALS, ENTRY, Head, SPACE};
@@ -33,6 +33,10 @@ impl Step<'_, '_> {
         self.take_space(space.first_account())?;
         // The history of deleted keys would otherwise appear to belong to the new owner.
         for (key, head) in deleted {
+            if self.has_quotas() {
+                self.draft
+                    .charge_expiry_row(&key, &head, self.block.timestamp_us);
+            }
             self.draft.purge(&key, head);
         }
         self.spaces.store(self.draft, space, None);
@@ -44,6 +48,13 @@ impl Step<'_, '_> {
         let (account, prefix) = (space.first_account(), &space.prefix);
         if self.removals.has(Kind::Claim, prefix) || self.removals.claim_of(account).is_some() {
             let why = "this member or this prefix has a claim in progress: wait until it ends";
+            return Err(refused(Code::Occupied, why));
+        }
+        // A prefix that is too large to look at here is checked while its keys are removed.
+        let stays = |head: &Head| !is_evicted(&space, &head.version);
+        let found = self.heads(prefix, usize::MAX, stays)?.unwrap_or_default();
+        if found.iter().any(|(_, head)| stays(head)) {
+            let why = "the prefix has an entry that a member or a vote wrote";
             return Err(refused(Code::Occupied, why));
         }
         self.take_space(account)?;
@@ -91,7 +102,9 @@ impl Step<'_, '_> {
             return self.clear_space(prefix).map(|()| Bytes::new());
         }
         self.check_not_removed(Some(&space))?;
-        let was_written = self.heads(prefix, 1)?.is_none_or(|found| !found.is_empty());
+        let was_written = self
+            .heads(prefix, 1, |_| true)?
+            .is_none_or(|found| !found.is_empty());
         self.spaces.check_remove(prefix, was_written, self.signer)?;
         if let Some(waiting) = self.wait_for_owners(&space, operation) {
             return Ok(waiting);
@@ -214,7 +227,10 @@ impl Step<'_, '_> {
                 "the prefix has entries, or too many deleted ones",
             )
         };
-        let found = self.heads(prefix, DELETED_MAX + 1)?.ok_or_else(occupied)?;
+        let has_value = |head: &Head| head.version.value.is_some();
+        let found = self
+            .heads(prefix, DELETED_MAX + 1, has_value)?
+            .ok_or_else(occupied)?;
         let stays = |(_, head): &(Bytes, Head)| {
             let earlier = head.version.number - head.oldest;
             head.version.value.is_some() || earlier >= Keep::OUTSIDE.versions.into()
@@ -237,11 +253,12 @@ impl Step<'_, '_> {
     }
 
     /// Returns up to `count` keys under `prefix` with their newest versions, stopping at the first
-    /// key that has a value. Returns `None` if the prefix has too many rows to look at.
+    /// for which `is_last` is true. Returns `None` if the prefix has too many rows to look at.
     fn heads(
         &mut self,
         prefix: &[u8],
         count: usize,
+        is_last: impl Fn(&Head) -> bool,
     ) -> Result<Option<Vec<(Bytes, Head)>>, Outcome> {
         let prefix = rows::row(ENTRY, prefix);
         if self.has_quotas() {
@@ -258,11 +275,9 @@ impl Step<'_, '_> {
         let mut found = Vec::new();
         self.draft.rows_of(&prefix, |row, body| {
             let head = Head::from_body(&body).ok();
-            let is_deleted = head
-                .as_ref()
-                .is_none_or(|head| head.version.value.is_none());
+            let goes_on = !head.as_ref().is_some_and(&is_last);
             found.extend(head.map(|head| (row.slice(1..), head)));
-            is_deleted && found.len() < count
+            goes_on && found.len() < count
         });
         Ok(Some(found))
     }

@@ -236,6 +236,9 @@ impl Application for Records {
         }
         let (has_quotas, count) = (signers.rules().has_quotas(), block.operations.len());
         let work_max = EXPIRY_WORK_MAX.min(EXPIRY_WORK + EXPIRY_WORK_PER_OPERATION * count as u64);
+        if has_quotas {
+            draft.end_charges(block.timestamp_us);
+        }
         draft.expire(
             block.timestamp_us,
             count,

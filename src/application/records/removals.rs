@@ -118,6 +118,15 @@ impl Removals {
     }
 }
 
+/// Returns whether a claim for `space` removes a key with this newest version.
+pub(super) fn is_evicted(space: &Space, newest: &Version) -> bool {
+    let owner = space.first_account();
+    let is_own_prefix = first_segment(&space.prefix) == Some(owner);
+    newest.value.is_none()
+        || newest.is_by(UNNAMED)
+        || is_own_prefix && !newest.is_voted() && !newest.is_by(owner)
+}
+
 /// Says that the block's work is used up, and at which row key the removal continues.
 struct Paused(Bytes);
 
@@ -172,14 +181,12 @@ impl Remover<'_> {
         let Some(space) = space.filter(|_| self.spaces.overlapping(prefix).is_none()) else {
             return Ok(());
         };
-        let owner = space.owner.member().unwrap_or(UNNAMED);
-        let is_reserved = first_segment(prefix) == Some(owner);
         let is_empty = self.each_head(prefix, &[], |this, key, head| {
-            let writer = head.version.account();
-            let is_stranger = writer == UNNAMED || is_reserved && writer != owner;
-            let goes = is_stranger || head.version.value.is_none();
+            let goes = is_evicted(&space, &head.version);
             if goes {
-                this.remove_key(key, head)?;
+                this.remove_key(key, head.clone())?;
+                this.draft
+                    .charge_expiry_row(key, &head, this.block.timestamp_us);
             }
             Ok(goes)
         })?;
@@ -228,7 +235,7 @@ impl Remover<'_> {
             from = &[ENTRY];
         }
         let has_more = |this: &Self| this.draft.counters.stored_bytes.of(account) > 0;
-        let is_theirs = |it: &Version| it.account() == account && !it.is_voted_deletion();
+        let is_theirs = |it: &Version| it.is_by(account);
         if from.first() == Some(&ENTRY) && has_more(self) {
             self.each_head(&[], from, |this, key, head| {
                 if is_theirs(&head.version) {

@@ -40,6 +40,10 @@ pub(super) const SPACE: u8 = b's';
 /// The first byte of a row that schedules the removal of a key's expired versions. The scheduled
 /// time (big-endian u64) and the key follow, and the row's body is empty.
 pub(super) const DUE: u8 = b'x';
+/// The first byte of a row that charges an account for [`DUE`] rows whose keys have been purged.
+/// The time at which the charge ends (big-endian u64) and the account follow, and the body is the
+/// amount (u64).
+pub(super) const CHARGE: u8 = b'y';
 
 /// Returns the key of a row, which is the byte `kind` followed by the entry's key.
 pub(super) fn row(kind: u8, key: &[u8]) -> Bytes {
@@ -81,6 +85,24 @@ pub(super) fn read_due(row: &[u8]) -> Option<(u64, &[u8])> {
     Some((u64::from_be_bytes(*time), key))
 }
 
+/// Returns the key of the [`CHARGE`] row of `account` that ends at `time_us`.
+pub(super) fn charge(time_us: u64, account: &str) -> Bytes {
+    [&[CHARGE], &time_us.to_be_bytes()[..], account.as_bytes()]
+        .concat()
+        .into()
+}
+
+/// Parses a [`CHARGE`] row into its time, account and amount.
+pub(super) fn read_charge<'a>(row: &'a [u8], body: &[u8]) -> Option<(u64, &'a str, u64)> {
+    let (time, account) = row.strip_prefix(&[CHARGE])?.split_first_chunk()?;
+    let amount = u64::from_le_bytes(body.try_into().ok()?);
+    Some((
+        u64::from_be_bytes(*time),
+        str::from_utf8(account).ok()?,
+        amount,
+    ))
+}
+
 /// The result of one change to a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -103,15 +125,21 @@ pub struct Version {
 }
 
 impl Version {
-    /// Returns the account to which this version is charged.
+    /// Returns the account of this version's signer.
     pub(super) fn account(&self) -> &str {
         let name = self.signer.as_deref().unwrap_or(UNNAMED);
         name.split_once('/').map_or(name, |(member, _)| member)
     }
 
-    /// Returns whether this is a deletion that the members made by vote.
-    pub(super) fn is_voted_deletion(&self) -> bool {
-        self.value.is_none() && self.client.0 == Digest::ZERO
+    /// Returns whether the members made this change by vote, in which case no account pays for it.
+    /// Below format 3, a change that was signed with the all-zero key looks the same.
+    pub(super) fn is_voted(&self) -> bool {
+        self.signer.is_none() && self.client.0 == Digest::ZERO
+    }
+
+    /// Returns whether `account` wrote this version.
+    pub(super) fn is_by(&self, account: &str) -> bool {
+        !self.is_voted() && self.account() == account
     }
 
     /// Appends the number, height, time and client, and then the signer's name with a u8 length

@@ -20,7 +20,7 @@ use super::draft::State;
 use super::form::unknown;
 use super::removals::Removals;
 use super::rights::Spaces;
-use super::rows::{self, EARLIER, ENTRY, Head, PAYER, REMOVAL, SPACE, Version};
+use super::rows::{self, CHARGE, EARLIER, ENTRY, Head, PAYER, REMOVAL, SPACE, Version};
 use super::space::Space;
 
 const VERSION: u8 = 1;
@@ -171,6 +171,11 @@ impl<'a> StateBuilder<'a> {
             [PAYER, prefix @ ..] => {
                 let payer = String::from_utf8_lossy(&body).into_owned();
                 self.payers.insert(Bytes::copy_from_slice(prefix), payer);
+            }
+            [CHARGE, ..] => {
+                let (_, account, amount) =
+                    rows::read_charge(&key, &body).ok_or(unknown("row", CHARGE))?;
+                self.counters.stored_bytes.add(account, amount);
             }
             [REMOVAL, _, ..] => {
                 self.removals

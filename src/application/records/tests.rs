@@ -152,6 +152,9 @@ fn signer(who: &str) -> Signer {
 }
 
 fn key_of(who: &str) -> PublicKey {
+    if who.ends_with("zero") {
+        return PublicKey(Digest::ZERO);
+    }
     PublicKey(Digest::of(Domain::Member, who.as_bytes()))
 }
 

@@ -202,6 +202,88 @@ fn a_transaction_of_too_many_keys_is_rejected_only_from_format_3() {
     }
 }
 
+#[test]
+fn scattered_pages_are_divided_within_a_block() {
+    let mut ledger = Ledger::of(3, Records::new());
+    let value = Bytes::from(vec![7; 3_800]);
+    let transact = |who, part: usize, add: &dyn Fn(Transaction, String) -> Transaction| {
+        let keys = (0..256).map(|it| format!("{part:02}{it:03}"));
+        let all = keys.fold(Transaction::default(), add);
+        (who, Operation::Transact(all).to_bytes().expect("short"))
+    };
+    let puts = (0..70).map(|part| transact("alice", part, &|all, key| all.put(key, value.clone())));
+    let results = ledger.block(&puts.collect::<Vec<_>>());
+    assert!(results.iter().all(|it| it.code == 0));
+
+    let check = |who, part| {
+        transact(who, part, &|all, key| {
+            all.only_if(key, Condition::Version(1))
+        })
+    };
+    let mut block: Vec<_> = (0..68).map(|part| check("bob", part)).collect();
+    block.extend([
+        check("bob", 0),
+        ("bob", bytes(&del("68000"))),
+        check("alice", 69),
+    ]);
+    let results = ledger.block(&block);
+    let codes = results[67..].iter().map(|it| code_name(it.code));
+    assert_eq!(
+        Vec::from_iter(codes),
+        ["crowded", "done", "done", "done"].map(Some)
+    );
+}
+
+#[test]
+fn the_all_zero_key_and_misplaced_salted_digests_are_denied_from_format_3() {
+    let digest = format!("forgettable:{}", Digest::ZERO);
+    for (format, want) in [(2, "done"), (3, "denied")] {
+        let mut ledger = small(format);
+        ledger.does("bob", space("s/", &["everybody"]));
+        for (who, operation) in [
+            ("zero", del("s/1")),
+            ("bob/zero", del("s/1")),
+            ("zero", put("1", "v")),
+            ("bob", put("s/1", &digest)),
+            ("stranger", put("1", &digest)),
+        ] {
+            ledger.does("bob", put("s/1", "v"));
+            assert_eq!(ledger.says(who, operation), want, "{who}");
+        }
+    }
+}
+
+#[test]
+fn a_purged_key_is_charged_until_its_expiry_row_is_gone() {
+    for (format, evict, want) in [(2, false, 0), (3, false, 131), (3, true, 131)] {
+        let mut ledger = small(format);
+        for round in 1..=2 {
+            ledger.does("bob", put("x/1", "v"));
+            ledger.does("bob", del("x/1"));
+            let creation = create("x/", &["alice"], json!({"evict": evict}));
+            assert_eq!(ledger.says("alice", creation), "done");
+            assert_eq!(
+                ledger.says("alice", json!({"remove_space": {"prefix": "x/"}})),
+                "done"
+            );
+            assert_eq!(
+                ledger.reloaded().used(Resource::StoredBytes, "bob"),
+                round * want
+            );
+        }
+        ledger.time_us += 31 * 86_400 * SECOND;
+        ledger.block(&[]);
+        ledger.block(&[]);
+        assert_eq!(ledger.reloaded().used(Resource::StoredBytes, "bob"), 0);
+        assert!(
+            ledger
+                .records
+                .entries()
+                .all(|(row, _)| ![rows::DUE, rows::CHARGE].contains(&row[0]))
+        );
+    }
+}
+
 fn any_operation(rng: &mut ChaCha8Rng) -> (&'static str, Vec<u8>) {
     const WHO: [&str; 5] = ["alice", "bob", "bob/app", "stranger", "vote"];
     let who = WHO[rng.random_range(0..WHO.len())];

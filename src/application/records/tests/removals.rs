@@ -144,7 +144,8 @@ fn a_claim_evicts_strangers_but_not_members() {
         &mut ledger,
         &[
             ("bob", put("kept/1", "1"), "done"),
-            ("alice", evict("kept/"), "done"),
+            ("stranger", put("kept/0", "1"), "done"),
+            ("alice", evict("kept/"), "occupied"),
             ("alice", space("in/", &["alice"]), "occupied"),
             ("stranger", evict("in/"), "denied"),
             ("alice", evict("in/"), "done"),
@@ -153,8 +154,45 @@ fn a_claim_evicts_strangers_but_not_members() {
     );
     settle(&mut ledger);
     assert_eq!(owners(&ledger), ["alice"]);
-    assert_eq!(keys(&ledger), ["kept/1"]);
-    assert_eq!(ledger.used(Resource::StoredBytes, ""), 0);
+    assert_eq!(keys(&ledger), ["kept/0", "kept/1"]);
+    assert_eq!(ledger.used(Resource::StoredBytes, ""), 6 + 1 + 128);
+}
+
+#[test]
+fn a_claim_of_a_large_prefix_stops_at_a_members_entry() {
+    let mut ledger = ledger();
+    let value = "v".repeat(100_000);
+    let many = (0..20).map(|it| ("stranger", bytes(&put(&format!("in/{it}"), &value))));
+    ledger.block(&many.collect::<Vec<_>>());
+    all_say(
+        &mut ledger,
+        &[
+            ("bob", put("in/z", "1"), "done"),
+            ("alice", evict("in/"), "done"),
+        ],
+    );
+    settle(&mut ledger);
+    assert_eq!(owners(&ledger).len(), 0);
+    assert_eq!(keys(&ledger), ["in/z"]);
+}
+
+#[test]
+fn a_value_that_the_members_voted_for_belongs_to_no_account() {
+    let mut ledger = ledger();
+    all_say(
+        &mut ledger,
+        &[
+            ("vote", put("alice/terms", "1"), "done"),
+            ("stranger", put("junk", "1"), "done"),
+            ("stranger", del("alice/terms"), "denied"),
+            ("alice", evict("alice/"), "occupied"),
+            ("vote", remove_account(""), "done"),
+        ],
+    );
+    settle(&mut ledger);
+    assert_eq!(keys(&ledger), ["alice/terms"]);
+    let used = [Resource::KeyBytes, Resource::StoredBytes];
+    assert_eq!(used.map(|it| ledger.reloaded().used(it, "")), [0, 0]);
 }
 
 #[test]
