@@ -2,7 +2,7 @@
 //!
 //! Voters see the name in a request, and anybody can make one. The id of a ballot that admits an
 //! applicant therefore covers the request, so an approval of that id cannot admit anything else. A
-//! vote that names only the applicant's key, such as `member invite`, counts on the same ballot.
+//! motion that names only the applicant's key, such as `member invite`, counts on the same ballot.
 //!
 //! Invariants:
 //! - A ballot that is bound to a request ends when the request changes or is removed.
@@ -36,8 +36,8 @@ impl Register {
         hasher.finish()
     }
 
-    /// Returns the id of the ballot that a vote for `id` counts on. If `id` is the digest of a
-    /// motion alone, that is the motion's bound ballot.
+    /// Returns the id of the open ballot on the motion with the digest `id`, which may be bound.
+    /// Only a proposal is resolved in this way. An approval or a rejection needs the exact id.
     pub(super) fn resolve_ballot(&self, id: &Digest) -> Digest {
         if !self.binds_ballots() || self.ballots.contains_key(id) {
             return *id;

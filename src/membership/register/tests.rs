@@ -2,6 +2,7 @@
 //! 'Operations of the ledger'. Operations inside blocks are tested in `consortium::ledger`.
 
 mod absence;
+mod consents;
 mod forms;
 #[cfg(feature = "threshold")]
 mod generation;

@@ -182,7 +182,9 @@ impl Register {
     /// the next committee, if one has been selected. This verifies no signature.
     ///
     /// Format 2 needs everybody, because its oldest programs cannot stop cleanly. Later formats
-    /// need n − f of each group that must be able to form a quorum after the switch.
+    /// need n − f of each group that must be able to form a quorum after the switch. There, a
+    /// member that has changed its identity key counts once, and can consent with either key.
+    /// Otherwise it could raise the threshold by adding entries, which needs no vote.
     #[doc(hidden)]
     pub fn has_enough_consents(&self, signatures: &Signatures, announced: &[MemberId]) -> bool {
         let voters = self.members.iter().filter(|(_, it)| it.status.has_vote());
@@ -193,12 +195,20 @@ impl Register {
             announced.iter().collect(),
         ];
         let consents = |id: &MemberId| signatures.contains_key(id) && self.consenter(id).is_some();
+        if self.rules_in_effect.format() < 3 {
+            return groups.iter().flatten().all(|id| consents(id));
+        }
+        // An id without an entry stands for a member of its own, which cannot consent.
+        let member = |id: &MemberId| self.members.get(id).map(|it| it.number).ok_or(*id);
+        let consenting: BTreeSet<_> = signatures
+            .keys()
+            .filter(|id| consents(id))
+            .map(member)
+            .collect();
         groups.iter().all(|group| {
-            let needed = match self.rules_in_effect.format() {
-                ..=2 => group.len(),
-                3.. => Majority::of(group.len()).needed.min(group.len()),
-            };
-            group.iter().filter(|id| consents(id)).count() >= needed
+            let group: BTreeSet<_> = group.iter().map(|id| member(id)).collect();
+            let needed = Majority::of(group.len()).needed.min(group.len());
+            group.intersection(&consenting).count() >= needed
         })
     }
 }

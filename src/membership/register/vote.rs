@@ -55,7 +55,7 @@ impl Register {
         is_approval: bool,
     ) -> Result<Done, Refusal> {
         let by = self.voter(signer)?;
-        let (id, height) = (&self.resolve_ballot(id), place.height);
+        let height = place.height;
         let ballot = self.ballots.get(id).filter(|b| !b.is_over(height));
         let ballot = ballot.ok_or(Refusal::NoBallot)?;
         let number = self.members[&by].number;

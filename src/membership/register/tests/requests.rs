@@ -57,7 +57,8 @@ fn votes_for_a_key_and_votes_for_its_request_add_up() {
     let (bound, approvals) = ask(&mut land, "delta");
     assert_eq!(approvals, 1);
     assert_eq!(land.invite(0, &applicant()), Err(Refusal::AlreadyVoted));
-    assert_eq!(land.approve(1, of_key), Ok(open(bound, 2, 3)));
+    assert_eq!(land.approve(1, of_key), Err(Refusal::NoBallot));
+    assert_eq!(land.invite(1, &applicant()), Ok(open(bound, 2, 3)));
     assert_eq!(land.approve(2, bound), Ok(Done::Effective));
     assert_eq!(land.status(&applicant()), Some(Status::Joining));
 }
@@ -119,4 +120,5 @@ fn format_2_keeps_approvals_when_a_request_changes_until_it_is_upgraded() {
     land.register.switch_to(LedgerRules::new(3, 0), land.height);
     assert_eq!(ask(&mut land, "admin"), (ballot, 1));
     assert_eq!(ask(&mut land, "root").1, 0);
+    assert_eq!(land.approve(1, ballot), Err(Refusal::NoBallot));
 }
