@@ -5,6 +5,7 @@
 //! `docs/operate/upgrade.md`.
 
 mod report;
+mod room;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -60,7 +61,11 @@ pub(crate) enum UpgradeCommand {
 pub(crate) async fn run(common: &Common, command: &UpgradeCommand) -> Result<(), Failure> {
     let targets = &Targets::find(common)?;
     let report = match command {
-        UpgradeCommand::Status => Report::of(&statuses(targets).await?),
+        UpgradeCommand::Status => {
+            let report = Report::of(&statuses(targets).await?);
+            warn_of_quotas(targets, &report).await;
+            report
+        }
         UpgradeCommand::Consent { format, revision } => {
             let wanted = LedgerRules::new(
                 format.unwrap_or(GENESIS_VERSION),
@@ -87,6 +92,25 @@ async fn statuses(targets: &Targets) -> Result<Vec<UpgradeStatus>, Failure> {
         ));
     }
     targets.responses(answers)
+}
+
+/// Names the accounts whose writes would stop when the ledger moves from format 2 to format 3.
+async fn warn_of_quotas(targets: &Targets, report: &Report) {
+    if report.rules.format() != 2 {
+        return;
+    }
+    match targets
+        .first(async |api, limit| api.usage(limit).await)
+        .await
+    {
+        Ok(usage) => room::warnings(&usage, &report.voters())
+            .into_iter()
+            .for_each(say),
+        Err(_) => say(
+            "warning: no member reported its usage, so check `consortium usage` yourself"
+                .to_owned(),
+        ),
+    }
 }
 
 /// Fails unless the ledger has at least this format. `what` names the feature that needs it.
@@ -140,6 +164,7 @@ async fn consent(
             "name the directory of a current member with --dir. An observer needs no consent",
         ));
     }
+    warn_of_quotas(targets, &before).await;
     for (folder, _) in &consenting {
         write_consent(folder, wanted)?;
     }

@@ -1,5 +1,8 @@
 //! Combines the members' responses into the output of the `upgrade` commands.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use serde::Serialize;
 
 use super::super::output::{or_dash, pairs, table};
@@ -29,6 +32,12 @@ struct Entry {
     /// The newest rules that the member's running program supports, if it responded.
     supported: Option<LedgerRules>,
     consents: bool,
+}
+
+impl Entry {
+    fn is_departing(&self) -> bool {
+        matches!(&*self.status, "leaving" | "excluded")
+    }
 }
 
 impl Report {
@@ -70,6 +79,12 @@ impl Report {
     /// Returns whether the consent of the member `id` counts.
     pub(super) fn counts(&self, id: &MemberId) -> bool {
         self.members.iter().any(|it| it.id == *id)
+    }
+
+    /// Returns the names of the members that have a vote.
+    pub(super) fn voters(&self) -> BTreeSet<Arc<str>> {
+        let voters = self.members.iter().filter(|it| !it.is_departing());
+        voters.map(|it| it.name.as_str().into()).collect()
     }
 
     pub(super) fn has_consent_of(&self, id: &MemberId) -> bool {
@@ -119,10 +134,7 @@ impl Report {
                 self.consents_max
             ));
         }
-        if self
-            .missing()
-            .any(|it| matches!(&*it.status, "leaving" | "excluded"))
-        {
+        if self.missing().any(Entry::is_departing) {
             notes.push(
                 "note: a member that is leaving or excluded counts until the view ends. \
                  `consortium key rotate --dir MEMBER_DIR` ends it"
