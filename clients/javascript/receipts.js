@@ -47,6 +47,8 @@ const NAME_MS = 60000;
 const CACHE_MAX = 4096;
 /** The result code of an operation that `kv` and `records` cannot decode. */
 const MALFORMED = 4;
+/** The result code of an operation that was ordered although it is invalid, from format 3. */
+const INVALID = 256;
 /** The fields of the ledger's own operations. Any other could pass for an application's write. */
 const LEDGER_FIELDS = ["ledger", "bytes", "name", "client", "moved", "member", "accusers"];
 
@@ -274,7 +276,9 @@ export class EventVerifier {
     const named = isWordKnown ? { code_name: ourWord } : word && { code_name: word };
     const result = { code, ...named, ...renderResult(data) };
 
-    const rendered = renderOperation(receipt.operation, application);
+    // Members show an invalid operation in hex unless they can decode it, and they are stricter.
+    const isUndecoded = code === INVALID && typeof claim.operation === "string";
+    const rendered = isUndecoded ? null : renderOperation(receipt.operation, application);
     const isOfLedger = receipt.operation[0] === 0;
     if (isOfLedger) {
       need(claim.operation?.bytes === hex(receipt.operation), differs);

@@ -223,6 +223,9 @@ pub trait Application: Send + Sync {
 
     /// Converts an operation to the JSON form that blocks and events show. The default is a hex
     /// string.
+    ///
+    /// This must not panic on any input, because from format 3 a block can contain operations that
+    /// [`Application::check`] rejects. Show those in hex.
     fn operation_to_json(&self, operation: &[u8]) -> Value {
         hex::encode(operation).into()
     }
@@ -242,7 +245,7 @@ pub trait Application: Send + Sync {
     }
 
     /// Returns the keys or key prefixes that `operation` acts on. Event filters use them to
-    /// select operations.
+    /// select operations. Like [`Application::operation_to_json`], this must accept any bytes.
     fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
         let _ = operation;
         Vec::new()

@@ -43,6 +43,8 @@ NAME_SECONDS = 60
 """Seconds of block time for which a confirmed signer name is not compared again."""
 CACHE_MAX = 4096
 """The most names, and the most headers, that are cached. A full cache is emptied."""
+INVALID = 256
+"""The result code of an operation that was ordered although it is invalid, from format 3."""
 LEDGER_FIELDS = {"ledger", "bytes", "name", "client", "moved", "member", "accusers"}
 """The fields of the ledger's own operations. Any other could pass for an application's write."""
 
@@ -245,7 +247,9 @@ class EventVerifier:
         need(digest("outcome", u(16, claim.code) + claim.value) == receipt.outcome, differs)
         need(claim.time in (None, receipt.time), differs)
         event, digits = replace(claim, time=receipt.time), receipt.operation.hex()
-        operation = read_operation(receipt.operation, self._application)
+        # Members show an invalid operation in hex unless they can decode it, and they are stricter.
+        is_undecoded = claim.code == INVALID and isinstance(claim.operation, str)
+        operation = None if is_undecoded else read_operation(receipt.operation, self._application)
         is_proved = True
         if receipt.operation.startswith(b"\0"):
             # An operation of the ledger itself, which may change the name of any key.

@@ -27,7 +27,15 @@ T_co = TypeVar("T_co", bound=Item, covariant=True)
 MALFORMED = (ArithmeticError, AttributeError, LookupError, RecursionError, TypeError, ValueError)
 """The exceptions that reading JSON of an unexpected shape can raise."""
 CODES = ("done", "absent", "mismatch", "full", "malformed", "raw", "denied", "fixed", "unmet")
-RECORDS_CODES = ("occupied", "needs_vote", "bad_rules", "no_space", "forgettable", "costly", "crowded")
+RECORDS_CODES = (
+    "occupied",
+    "needs_vote",
+    "bad_rules",
+    "no_space",
+    "forgettable",
+    "costly",
+    "crowded",
+)
 
 
 @dataclass(frozen=True)
