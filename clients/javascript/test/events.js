@@ -1,11 +1,13 @@
-// Checks when a follower of events gives up, against mock members on loopback.
+// Checks which events a follower accepts and when it gives up, against mock members on loopback.
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { test } from "node:test";
 
+import { bytes, hex, join, uint } from "../bytes.js";
 import { follow } from "../events.js";
+import { hash, sha256 } from "../hashes.js";
 import { EventVerifier } from "../receipts.js";
 
 const CHAIN = "00".repeat(32);
@@ -84,3 +86,49 @@ for (const [name, scripts, expected] of CASES) {
     assert.equal(await outcomeOf(scripts), expected);
   });
 }
+
+/**
+ * Verifies an event that shows `operation` as `shown`, against a mock member's receipt for it.
+ * @param {Uint8Array} operation @param {number} code @param {unknown} shown
+ */
+async function verify(operation, code, shown) {
+  const client = new Uint8Array(32);
+  const group = join([uint(64, 1), new Uint8Array(16), uint(64, operation.length), operation]);
+  const place = [uint(8, 1), uint(64, 0), uint(64, 1), client, uint(64, 7), hash("group", group)];
+  const receipt = join([...place, uint(32, 0), hash("outcome", uint(16, code))]);
+  const receipts = { size: 1, root: hex(sha256(join([[0], receipt]))) };
+  const headers = [{ view: 0, height: 1, timestamp_us: 1, receipts }];
+  const proof = { headers, receipts: [hex(receipt)], path: [], groups: [hex(group)] };
+  const server = createServer((_, response) => response.end(JSON.stringify(proof)));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
+  const url = new URL(`http://127.0.0.1:${port}/`);
+  const founders = [{ identity: hex(client), name: "alice" }];
+  // The header's certificate is not the subject of this test.
+  const proofs = /** @type {any} */ ({
+    genesis: { chain: CHAIN, application: "records", founders },
+    certified: () => ({ sequence: 1, seats: 1 }),
+  });
+  const claim = /** @type {any} */ ({
+    ...{ sequence: 0, height: 1, client: hex(client), clientSequence: 7n, signer: "alice" },
+    operation: shown,
+    result: { code, value: "" },
+  });
+  try {
+    return (await new EventVerifier([url], proofs, 1, {}).verify(url, [claim]).next()).value;
+  } finally {
+    server.close();
+    server.closeAllConnections();
+  }
+}
+
+test("an invalid operation may be shown in hex or decoded, but in no other form", async () => {
+  const key = "k".repeat(1025);
+  const put = join([[1], uint(32, key.length), bytes(key), uint(32, 1), bytes("v")]);
+  for (const shown of [hex(put), { put: { key, value: "v" } }]) {
+    assert.deepEqual((await verify(put, 256, shown)).operation, shown);
+  }
+  await assert.rejects(verify(put, 256, "00"), /differs from its proof/);
+  await assert.rejects(verify(put, 256, { put: { key, value: "w" } }), /differs from its proof/);
+  await assert.rejects(verify(put, 0, hex(put)), /differs from its proof/);
+});
