@@ -41,6 +41,13 @@ const IDLE: Duration = Duration::from_secs(4);
 /// The maximum number of redirects that one request follows.
 const REDIRECTIONS_MAX: usize = 10;
 
+/// How often a request is repeated if its connection closed before the request could be written.
+///
+/// In TLS 1.3, a server rejects a client's certificate after the client has finished its handshake.
+/// If that alert arrives just before the request is written, hyper reports only that the request
+/// was cancelled. This is rare even on a busy machine, so a few more connections reveal the alert.
+const UNSENT_RETRIES_MAX: usize = 5;
+
 /// A connection pool for one address.
 #[derive(Clone, Debug)]
 pub(super) struct ConnectionPool {
@@ -175,8 +182,13 @@ impl ConnectionPool {
         if let Some(authorization) = authorization {
             headers.insert(AUTHORIZATION, authorization.clone());
         }
-        let answer = self.client.request(request).await;
-        answer.map_err(|error| self.failed(&error))
+        let mut retries = 0..UNSENT_RETRIES_MAX;
+        loop {
+            match self.client.request(request.clone()).await {
+                Err(error) if was_not_sent(&error) && retries.next().is_some() => {}
+                answer => return answer.map_err(|error| self.failed(&error)),
+            }
+        }
     }
 
     /// Converts the error of a request that got no response.
@@ -272,6 +284,10 @@ fn authorization(url: &Url) -> Option<HeaderValue> {
 
 pub(super) fn broken(error: &(dyn Error + 'static)) -> AskError {
     AskError::Broken(innermost(error))
+}
+
+fn was_not_sent(error: &(dyn Error + 'static)) -> bool {
+    causes(error).any(|cause| cause.downcast_ref().is_some_and(hyper::Error::is_canceled))
 }
 
 /// Returns the message of the root cause. The outer errors only repeat the address.

@@ -89,6 +89,9 @@ fn clients_name_what_is_wrong_with_a_server_and_use_the_members_that_accept_them
     done(&place, "--dir ledger submit put k v");
     let cluster = cluster(&place);
     let url = |number: usize| cluster["members"][number]["api"].as_str().expect("a URL");
+    place.until("the member that is read has the value", || {
+        (place.run(&["get", "k", "--api", url(0)]).stdout == b"v\n").then_some(())
+    });
     let runtime = Runtime::new().expect("a runtime");
     certificates_are_checked(&place, &runtime, url(0));
     let fronts = [0, 1, 2, 3].map(|number| runtime.block_on(Front::start(url(number), None)));
