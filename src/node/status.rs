@@ -171,7 +171,7 @@ impl SharedStatus {
         match removal {
             _ if removal == before => {}
             Some(removal) => tracing::warn!("{}", of_removal(&removal)),
-            None => tracing::info!("this member has been admitted again"),
+            None => tracing::info!("this member receives blocks again"),
         }
     }
 

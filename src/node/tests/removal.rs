@@ -142,6 +142,9 @@ impl Ledger {
 }
 
 /// Waits until `node` reports `removal` wherever its operator looks, and rejects requests.
+///
+/// A member discards the others' notices whenever it applies a block, so its report is stable only
+/// after its last block.
 async fn assert_reports(node: &Node, removal: Removal) {
     let reported = until("it learns of its removal", || node.shared_status.removal()).await;
     assert_eq!(reported, removal);
@@ -183,8 +186,8 @@ async fn a_removed_member_is_told_and_cut_off_whatever_carries_the_blocks() {
         };
         let (mut ledger, last) = Ledger::start(parameters, overlay).await;
         let removal = ledger.exclude(last.handle().me()).await;
-        assert_reports(&last, removal).await;
         assert_cut_off(&last, removal).await;
+        assert_reports(&last, removal).await;
 
         let index = &ledger.members[0].handle.parts.index;
         let (archive, next) = (
@@ -217,8 +220,8 @@ async fn a_member_removed_while_offline_is_served_after_restarts_and_can_be_admi
     ledger.restart_members();
     ledger.write().await;
     let last = ledger.restart(3);
-    assert_reports(&last, removal).await;
     assert_cut_off(&last, removal).await;
+    assert_reports(&last, removal).await;
 
     let address = last.p2p_addr().to_string();
     last.shutdown().expect("a clean end");
@@ -323,8 +326,8 @@ async fn a_newcomer_that_is_removed_before_it_has_a_seat_gets_only_earlier_batch
     };
     let p2p = Some(socket);
     let newcomer = Node::start(Options { dir, config, p2p }).expect("it starts");
-    assert_reports(&newcomer, removal).await;
     assert_cut_off(&newcomer, removal).await;
+    assert_reports(&newcomer, removal).await;
     newcomer.shutdown().expect("a clean end");
     ledger.stop(last);
 }
