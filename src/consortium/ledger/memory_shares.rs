@@ -2,10 +2,12 @@
 //!
 //! A transaction counts for the account under whose name its key signs *now*. The counts therefore
 //! follow from the table and the register, and are the same however a member reached a height.
-//! Two things do not follow from the table, so the register stores them as *charges*:
+//! Three things do not follow from the table, so the register stores them as *charges*:
 //!
 //! - When a key changes its account, its transactions go on using up the old account's share until
 //!   they expire. Otherwise a member could fill its share, revoke the client, and start again.
+//! - The keys of a former member count for [`FORMER`] until their transactions have expired.
+//!   Otherwise voting out a member would move its flood to the keys without a name.
 //! - A member that has no room left can still execute [`RESERVE`] of the ledger's own operations,
 //!   such as votes. Each member has its own reserve, so it does not matter whether the operations
 //!   of one member are meant seriously.
@@ -14,7 +16,7 @@
 //! - An account that is within its share is not rejected because of other accounts.
 //! - The table never has more than [`remembered_ceiling`] entries.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use consortium_blocks::Parameters;
@@ -27,6 +29,10 @@ use super::Ledger;
 
 /// The number of governance transactions that a member can have remembered beyond its room.
 pub const RESERVE: u64 = 256;
+/// The account of the keys of all former members. It has no share, and no member has this name.
+const FORMER: &str = "(former members)";
+/// The serial number that stands for [`FORMER`].
+const FORMER_NUMBER: u32 = u32::MAX;
 /// Charges end at multiples of the longest expiry divided by this number. Rounding bounds the
 /// number of charges that the register stores for one member.
 const ENDS_PER_EXPIRY: u64 = 8;
@@ -46,7 +52,7 @@ fn remembered_ceiling(parameters: &Parameters) -> usize {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Remembered {
-    /// The member's name, or [`UNNAMED`].
+    /// The member's name, [`UNNAMED`], or `(former members)`.
     pub account: String,
     /// The number of remembered transactions of the account's keys.
     pub count: u64,
@@ -112,7 +118,7 @@ impl<'a> MemoryRoom<'a> {
             return false;
         }
         let is_counted = !self.unused.is_empty();
-        let account = is_counted.then(|| self.ledger.register.account_of(client));
+        let account = is_counted.then(|| self.ledger.memory_account(client));
         let own = account.and_then(|account| self.unused.get_mut(&account));
         let room = own.filter(|own| **own > 0).unwrap_or(&mut self.free);
         room.checked_sub(1).map(|less| *room = less).is_some()
@@ -158,8 +164,24 @@ impl Ledger {
             account.or_insert_with(|| of(Some(number), name)).count += count;
             unnamed.count -= count;
         }
+        let former = self.register.former_keys(self.height().next());
+        for key in former.filter(|key| self.register.account_of(key).is_none()) {
+            let (count, _) = self.memory.of_client(key);
+            let account = accounts.entry(Some(FORMER_NUMBER));
+            account
+                .or_insert_with(|| of(Some(FORMER_NUMBER), FORMER))
+                .count += count;
+            unnamed.count -= count;
+        }
         accounts.insert(None, unnamed);
         accounts
+    }
+
+    /// Returns the serial number of the account for which the transactions of `key` count.
+    fn memory_account(&self, key: &PublicKey) -> Option<u32> {
+        let is_former = || (self.register).charged(Charge::Former(*key), self.height().next()) > 0;
+        let named = self.register.account_of(key);
+        named.or_else(|| is_former().then_some(FORMER_NUMBER))
     }
 
     fn memory_division(&self) -> Division<'_> {
@@ -181,10 +203,13 @@ impl Ledger {
             let until = Height(until.0.next_multiple_of(step.max(1)));
             *charges.entry((charge, until)).or_default() += count;
         };
-        for (member, expiries) in reserved {
-            for expiry in expiries {
-                add(Charge::Reserve(*member), 1, *expiry);
-            }
+        for (member, expiries) in reserved.iter().filter(|(_, it)| !it.is_empty()) {
+            // A later copy in the block can raise a transaction's expiry, so the charge lasts as
+            // long as any transaction of the member's key.
+            let key = before.members().find(|(_, it)| it.number == *member);
+            let last = key.map(|(_, it)| self.memory.of_client(&it.identity).1);
+            let until = expiries.iter().copied().chain(last).max().unwrap_or(height);
+            add(Charge::Reserve(*member), expiries.len() as u64, until);
         }
         if before.rules_in_effect().has_quotas() && !Arc::ptr_eq(before, &self.register) {
             let after = &self.register;
@@ -193,11 +218,16 @@ impl Ledger {
                 .map(|(key, number, _)| (key, Some(number)));
             let unnamed = after.accounts().map(|(key, ..)| (key, None));
             let unnamed = unnamed.filter(|(key, _)| before.account_of(key).is_none());
+            let staying: BTreeSet<u32> = after.accounts().map(|(_, number, _)| number).collect();
             for (key, old) in named.chain(unnamed) {
                 if after.account_of(key) != old
                     && let (count @ 1.., last) = self.memory.of_client(key)
                 {
-                    add(Charge::Departed(old), count, last);
+                    if old.is_some_and(|member| !staying.contains(&member)) {
+                        add(Charge::Former(*key), 1, last);
+                    } else {
+                        add(Charge::Departed(old), count, last);
+                    }
                 }
             }
         }

@@ -4,7 +4,7 @@
 //! `consortium_blocks::quota` explains the shares, and the ledger's `memory_shares` module explains
 //! the charges. All of this is empty below format 3, and is stored only if it is not empty.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_blocks::NAME_BYTES_MAX;
 use consortium_blocks::quota::{Resource, Shares, UNNAMED};
@@ -77,6 +77,8 @@ pub enum Charge {
     Departed(Option<u32>),
     /// The transactions that used this member's reserve for governance.
     Reserve(u32),
+    /// Marks a key of a former member while it has remembered transactions.
+    Former(PublicKey),
 }
 
 /// The voted shares, and the number of transactions of each charge by the height at which it ends.
@@ -122,11 +124,13 @@ impl Quotas {
         }
         out.number(self.charges.len() as u64);
         for ((charge, until), count) in &self.charges {
-            let (kind, member) = match charge {
-                Charge::Departed(member) => (0, member.map_or(u64::MAX, u64::from)),
-                Charge::Reserve(member) => (1, u64::from(*member)),
+            match charge {
+                Charge::Departed(member) => {
+                    out.number(0).number(member.map_or(u64::MAX, u64::from))
+                }
+                Charge::Reserve(member) => out.number(1).number(u64::from(*member)),
+                Charge::Former(key) => out.number(2).raw(key.as_bytes()),
             };
-            out.number(kind).number(member);
             out.number(until.0).number(*count);
         }
     }
@@ -159,6 +163,17 @@ impl Register {
         let roster = self.roster.iter();
         let charges = roster.flat_map(|it| it.quotas.charges.range(range.clone()));
         charges.fold(0, |sum, (_, count)| sum.saturating_add(*count))
+    }
+
+    /// Iterates over the keys that have a [`Charge::Former`] in the block at `height`.
+    #[doc(hidden)]
+    pub fn former_keys(&self, height: Height) -> impl Iterator<Item = &PublicKey> {
+        let charges = self.roster.iter().flat_map(|it| it.quotas.charges.keys());
+        let keys = charges.filter_map(move |(charge, until)| match charge {
+            Charge::Former(key) => (*until >= height).then_some(key),
+            Charge::Departed(_) | Charge::Reserve(_) => None,
+        });
+        keys.collect::<BTreeSet<_>>().into_iter()
     }
 
     /// Adds `count` transactions to `charge` up to the height `until`, and drops the charges that
