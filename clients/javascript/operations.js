@@ -40,7 +40,7 @@ const ENTRY_PROPERTIES = ["state", "version", "height", "time", "client", "signe
 /** @type {Mode[]} */
 const MODES = ["change", "grow", "once"];
 const CODES = `done absent mismatch full malformed raw denied fixed unmet occupied needs_vote
-  bad_rules no_space forgettable costly crowded`.split(/\s+/);
+  bad_rules no_space forgettable costly reserved`.split(/\s+/);
 /** What a value of a forgettable space begins with. */
 const MARK = "forgettable:";
 

@@ -17,15 +17,6 @@ use crate::application::{code_name, kv};
 use crate::client::Client;
 use crate::node::shell_quoting::word;
 
-/// The beginnings of the reasons for `denied` that have nothing to do with a space's writers.
-const OWN_ADVICE: [&str; 5] = [
-    "the all-zero key ",
-    "the value has the form ",
-    "the prefix ",
-    "a member is creating ",
-    "the signer's entries ",
-];
-
 /// Returns an error if the submitted transaction executed but was rejected.
 pub(super) async fn judge(
     client: &Client,
@@ -56,8 +47,8 @@ pub(super) async fn rejection(client: &Client, operation: &[u8], outcome: &Outco
     let spaces = || on_ledger("space show");
     let next = match code {
         // These reasons contain their own advice.
-        Code::Denied if OWN_ADVICE.iter().any(|it| outcome.value.starts_with(it)) => "".into(),
-        Code::Costly | Code::Crowded => "see the limits on work in docs/operate/quotas.md".into(),
+        Code::Reserved => "".into(),
+        Code::Costly => "see the limits on work in docs/operate/quotas.md".into(),
         Code::Denied => denied(client, operation, outcome).await,
         Code::NeedsVote => "repeat the command with --vote to ask the members to vote on this \
              change"

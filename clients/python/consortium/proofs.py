@@ -34,7 +34,7 @@ RECORDS_CODES = (
     "no_space",
     "forgettable",
     "costly",
-    "crowded",
+    "reserved",
 )
 
 

@@ -3,14 +3,15 @@
 //!
 //! Work is counted in bytes, from the sizes of pages and before they are read. It never depends on
 //! which pages are in memory, so all members count the same. A block's work is divided between the
-//! accounts like any other resource, so costly operations cannot get other accounts' rejected.
+//! accounts like any other resource, so costly operations cannot hold up other accounts'. An
+//! operation that does not fit into the block is [postponed](Outcome::postponed), never rejected.
 //!
 //! The constants and the rejection texts are part of certified results, so they must not change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use consortium_blocks::quota::{Division, Resource, UNNAMED, beyond_share};
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, PublicKey};
 
 use super::super::kv::{self, STATE_BYTES_MAX};
 use super::super::tree::LEAF_BYTES_MAX;
@@ -28,14 +29,14 @@ pub const OPERATION_WORK: u64 = 4 << 20;
 pub const WORK_PER_BYTE: u64 = 8;
 /// The work for each key that an operation names, in addition to the pages that it touches.
 const KEY_WORK: u64 = 1 << 10;
-/// The number of keys that the operations of a block may name. It is several times what a full
-/// block of the shortest puts needs.
-const BLOCK_KEYS: u64 = 256 << 10;
+/// The number of keys that the operations of a block may name. It is about what a full block of
+/// the shortest puts needs, so that transactions of many keys make no block slower than those do.
+const BLOCK_KEYS: u64 = 64 << 10;
 /// The bytes of results and of oversized pages that a block may use beyond what its operations'
 /// own sizes allow.
-const BLOCK_LONG_BYTES: u64 = 64 << 20;
+const BLOCK_LONG_BYTES: u64 = 32 << 20;
 /// The bytes of ordinary pages that a block may touch beyond what its operations' own sizes allow.
-const BLOCK_PAGE_BYTES: u64 = 64 << 20;
+const BLOCK_PAGE_BYTES: u64 = 32 << 20;
 /// The bytes of ordinary pages that never count towards [`BLOCK_PAGE_BYTES`]. A put touches three
 /// pages: those of its entry, of the version that it replaces, and of the one that it drops.
 const PUT_PAGE_BYTES: u64 = 3 * LEAF_BYTES_MAX as u64;
@@ -98,11 +99,10 @@ impl<'a> BlockWork<'a> {
         let account = signer.account();
         let share = self.division.share(account).max(self.share_min);
         let beyond = beyond_share(self.used.of(account), share, amount);
-        let why = "the signer has used its share of this block's work: submit the operation again";
         self.free = self
             .free
             .checked_sub(beyond)
-            .ok_or_else(|| refused(Code::Crowded, why))?;
+            .ok_or_else(Outcome::postponed)?;
         self.used.add(account, amount);
         Ok(())
     }
@@ -117,6 +117,8 @@ pub(super) struct Budget<'a> {
     /// The ordinary pages that are paid for, and the oversized ones whose rewriting is, each with
     /// [`Draft::applications`].
     paid: BTreeSet<(u64, Digest)>,
+    /// The keys that had an operation postponed. Their later operations must not overtake it.
+    postponed: BTreeSet<PublicKey>,
     /// The work that has been counted for all operations.
     pub(super) work: u64,
 }
@@ -146,6 +148,7 @@ impl<'a> Budget<'a> {
             long_bytes: BlockWork::new(BLOCK_LONG_BYTES, SHARE_BYTES_MIN, signers),
             page_bytes: BlockWork::new(BLOCK_PAGE_BYTES, SHARE_BYTES_MIN, signers),
             paid: BTreeSet::new(),
+            postponed: BTreeSet::new(),
             work: 0,
         }
     }
@@ -231,6 +234,19 @@ impl<'a, 'b> Meter<'a, 'b> {
             prepaid: SHORT_RESULT_BYTES + by_size,
             prepaid_pages: PUT_PAGE_BYTES + by_size,
             pages: BTreeSet::new(),
+        }
+    }
+
+    /// Returns whether an earlier operation of the signer's key was postponed in this block.
+    pub(super) fn must_wait(&self) -> bool {
+        let both = self.budget.as_ref().zip(self.signer.key());
+        both.is_some_and(|(budget, key)| budget.postponed.contains(key))
+    }
+
+    /// Records the outcome of an operation that did not succeed.
+    pub(super) fn note_refusal(&mut self, refusal: &Outcome) {
+        if let Some(budget) = self.budget.as_mut().filter(|_| refusal.is_postponed()) {
+            budget.postponed.extend(self.signer.key());
         }
     }
 

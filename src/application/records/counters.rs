@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use consortium_crypto::{Digest, Domain};
 
 use super::super::kv::ENTRY_BYTES;
 use super::super::map::VALUE_BYTES_MAX;
@@ -54,6 +54,10 @@ fn stored_charge(key: &[u8], version: &Version) -> u64 {
     } else {
         version_charge(key, value)
     }
+}
+
+fn short_name(key: &[u8]) -> Digest {
+    Digest::of(Domain::Operation, key)
 }
 
 /// An amount for each account that has any. Cloning it takes constant time.
@@ -100,7 +104,8 @@ pub(super) struct Counters {
     pub(super) stored_bytes: Tally,
     /// For each key, the accounts of its earlier versions whose forgettable values are still kept,
     /// with their numbers. With this, `forget` releases them without reading the key's history.
-    unerased: BTreeMap<Bytes, Vec<(Box<str>, u64)>>,
+    /// Keys are replaced by their [`short_name`], because format 2 does not bound their total size.
+    unerased: BTreeMap<Digest, Vec<(Box<str>, u64)>>,
 }
 
 impl Counters {
@@ -128,10 +133,7 @@ impl Counters {
         let account = version.account();
         self.stored_bytes.add(account, stored_charge(key, version));
         if is_kept_elsewhere(version) {
-            let accounts = self
-                .unerased
-                .entry(Bytes::copy_from_slice(key))
-                .or_default();
+            let accounts = self.unerased.entry(short_name(key)).or_default();
             match accounts.binary_search_by(|(other, _)| (**other).cmp(account)) {
                 Ok(index) => accounts[index].1 += 1,
                 Err(index) => accounts.insert(index, (account.into(), 1)),
@@ -144,17 +146,15 @@ impl Counters {
         let account = version.account();
         self.stored_bytes
             .subtract(account, stored_charge(key, version));
-        if let Some(accounts) = self
-            .unerased
-            .get_mut(key)
-            .filter(|_| is_kept_elsewhere(version))
+        if is_kept_elsewhere(version)
+            && let Some(accounts) = self.unerased.get_mut(&short_name(key))
         {
             accounts.retain_mut(|(other, count)| {
                 *count -= u64::from(**other == *account);
                 *count > 0
             });
             if accounts.is_empty() {
-                self.unerased.remove(key);
+                self.unerased.remove(&short_name(key));
             }
         }
     }
@@ -165,7 +165,7 @@ impl Counters {
             self.stored_bytes
                 .subtract(head.version.account(), FORGETTABLE_BYTES);
         }
-        for (account, count) in self.unerased.remove(key).unwrap_or_default() {
+        for (account, count) in self.unerased.remove(&short_name(key)).unwrap_or_default() {
             self.stored_bytes
                 .subtract(&account, count * FORGETTABLE_BYTES);
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use bytes::Bytes;
-use consortium_blocks::quota::{Resource, UNNAMED};
+use consortium_blocks::quota::Resource;
 use consortium_crypto::{Digest, PublicKey};
 
 use super::super::kv::{self, outcome};
@@ -59,7 +59,9 @@ impl Growth {
 
 impl Step<'_, '_> {
     pub(super) fn run(mut self, bytes: &[u8]) -> Outcome {
-        let done = if self.has_quotas() && Operation::count_keys(bytes) > Some(KEYS_MAX) {
+        let done = if self.meter.must_wait() {
+            Some(Err(Outcome::postponed()))
+        } else if self.has_quotas() && Operation::count_keys(bytes) > Some(KEYS_MAX) {
             Some(Err(costly()))
         } else if !self.has_quotas() && Operation::has_format_3_tag(bytes) {
             None
@@ -72,7 +74,10 @@ impl Step<'_, '_> {
         };
         match done {
             Some(Ok(bytes)) => outcome(kv::Code::Done, bytes),
-            Some(Err(refusal)) => refusal,
+            Some(Err(refusal)) => {
+                self.meter.note_refusal(&refusal);
+                refusal
+            }
             None => bare_outcome(kv::Code::Malformed),
         }
     }
@@ -249,7 +254,7 @@ impl Step<'_, '_> {
         // Anyone can sign for this key, and its versions would pass for the free ones of a vote.
         if self.signer.key() == Some(&PublicKey(Digest::ZERO)) {
             let why = "the all-zero key cannot write: sign with another key";
-            return Err(refused(Code::Denied, why));
+            return Err(refused(Code::Reserved, why));
         }
         let is_put = new.is_some();
         let (space, account) = (self.spaces.of(key), self.signer.account());
@@ -261,17 +266,13 @@ impl Step<'_, '_> {
         if new.is_some_and(is_stand_in) && !space.is_some_and(|it| it.rules.is_forgettable) {
             let why = "the value has the form of a salted digest, which only a forgettable space \
                        takes: choose another value";
-            return Err(refused(Code::Denied, why));
+            return Err(refused(Code::Reserved, why));
         }
         if is_put {
             self.check_not_removed(space)?;
-            if *self.signer != Signer::Vote
-                && account == UNNAMED
-                && space.is_none()
-                && self.removals.is_claimed(key)
-            {
+            if *self.signer != Signer::Vote && space.is_none() && self.removals.is_claimed(key) {
                 let why = "a member is creating a space on this prefix: choose another key";
-                return Err(refused(Code::Denied, why));
+                return Err(refused(Code::Reserved, why));
             }
         }
         let Some(head) = head else {

@@ -14,7 +14,7 @@ use super::super::tree::LEAF_BYTES_MAX;
 use super::super::{Outcome, Signer};
 use super::execute::Step;
 use super::operation::{Code, SpaceChange};
-use super::removals::{Kind, is_evicted};
+use super::removals::{Kind, claim_body, is_evicted};
 use super::reserved;
 use super::rights::refused;
 use super::rows::{self, APPROVALS, ENTRY, Head, SPACE};
@@ -46,11 +46,11 @@ impl Step<'_, '_> {
     pub(super) fn claim_space(&mut self, prefix: Bytes, rules: Rules) -> Result<(), Outcome> {
         let space = self.new_space(prefix, rules)?;
         let (account, prefix) = (space.first_account(), &space.prefix);
-        if self.removals.has(Kind::Claim, prefix) || self.removals.claim_of(account).is_some() {
-            let why = "this member or this prefix has a claim in progress: wait until it ends";
+        if self.removals.claim_of(account).is_some() {
+            let why = "this member has a claim in progress: wait until it ends";
             return Err(refused(Code::Occupied, why));
         }
-        // A prefix that is too large to look at here is checked while its keys are removed.
+        // A prefix that is too large to look at here is checked before its keys are removed.
         let stays = |head: &Head| !is_evicted(&space, &head.version);
         let found = self.heads(prefix, usize::MAX, stays)?.unwrap_or_default();
         if found.iter().any(|(_, head)| stays(head)) {
@@ -58,8 +58,9 @@ impl Step<'_, '_> {
             return Err(refused(Code::Occupied, why));
         }
         self.take_space(account)?;
+        let body = claim_body(&[ENTRY], &space);
         self.removals
-            .set(self.draft, Kind::Claim, prefix, Some(space.to_body()));
+            .set(self.draft, Kind::Claim, prefix, Some(body));
         Ok(())
     }
 
@@ -140,7 +141,7 @@ impl Step<'_, '_> {
         let account = self.signer.account().as_bytes();
         if *self.signer != Signer::Vote && self.removals.has(Kind::Account, account) {
             let why = "the signer's entries are being removed by vote: wait until that has ended";
-            return Err(refused(Code::Denied, why));
+            return Err(refused(Code::Reserved, why));
         }
         Ok(())
     }
@@ -165,6 +166,10 @@ impl Step<'_, '_> {
         if self.has_quotas() {
             reserved::check_member_space(&space.prefix, self.signer, self.signers)?;
             self.check_not_removed(None)?;
+            if self.removals.overlaps_claim(&space.prefix) {
+                let why = "a member is creating a space that overlaps this prefix";
+                return Err(refused(Code::Occupied, why));
+            }
         }
         Ok(space)
     }

@@ -55,8 +55,8 @@ pub enum Operation {
     /// except that from format 3 a vote removes it like [`Operation::ClearSpace`].
     RemoveSpace(Bytes),
     /// Like [`Operation::CreateSpace`], but first removes the deleted keys under the prefix and the
-    /// entries that unnamed keys wrote there. This can take several blocks, and it ends without a
-    /// space if it finds a member's entry. It requires format 3.
+    /// entries that unnamed keys wrote there. This can take several blocks. If the prefix has a
+    /// member's entry, it removes nothing and creates no space. It requires format 3.
     ClaimSpace(Bytes, Rules),
     /// Removes a space together with all its entries, which can take several blocks. It requires a
     /// vote of the members and format 3.
@@ -360,9 +360,9 @@ pub enum Code {
     Forgettable = 13,
     /// The operation touches too many keys or too much stored data. It has to be split.
     Costly = 14,
-    /// The signer's account has used up its share of the block's work. The same operation can
-    /// succeed in a later block.
-    Crowded = 15,
+    /// The ledger reserves the prefix, the signing key or the form of the value for another use, or
+    /// a removal in progress holds it. The text says what to do instead.
+    Reserved = 15,
 }
 
 const CODES: [(Code, &str); 10] = [
@@ -375,7 +375,7 @@ const CODES: [(Code, &str); 10] = [
     (Code::NoSpace, "no_space"),
     (Code::Forgettable, "forgettable"),
     (Code::Costly, "costly"),
-    (Code::Crowded, "crowded"),
+    (Code::Reserved, "reserved"),
 ];
 
 impl TryFrom<u16> for Code {

@@ -38,8 +38,8 @@ const ITEM_WORK: u64 = 128;
 pub(super) enum Kind {
     /// Removes an account's spaces and entries. The body is the row key at which to continue.
     Account = b'a',
-    /// Removes strangers' entries under a prefix, and then creates a space there. The body is the
-    /// space.
+    /// Checks that a prefix has only strangers' entries, removes them, and then creates a space
+    /// there. The body comes from [`claim_body`].
     Claim = b'c',
     /// Removes the entries of a space, and then the space. The body is empty.
     Space = b's',
@@ -83,17 +83,17 @@ impl Removals {
         self.claims().any(|(prefix, _)| key.starts_with(prefix))
     }
 
+    /// Returns whether a space with this prefix would overlap one that is being claimed.
+    pub(super) fn overlaps_claim(&self, prefix: &[u8]) -> bool {
+        self.is_claimed(prefix) || self.claims().any(|(other, _)| other.starts_with(prefix))
+    }
+
     /// Returns the prefix that `account` is claiming. It can claim only one at a time.
     pub(super) fn claim_of(&self, account: &str) -> Option<Bytes> {
-        let spaces = self
-            .claims()
-            .map(|(prefix, body)| Space::from_body(prefix, body));
-        let mut spaces = spaces.flatten();
-        Some(
-            spaces
-                .find(|space| space.owner.member() == Some(account))?
-                .prefix,
-        )
+        let claims = self.claims();
+        let mut claims = claims.filter_map(|(prefix, body)| read_claim(prefix, body));
+        let (_, space) = claims.find(|(_, space)| space.owner.member() == Some(account))?;
+        Some(space.prefix)
     }
 
     /// Adds a row that was loaded from storage.
@@ -118,6 +118,21 @@ impl Removals {
     }
 }
 
+/// Encodes a claim as the length (u16) of `unchecked`, `unchecked` and the space. `unchecked` is
+/// the row key at which the check of the prefix continues, and is empty once that check has passed.
+pub(super) fn claim_body(unchecked: &[u8], space: &Space) -> Bytes {
+    let length = u16::try_from(unchecked.len()).expect("a row key's length must fit in u16");
+    [&length.to_le_bytes(), unchecked, &space.to_body()]
+        .concat()
+        .into()
+}
+
+fn read_claim<'a>(prefix: &[u8], body: &'a [u8]) -> Option<(&'a [u8], Space)> {
+    let (length, rest) = body.split_first_chunk()?;
+    let (unchecked, space) = rest.split_at_checked(u16::from_le_bytes(*length).into())?;
+    Some((unchecked, Space::from_body(prefix, space).ok()?))
+}
+
 /// Returns whether a claim for `space` removes a key with this newest version.
 pub(super) fn is_evicted(space: &Space, newest: &Version) -> bool {
     let owner = space.first_account();
@@ -127,7 +142,7 @@ pub(super) fn is_evicted(space: &Space, newest: &Version) -> bool {
         || is_own_prefix && !newest.is_voted() && !newest.is_by(owner)
 }
 
-/// Says that the block's work is used up, and at which row key the removal continues.
+/// Says that the block's work is used up, and where the removal continues.
 struct Paused(Bytes);
 
 /// Does one block's work on the removals.
@@ -166,22 +181,30 @@ impl Remover<'_> {
             };
             match (done, kind) {
                 (Ok(()), _) => self.removals.set(self.draft, kind, target, None),
-                (Err(Paused(from)), Kind::Account | Kind::Trim) => {
+                (Err(Paused(from)), Kind::Account | Kind::Claim | Kind::Trim) => {
                     self.removals.set(self.draft, kind, target, Some(from));
                 }
-                // The rows that these have handled are gone, so they continue at their prefix.
-                (Err(_), Kind::Claim | Kind::Space) => {}
+                // The rows that it has handled are gone, so it continues at its prefix.
+                (Err(_), Kind::Space) => {}
             }
         }
         self.work
     }
 
     fn claim(&mut self, prefix: &[u8], body: &[u8]) -> Result<(), Paused> {
-        let space = Space::from_body(prefix, body).ok();
-        let Some(space) = space.filter(|_| self.spaces.overlapping(prefix).is_none()) else {
+        let Some((unchecked, space)) = read_claim(prefix, body) else {
             return Ok(());
         };
-        let is_empty = self.each_head(prefix, &[], |this, key, head| {
+        if !unchecked.is_empty() {
+            let checked = self.each_head(prefix, unchecked, |_, _, head| {
+                Ok(is_evicted(&space, &head.version))
+            });
+            if !checked.map_err(|Paused(from)| Paused(claim_body(&from, &space)))? {
+                return Ok(());
+            }
+        }
+        // Since the claim began, only a vote can have put an entry here that must stay.
+        let removed = self.each_head(prefix, &[], |this, key, head| {
             let goes = is_evicted(&space, &head.version);
             if goes {
                 this.remove_key(key, head.clone())?;
@@ -189,8 +212,8 @@ impl Remover<'_> {
                     .charge_expiry_row(key, &head, this.block.timestamp_us);
             }
             Ok(goes)
-        })?;
-        if is_empty {
+        });
+        if removed.map_err(|_| Paused(claim_body(&[], &space)))? {
             self.spaces.store(self.draft, space, None);
         }
         Ok(())

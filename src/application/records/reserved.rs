@@ -83,7 +83,7 @@ pub(super) fn check_member_space(
 fn reserved_for(member: &str) -> Outcome {
     let why =
         format!("the prefix {member}/ is reserved for the member {member}: choose another one");
-    refused(Code::Denied, why)
+    refused(Code::Reserved, why)
 }
 
 /// The effect of one change in a transaction, with the version number that the change created. If a

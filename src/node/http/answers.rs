@@ -113,7 +113,7 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
         certificate,
         client,
     } = settlement;
-    let is_alone = transactions.len() == 1;
+    let (is_alone, mut busy) = (transactions.len() == 1, None);
     let settled = transactions.into_iter().map(|(sequence, settled)| {
         let refused = |refusal: Refusal| {
             api::Settled::Refused(api::Refused {
@@ -143,7 +143,7 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
             Settled::Answered(Verdict::Busy, _) => api::Settled::Refused(api::Refused {
                 client,
                 sequence,
-                error: no_room_to_remember(),
+                error: busy.get_or_insert_with(|| why_busy(parts, &client)).clone(),
             }),
             Settled::Answered(Verdict::NotListed, _) => refused(Refusal::NotListed),
         }
@@ -155,8 +155,17 @@ pub(crate) fn answers(parts: &Parts, settlement: Settlement, wait: Wait) -> Answ
     }
 }
 
-/// Returns the `busy` error for a transaction that the ledger has no room to remember.
-fn no_room_to_remember() -> api::Problem {
+/// Returns the `busy` error for a transaction that was ordered but not executed. The verdict does
+/// not say which limit was hit, so the signer's room for remembered transactions decides the text.
+fn why_busy(parts: &Parts, client: &PublicKey) -> api::Problem {
+    if super::usage::has_room_to_remember(parts, client) {
+        let help = "The transaction had no effect. Send it again with the same sequence number.";
+        return api::Problem {
+            message: "busy: the signer has used its share of the block's work".into(),
+            help: help.into(),
+            ..Refusal::Busy { retry_after_ms: 50 }.into()
+        };
+    }
     let help = "The request had no effect. Room returns as transactions expire, so send it again \
                 later, with an earlier expiry if you can. GET /v1/usage shows who uses the room.";
     api::Problem {

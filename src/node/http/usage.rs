@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicU64;
 
 use consortium_api::{AccountUsage, ResourceUsage, Usage};
 use consortium_blocks::quota::{Division, Resource, UNNAMED};
+use consortium_crypto::PublicKey;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -54,6 +55,18 @@ pub(super) fn usage(parts: &Parts) -> Usage {
         usage.resources.push(report);
     }
     usage
+}
+
+/// Returns whether the ledger has shares, and the account of `client` has room for more remembered
+/// transactions.
+pub(super) fn has_room_to_remember(parts: &Parts, client: &PublicKey) -> bool {
+    let ((height, register), usage) = (parts.shared_status.register(), usage(parts));
+    let signer = register.signer(client, height.next());
+    let mut reports = usage.resources.iter();
+    let report = reports.find(|it| it.resource == Resource::Transactions.name());
+    let mut accounts = report.into_iter().flat_map(|it| &it.accounts);
+    usage.has_shares
+        && accounts.any(|it| it.member.as_deref() == signer.member() && it.available > 0)
 }
 
 /// Describes one resource. Without a `division`, all of it is common room. `departed` is what uses

@@ -360,12 +360,7 @@ impl<'a> Outbox<'a> {
             return std::future::pending().await;
         };
         let told = (&mut oldest.told).await.or(Err(ClientError::Closed))??;
-        let codes = [Code::Costly as u16, Code::Crowded as u16];
-        if told
-            .result
-            .as_ref()
-            .is_some_and(|it| codes.contains(&it.code))
-        {
+        if told.result.as_ref().map(|it| it.code) == Some(Code::Costly as u16) {
             let too_costly_at = Some(Instant::now());
             self.backlog.set(Backlog {
                 too_costly_at,

@@ -24,6 +24,14 @@ fn flood(
     (done, results.pop().expect("one result for each operation"))
 }
 
+fn word(outcome: &Outcome) -> &'static str {
+    if outcome.is_postponed() {
+        "postponed"
+    } else {
+        code_name(outcome.code).expect("a known code")
+    }
+}
+
 /// Returns a key that is charged 400 `key_bytes`.
 fn key(who: &str, number: usize) -> String {
     format!("{who:_<8}{number:040}")
@@ -169,9 +177,9 @@ fn work_is_bounded_for_an_operation_and_divided_within_a_block() {
     block.extend([get("alice", 499), get("stranger", 498), get("bob", 0)]);
     let results = ledger.block(&block);
     let returned: usize = results.iter().map(|it| it.bytes.len()).sum();
-    assert!((48 << 20..64 << 20).contains(&returned), "{returned}");
-    let codes = results[499..].iter().map(|it| code_name(it.code));
-    assert!(codes.eq(["crowded", "done", "done", "done"].map(Some)));
+    assert!((24 << 20..32 << 20).contains(&returned), "{returned}");
+    let codes = results[499..].iter().map(word);
+    assert!(codes.eq(["postponed", "done", "done", "postponed"]));
 
     // Short rows next to a long one are cheap, whether they are read or written.
     let near = |it| put(&format!("{}/{it}", key("k", 7)), "");
@@ -211,7 +219,7 @@ fn scattered_pages_are_divided_within_a_block() {
         let all = keys.fold(Transaction::default(), add);
         (who, Operation::Transact(all).to_bytes().expect("short"))
     };
-    let puts = (0..70).map(|part| transact("alice", part, &|all, key| all.put(key, value.clone())));
+    let puts = (0..40).map(|part| transact("alice", part, &|all, key| all.put(key, value.clone())));
     let results = ledger.block(&puts.collect::<Vec<_>>());
     assert!(results.iter().all(|it| it.code == 0));
 
@@ -220,24 +228,45 @@ fn scattered_pages_are_divided_within_a_block() {
             all.only_if(key, Condition::Version(1))
         })
     };
-    let mut block: Vec<_> = (0..68).map(|part| check("bob", part)).collect();
+    let mut block: Vec<_> = (0..38).map(|part| check("bob", part)).collect();
     block.extend([
-        check("bob", 0),
-        ("bob", bytes(&del("68000"))),
-        check("alice", 69),
+        check("bob/app", 0),
+        ("bob/app", bytes(&del("38000"))),
+        check("alice", 39),
     ]);
     let results = ledger.block(&block);
-    let codes = results[67..].iter().map(|it| code_name(it.code));
-    assert_eq!(
-        Vec::from_iter(codes),
-        ["crowded", "done", "done", "done"].map(Some)
-    );
+    let codes = Vec::from_iter(results[37..].iter().map(word));
+    assert_eq!(codes, ["postponed", "done", "done", "done"]);
 }
 
 #[test]
-fn the_all_zero_key_and_misplaced_salted_digests_are_denied_from_format_3() {
+fn deletions_that_do_not_fit_into_a_block_are_postponed_and_keep_their_order() {
+    let mut ledger = Ledger::of(3, Records::new());
+    let value = vec![7; 128_000];
+    let puts = (0..300).map(|it| {
+        let all = Transaction::default().put(key("k", it), value.clone());
+        ("bob", Operation::Transact(all).to_bytes().expect("short"))
+    });
+    ledger.block(&puts.collect::<Vec<_>>());
+    let operations = (0..300).map(|it| del(&key("k", it)));
+    let operations = operations.chain([put(&key("k", 299), "new")]);
+    let mut waiting: Vec<_> = operations.map(|it| ("bob", bytes(&it))).collect();
+    let mut blocks = 0;
+    while !waiting.is_empty() {
+        let results = ledger.block(&waiting);
+        let done = results.iter().take_while(|it| it.code == 0).count();
+        assert!(done > 0 && results[done..].iter().all(Outcome::is_postponed));
+        waiting.drain(..done);
+        blocks += 1;
+    }
+    assert!(blocks > 1);
+    assert_eq!(ledger.used(Resource::KeyBytes, "bob"), 400);
+}
+
+#[test]
+fn the_all_zero_key_and_misplaced_salted_digests_are_reserved_from_format_3() {
     let digest = format!("forgettable:{}", Digest::ZERO);
-    for (format, want) in [(2, "done"), (3, "denied")] {
+    for (format, want) in [(2, "done"), (3, "reserved")] {
         let mut ledger = small(format);
         ledger.does("bob", space("s/", &["everybody"]));
         for (who, operation) in [

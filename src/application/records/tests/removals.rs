@@ -71,7 +71,7 @@ fn one_vote_removes_a_members_spaces_and_entries_over_several_blocks() {
         &mut ledger,
         &[
             ("vote", remove_account("bob"), "done"),
-            ("bob", put("late", "1"), "denied"),
+            ("bob", put("late", "1"), "reserved"),
         ],
     );
     settle(&mut ledger);
@@ -149,7 +149,9 @@ fn a_claim_evicts_strangers_but_not_members() {
             ("alice", space("in/", &["alice"]), "occupied"),
             ("stranger", evict("in/"), "denied"),
             ("alice", evict("in/"), "done"),
-            ("stranger", put("in/0", "again"), "denied"),
+            ("stranger", put("in/0", "again"), "reserved"),
+            ("bob", put("in/z", "too late"), "reserved"),
+            ("bob", space("in/z/", &["bob"]), "occupied"),
         ],
     );
     settle(&mut ledger);
@@ -159,11 +161,12 @@ fn a_claim_evicts_strangers_but_not_members() {
 }
 
 #[test]
-fn a_claim_of_a_large_prefix_stops_at_a_members_entry() {
+fn a_claim_of_a_large_prefix_with_a_members_entry_removes_nothing() {
     let mut ledger = ledger();
     let value = "v".repeat(100_000);
-    let many = (0..20).map(|it| ("stranger", bytes(&put(&format!("in/{it}"), &value))));
+    let many = (0..200).map(|it| ("stranger", bytes(&put(&format!("in/{it}"), &value))));
     ledger.block(&many.collect::<Vec<_>>());
+    let used = ledger.used(Resource::KeyBytes, "");
     all_say(
         &mut ledger,
         &[
@@ -173,7 +176,24 @@ fn a_claim_of_a_large_prefix_stops_at_a_members_entry() {
     );
     settle(&mut ledger);
     assert_eq!(owners(&ledger).len(), 0);
-    assert_eq!(keys(&ledger), ["in/z"]);
+    assert_eq!(ledger.reloaded().used(Resource::KeyBytes, ""), used);
+}
+
+#[test]
+fn short_spaces_cannot_take_a_members_prefix_and_one_vote_removes_them_all() {
+    let mut ledger = ledger();
+    let all = ('a'..='z').map(|it| ("bob", bytes(&space(&it.to_string(), &["bob"]))));
+    ledger.block(&all.collect::<Vec<_>>());
+    all_say(
+        &mut ledger,
+        &[
+            ("alice", space("alice/invoices/", &["alice"]), "done"),
+            ("alice", space("invoices/", &["alice"]), "occupied"),
+            ("vote", remove_account("bob"), "done"),
+        ],
+    );
+    settle(&mut ledger);
+    assert_eq!(ledger.says("alice", space("invoices/", &["alice"])), "done");
 }
 
 #[test]
@@ -184,7 +204,7 @@ fn a_value_that_the_members_voted_for_belongs_to_no_account() {
         &[
             ("vote", put("alice/terms", "1"), "done"),
             ("stranger", put("junk", "1"), "done"),
-            ("stranger", del("alice/terms"), "denied"),
+            ("stranger", del("alice/terms"), "reserved"),
             ("alice", evict("alice/"), "occupied"),
             ("vote", remove_account(""), "done"),
         ],
@@ -212,11 +232,11 @@ fn a_members_prefix_is_reserved_and_it_can_evict_what_others_wrote_before_the_up
     all_say(
         &mut ledger,
         &[
-            ("bob", put("alice/1", "2"), "denied"),
-            ("stranger", del("alice/1"), "denied"),
+            ("bob", put("alice/1", "2"), "reserved"),
+            ("stranger", del("alice/1"), "reserved"),
             ("bob", del("alice/1"), "done"),
-            ("bob", space("al", &["bob"]), "denied"),
-            ("bob", space("alice/x/", &["bob"]), "denied"),
+            ("bob", space("al", &["bob"]), "reserved"),
+            ("bob", space("alice/x/", &["bob"]), "reserved"),
             ("bob", space("alice2/", &["bob"]), "done"),
             ("alice/app", evict("alice/"), "done"),
             ("alice", put("alice/2", "mine"), "done"),
