@@ -367,7 +367,10 @@ impl Api {
                 proof: None,
             });
         }
-        parse(status, &body)
+        if status != 200 {
+            return Err(problem(status, &body));
+        }
+        super::submit_response::parse(&body).map_err(malformed)
     }
 
     /// Returns what the member knows about its peers through gossip (`GET /v1/overlay`).

@@ -8,8 +8,6 @@
 //! - a single member's report that the transaction is ordered, in which case the caller gets no
 //!   result.
 
-use std::collections::BTreeSet;
-
 use consortium_api::{Problem, ProvedAnswers, Settled, Submitted, Wait};
 use consortium_blocks::proof::TransactionProof;
 use consortium_blocks::receipts;
@@ -207,7 +205,7 @@ impl<'a> ResultQuorum<'a> {
                             .certificate
                             .as_ref()
                             .or(answers.certificate.as_ref()),
-                        is_bound: bound.contains(&index),
+                        is_bound: bound.binary_search(&index).is_ok(),
                         proof: singles.get(&index),
                     };
                     self.count(index, &answer, &mut verified)
@@ -225,13 +223,13 @@ impl<'a> ResultQuorum<'a> {
     }
 
     /// Verifies the Merkle proof that the response's results share, if it has one. Returns the
-    /// positions of the results that it proves.
-    fn bound(&self, answers: &ProvedAnswers) -> Result<BTreeSet<usize>, ClientError> {
+    /// positions of the results that it proves, in ascending order.
+    fn bound(&self, answers: &ProvedAnswers) -> Result<Vec<usize>, ClientError> {
         let (Some(proof), Some(certificate)) = (&answers.proof, &answers.certificate) else {
-            return Ok(BTreeSet::new());
+            return Ok(Vec::new());
         };
         if !self.rules.is_checked() {
-            return Ok(BTreeSet::new());
+            return Ok(Vec::new());
         }
         if proof.others.len() > self.pending.len() {
             return Err(unproved(
@@ -239,7 +237,8 @@ impl<'a> ResultQuorum<'a> {
                  transactions",
             ));
         }
-        let (mut stated, mut blocks) = (Vec::new(), Vec::new());
+        let mut stated = Vec::with_capacity(self.pending.len());
+        let mut blocks = Vec::with_capacity(self.pending.len());
         for ((place, settled), pending) in (0..).zip(&answers.transactions).zip(&self.pending) {
             if let Settled::Done(submitted) = settled
                 && let (Some(index), Some(result)) = (submitted.index, &submitted.result)
@@ -257,7 +256,7 @@ impl<'a> ResultQuorum<'a> {
             }
         }
         let Some(highest) = stated.iter().map(|one| one.height).max() else {
-            return Ok(BTreeSet::new());
+            return Ok(Vec::new());
         };
         self.rules.certifies(certificate, highest)?;
         let group = (&self.submission.group.client, &self.group);

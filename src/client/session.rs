@@ -13,6 +13,8 @@ use consortium_api::Wait;
 use consortium_blocks::{SignedGroup, Transaction};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use rand::rngs::ChaCha12Rng;
+use rand::{Rng, SeedableRng};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -132,13 +134,17 @@ async fn sign_and_send(shared: Arc<Shared>, jobs: Vec<Job>) {
 }
 
 async fn sign(shared: &Shared, jobs: &[Job]) -> Result<(SignedGroup, Vec<u64>), ClientError> {
-    let mut transactions: Vec<Transaction> = Vec::with_capacity(jobs.len());
-    for job in jobs {
-        // The number is random, so that several processes can sign with one key without
-        // coordinating their numbers.
-        let sequence = u64::from_le_bytes(random_bytes()?);
-        transactions.push(shared.transaction(sequence, &job.operation).await?);
-    }
+    shared.refresh_height().await?;
+    let expiry = shared.known_height().plus(shared.expiry_blocks());
+    // The numbers are random, so that several processes can sign with one key without coordinating
+    // their numbers.
+    let mut random = ChaCha12Rng::from_seed(random_bytes()?);
+    let transaction = |job: &Job| Transaction {
+        sequence: random.next_u64(),
+        expiry,
+        operation: job.operation.clone(),
+    };
+    let transactions: Vec<Transaction> = jobs.iter().map(transaction).collect();
     let group = SignedGroup::sign(shared.rules.chain(), &shared.secret, &transactions);
     let sequences = transactions.iter().map(|transaction| transaction.sequence);
     Ok((group, sequences.collect()))

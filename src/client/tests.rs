@@ -1,5 +1,6 @@
 //! Grouping, escalation, wait levels and ids, over a simulated transport.
 
+mod leader;
 mod liars;
 mod slow;
 
@@ -63,6 +64,8 @@ struct World {
     views: Builder,
     /// Nobody shows how.
     hides: bool,
+    /// The member that all name as the leader.
+    leader: Option<usize>,
     /// Whom every overlay takes for gone.
     suspects: Mutex<Vec<usize>>,
     /// Members that can be asked.
@@ -106,6 +109,7 @@ impl World {
         Arc::new(Self {
             views: Builder::new(&genesis),
             hides: false,
+            leader: None,
             suspects: Mutex::default(),
             listed: 4,
             earlier: None,
@@ -430,11 +434,17 @@ impl Transport for World {
                 sequence: 0,
             },
             order: Order {
-                role: Role::Follower,
+                role: if self.leader == Some(member) {
+                    Role::Leader
+                } else {
+                    Role::Follower
+                },
                 state: String::new(),
                 view: self.views.view.id(),
                 regency: Regency(0),
-                leader: None,
+                leader: self
+                    .leader
+                    .map(|it| MemberId::of(&self.identities[it].public())),
                 quorum: 3,
                 faults_tolerated: 1,
             },
