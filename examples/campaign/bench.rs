@@ -1,5 +1,4 @@
-//! Benchmarks the ledger against etcd and against the raw cost of signatures, and also under
-//! overload and when idle.
+//! Benchmarks a `records` ledger against etcd, beside a flooding client, and with distant members.
 //!
 //! Each round runs `consortium bench` once for every workload. Ratios compare measurements from the
 //! same round, so that changes in the machine's speed affect both sides. The output is a Markdown
@@ -16,12 +15,21 @@ use super::{Lacking, Plan, pieces, tool};
 
 #[derive(Args)]
 pub(crate) struct Words {
-    /// Duration of each measurement in seconds
-    #[arg(long, default_value_t = 8.0)]
+    /// Duration of each measurement in seconds. The heaviest load runs three times as long.
+    #[arg(long, default_value_t = 2.0)]
     seconds: f64,
     /// Number of times to repeat all measurements
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
+    /// Number of keys that the ledger and etcd hold before they are compared
+    #[arg(long, default_value_t = 100_000)]
+    fill: u32,
+    /// MiB of operations between checkpoints under the heaviest load
+    #[arg(long, default_value_t = 64)]
+    checkpoint_mib: u32,
+    /// Also measure single signatures under load, overload and an idle ledger
+    #[arg(long)]
+    all: bool,
 }
 
 /// The size of an operation in bytes.
@@ -53,62 +61,110 @@ const SPEED: &str = "/committed_per_second";
 const P50: &str = "/latency_ms/p50";
 const CPU: &str = "/cpu_us_per_tx/members";
 
+/// The names of the figures that appear in several rows.
+const A_SECOND: &str = "commits per second";
+const CPU_US: &str = "processor time, µs";
+
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<String, Lacking> {
     tool(&["etcd", "--version"])?;
     let rounds = (1..=words.rounds).map(|round| {
         eprintln!("round {round} of {}", words.rounds);
-        one_round(plan, words.seconds)
+        one_round(plan, words)
     });
     let rounds: Vec<Vec<Row>> = rounds.collect();
-    Ok(markdown(plan.members, words, &rounds) + "\n" + &pieces::run())
+    Ok(markdown(plan.members, words, &rounds))
 }
 
-fn one_round(plan: &Plan, seconds: f64) -> Vec<Row> {
-    use Goal::{AtLeast, AtMost};
-    let bench = |load: &str| bench(plan, seconds, load);
-    let row = |load, figure, held, goal| Row {
+fn row(load: &'static str, figure: &'static str, held: Held, goal: Goal) -> Row {
+    Row {
         load,
         figure,
         held,
         goal,
-    };
-    let checks_us = pieces::check_us() * plan.members as f64;
-    let less_checks = |(ours, theirs): Held| (ours - checks_us, theirs);
+    }
+}
 
-    let lone = bench("--clients 1 --batch-signature 1 --beside etcd");
-    let some = bench("--clients 32 --batch-signature 1 --beside etcd");
-    let many = bench("--clients 1024 --batch-signature 32 --beside etcd");
-    let each = bench("--clients 1024 --batch-signature 1");
-    let best = number(&many, SPEED);
+fn one_round(plan: &Plan, words: &Words) -> Vec<Row> {
+    use Goal::{AtLeast, AtMost};
+    let seconds = words.seconds;
+    let compared = |seconds, load: &str| {
+        let fill = words.fill;
+        bench(
+            plan,
+            seconds,
+            &format!("{load} --fill {fill} --beside etcd"),
+        )
+    };
+    let mib = words.checkpoint_mib;
+    let many = format!("--clients 1024 --batch-signature 32 --checkpoint-mib {mib}");
+    let many = compared(3.0 * seconds, &many);
+    let some = compared(seconds, "--clients 32 --batch-signature 1");
+    let lone = compared(seconds, "--clients 1 --batch-signature 1");
+    let polite = bench(plan, seconds, "--clients 1 --flood 256");
+    let far = bench(plan, seconds, "--clients 1 --round-trip-ms 40");
+
+    let groups = "1,024 clients, 32 per signature";
+    let few = "32 clients, 1 per signature";
+    let alone = |told: &Value, place| (number(told, place), None);
+    let p99_alone = ("alone", number(&polite, "/latency_ms/p99"));
+    let p99 = (number(&polite, "/flooded/latency_ms/p99"), Some(p99_alone));
+    let trips = (number(&far, P50), Some(("round trip", 40.0)));
+    let clients = alone(&many, "/cpu_us_per_tx/clients");
+    let mut rows = vec![
+        row(groups, A_SECOND, beside(&many, SPEED), AtLeast(2.5)),
+        row(groups, CPU_US, beside(&many, CPU), AtMost(0.4)),
+        row(groups, "client's processor time, µs", clients, AtMost(8.0)),
+        row(
+            groups,
+            "checkpoints",
+            alone(&many, "/checkpoints"),
+            AtLeast(1.0),
+        ),
+        row(few, A_SECOND, beside(&some, SPEED), AtLeast(0.8)),
+        row(few, CPU_US, beside(&some, CPU), Goal::None),
+        row("1 client", "p50, ms", beside(&lone, P50), AtMost(3.0)),
+        row("1 client", CPU_US, beside(&lone, CPU), Goal::None),
+        row(
+            "1 client beside a flood of 256",
+            "p99, ms",
+            p99,
+            AtMost(3.0),
+        ),
+        row(
+            "1 client, members 40 ms apart",
+            "p50, ms",
+            trips,
+            AtMost(3.0),
+        ),
+    ];
+    if words.all {
+        rows.extend(further_rows(plan, seconds, number(&many, SPEED)));
+    }
+    rows
+}
+
+/// Measures the loads that only `--all` asks for. `best` is the highest throughput so far.
+fn further_rows(plan: &Plan, seconds: f64, best: f64) -> [Row; 5] {
+    use Goal::{AtLeast, AtMost};
+    let each = bench(plan, seconds, "--clients 1024 --batch-signature 1");
     let rate = (best * TOO_MUCH).round();
-    let over = bench(&format!("--rate {rate} --batch-signature 32"));
+    let over = bench(
+        plan,
+        seconds,
+        &format!("--rate {rate} --batch-signature 32"),
+    );
     let idle = idle(plan, Duration::from_secs_f64(seconds));
 
-    let alone = "1 client";
-    let few = "32 clients, 1 per signature";
-    let groups = "1,024 clients, 32 per signature";
     let singles = "1,024 clients, 1 per signature";
     let flood = "2.5 times the peak load";
-    let a_second = "commits per second";
-    let (cpu, cpu_less) = (
-        "processor time, µs",
-        "processor time without signatures, µs",
-    );
+    let checks_us = pieces::check_us() * plan.members as f64;
     let checks = (number(&each, CPU), Some(("signatures alone", checks_us)));
     let flooded = (number(&over, SPEED), Some(("peak", best)));
-    let lone_cpu = less_checks(beside(&lone, CPU));
-    let some_cpu = less_checks(beside(&some, CPU));
     let refusals = (number(&over, "/refusals"), None);
     let changes = (number(&over, "/leader_changes"), None);
-    vec![
-        row(alone, "p50, ms", beside(&lone, P50), AtMost(3.0)),
-        row(alone, cpu_less, lone_cpu, AtMost(2.0)),
-        row(few, a_second, beside(&some, SPEED), AtLeast(1.0)),
-        row(few, cpu_less, some_cpu, AtMost(1.0)),
-        row(groups, a_second, beside(&many, SPEED), AtLeast(4.0)),
-        row(groups, cpu, beside(&many, CPU), AtMost(0.25)),
-        row(singles, cpu, checks, AtMost(0.9)),
-        row(flood, a_second, flooded, AtLeast(0.9)),
+    [
+        row(singles, CPU_US, checks, AtMost(0.9)),
+        row(flood, A_SECOND, flooded, AtLeast(0.9)),
         row(flood, "busy responses", refusals, Goal::None),
         row(flood, "leader changes", changes, AtMost(0.0)),
         row("idle", "% of a core per member", (idle, None), AtMost(1.0)),
@@ -120,7 +176,7 @@ fn bench(plan: &Plan, seconds: f64, load: &str) -> Value {
     let (members, tables) = (plan.members, plan.tables.as_deref().unwrap_or("redb"));
     let words = format!(
         "bench -o json --progress none --wait durable --members {members} --tables {tables} \
-         --size {SIZE} --seconds {seconds} {load}"
+         --application records --keys random --size {SIZE} --seconds {seconds} {load}"
     );
     let output = Command::new(&plan.program).args(words.split(' ')).output();
     let output = output.expect("it runs");
@@ -162,12 +218,12 @@ fn idle(plan: &Plan, length: Duration) -> f64 {
 
 fn markdown(members: usize, words: &Words, rounds: &[Vec<Row>]) -> String {
     let mut text = format!(
-        "`campaign bench --seconds {} --rounds {}`: {members} members, operations of {SIZE} bytes, \
-         `--wait durable`.\netcd has three members and gets the same load. Values are medians of \
-         the rounds.\nProcessor time is the total of all servers per transaction. Signatures \
-         means verifying\nthe client's signature once on each member.\n\n\
+        "`campaign bench --seconds {} --rounds {}`: {members} members with `records`, operations \
+         of {SIZE} bytes under random keys, `--wait durable`.\netcd has three members and gets \
+         the same keys. Both hold {} keys beforehand. Values are medians of the rounds.\n\
+         Processor time is the total of all servers per transaction.\n\n\
          | load | figure | ledger | baseline | ratio | goal |\n|---|---|---|---|---|---|\n",
-        words.seconds, words.rounds
+        words.seconds, words.rounds, words.fill
     );
     for (at, first) in rounds[0].iter().enumerate() {
         let of = |figure: fn(&Row) -> f64| median(rounds.iter().map(|rows| figure(&rows[at])));

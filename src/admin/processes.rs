@@ -51,6 +51,8 @@ pub struct Processes {
     pub dir: PathBuf,
     pub cluster: Cluster,
     running: Vec<Process>,
+    /// The program that the members run, or `None` for this one.
+    program: Option<PathBuf>,
     /// Shows the user a message about a problem or event that does not stop the ledger.
     notify: fn(String),
 }
@@ -70,6 +72,16 @@ impl Processes {
     /// Starts the first `AT_ONCE` members of the ledger in `dir`. The `ready` method starts any
     /// others later. The ledger is created if `dir` is missing or empty.
     pub fn start(
+        dir: &Path,
+        options: &LedgerOptions,
+        notify: fn(String),
+    ) -> Result<Self, AdminError> {
+        Self::start_program(None, dir, options, notify)
+    }
+
+    /// Like [`Processes::start`], but the members run `program` if it is given.
+    pub fn start_program(
+        program: Option<&Path>,
         dir: &Path,
         options: &LedgerOptions,
         notify: fn(String),
@@ -109,6 +121,7 @@ impl Processes {
             dir: dir.to_owned(),
             cluster,
             running: Vec::new(),
+            program: program.map(Path::to_owned),
             notify,
         };
         while processes.running.len() < AT_ONCE && processes.start_next()? {}
@@ -121,7 +134,7 @@ impl Processes {
         let Some(member) = self.cluster.all_mut().nth(number) else {
             return Ok(false);
         };
-        let process = spawn(member, number < seats)?;
+        let process = spawn(self.program.as_deref(), member, number < seats)?;
         member.pid = process.pid;
         self.running.push(process);
         Ok(true)
@@ -263,9 +276,13 @@ impl Process {
     }
 }
 
-fn spawn(member: &ClusterMember, has_seat: bool) -> Result<Process, AdminError> {
+fn spawn(
+    program: Option<&Path>,
+    member: &ClusterMember,
+    has_seat: bool,
+) -> Result<Process, AdminError> {
     let log = open_log(&member.dir)?;
-    let mut command = this_program()?;
+    let mut command = command_for(program)?;
     command
         .args(["start", "--until-input-ends", "--dir"])
         .arg(&member.dir)
@@ -295,7 +312,7 @@ pub async fn require_tls_and_token(member: &ClusterMember) -> Result<String, Adm
             member: format!("`{arguments}` for {}", member.name),
             source,
         };
-        let mut command = this_program()?;
+        let mut command = command_for(None)?;
         command.args(arguments.split(' ')).arg("--dir");
         let output = command.arg(&member.dir).output().await.map_err(failed)?;
         if !output.status.success() {
@@ -308,9 +325,12 @@ pub async fn require_tls_and_token(member: &ClusterMember) -> Result<String, Adm
     run("token add bench --may read,submit --for 1day").await
 }
 
-/// Returns a command that runs this program.
-fn this_program() -> Result<Command, AdminError> {
-    let mut command = Command::new(std::env::current_exe().map_err(AdminError::NoExecutable)?);
+/// Returns a command that runs `program`, or this program if it is `None`.
+fn command_for(program: Option<&Path>) -> Result<Command, AdminError> {
+    let mut command = match program {
+        Some(program) => Command::new(program),
+        None => Command::new(std::env::current_exe().map_err(AdminError::NoExecutable)?),
+    };
     command.kill_on_drop(true);
     // Do not pass on our `CONSORTIUM_*` variables, because they would override each member's
     // settings.

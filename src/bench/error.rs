@@ -28,6 +28,12 @@ pub enum BenchError {
     NoGenesis,
     #[error("no member responds")]
     NoMember,
+    #[error("no member has the role that --submit-to asks for")]
+    NoMemberInRole,
+    #[error("cannot fill the state: {0}")]
+    Fill(String),
+    #[error("cannot create a thread or a socket: {0}")]
+    System(io::Error),
     #[error("a client task panicked: {0}")]
     Panicked(#[from] JoinError),
     #[error("{}", cannot_run(&program.to_string_lossy(), source))]

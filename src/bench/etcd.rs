@@ -5,8 +5,11 @@
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Command as Tool, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use consortium_admin::{FileError, ports};
@@ -15,7 +18,8 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::etcd_client::{Connection, EtcdError};
-use crate::load::{Records, Service, measure};
+use crate::load::{Service, fill, measure};
+use crate::records::{FILL_VALUE, Records};
 use crate::report::Figures;
 use crate::resource_usage::Gauge;
 use crate::{BenchError, Load, Progress, TempDir};
@@ -33,7 +37,6 @@ const DIE_WITH_PARENT: [&str; 4] = ["setpriv", "--pdeathsig", "KILL", "--"];
 pub struct Etcd {
     running: Vec<Child>,
     clients: Vec<SocketAddr>,
-    connections: Vec<Connection>,
     records: Records,
     load: Load,
     // Declared last, so that the directory is removed after the processes are killed.
@@ -61,7 +64,7 @@ pub fn version(program: &Path) -> Result<String, BenchError> {
 impl Etcd {
     /// Starts the cluster that will receive `load`.
     pub fn start(program: &Path, load: Load) -> Result<Self, BenchError> {
-        let records = Records::new(load.size_bytes)?;
+        let records = Records::new(&load)?;
         let dir = TempDir::create("bench-etcd")?;
         let addresses = ports::free_pairs(MEMBERS, &Default::default())?;
         let names = addresses.iter().enumerate();
@@ -109,7 +112,6 @@ impl Etcd {
         Ok(Self {
             running,
             clients: addresses.into_iter().map(|(_, clients)| clients).collect(),
-            connections: Vec::new(),
             records,
             load,
             dir,
@@ -122,24 +124,26 @@ impl Etcd {
         progress: Progress<'a>,
     ) -> LocalBoxFuture<'a, Result<Figures, BenchError>> {
         Box::pin(async move {
-            self.ready().await?;
+            let writers = self.ready().await?;
+            fill(&*writers, self.load.fill_keys).await?;
             let gauge = Gauge {
                 pids: self.pids(),
                 ..Gauge::default()
             };
-            let measured = measure(self, &self.load, &gauge, None, progress).await?;
+            let measured = measure(&writers, &self.load, &gauge, None, progress).await?;
             Ok(Figures::of(&measured))
         })
     }
 
     /// Connects to every member and waits until each accepts a write.
-    async fn ready(&mut self) -> Result<(), BenchError> {
+    async fn ready(&mut self) -> Result<Arc<Writers>, BenchError> {
+        let mut connections = Vec::new();
         let deadline = Instant::now() + READY_LIMIT;
         for number in 0..MEMBERS {
             loop {
                 let error = match first_put(self.clients[number]).await {
                     Ok(connection) => {
-                        self.connections.push(connection);
+                        connections.push(connection);
                         break;
                     }
                     Err(error) => error,
@@ -153,7 +157,12 @@ impl Etcd {
                 sleep(READY_PAUSE).await;
             }
         }
-        Ok(())
+        Ok(Arc::new(Writers {
+            connections,
+            records: self.records.clone(),
+            limit: self.load.timeout,
+            turn: AtomicUsize::new(0),
+        }))
     }
 
     /// If an etcd member has exited, returns an error that contains its last log line.
@@ -179,20 +188,40 @@ impl Etcd {
     }
 }
 
-impl Service for Etcd {
+/// The connections over which the load is sent.
+struct Writers {
+    connections: Vec<Connection>,
+    records: Records,
+    limit: Duration,
+    turn: AtomicUsize,
+}
+
+impl Writers {
+    /// Returns the members' connections in turn, as etcd's own client uses them.
+    fn connection(&self) -> &Connection {
+        &self.connections[self.turn.fetch_add(1, Ordering::Relaxed) % self.connections.len()]
+    }
+
+    async fn wait(&self, call: impl Future<Output = Result<(), EtcdError>>) -> Result<(), String> {
+        match timeout(self.limit, call).await {
+            Ok(result) => result.map_err(|error| error.to_string()),
+            Err(_) => Err(format!("etcd: no answer within {:?}", self.limit)),
+        }
+    }
+}
+
+impl Service for Writers {
     type Id = ();
 
-    /// Sends the writes to the members in turn, as etcd's own client does.
-    fn put(&self, number: u64) -> impl Future<Output = Result<(), String>> + Send + 'static {
-        let index = usize::try_from(number).unwrap_or(0) % self.connections.len();
-        let (connection, limit) = (self.connections[index].clone(), self.load.timeout);
-        let (key, value) = self.records.get(number);
-        async move {
-            match timeout(limit, connection.put(key.as_bytes(), &value)).await {
-                Ok(result) => result.map_err(|error| error.to_string()),
-                Err(_) => Err(format!("etcd: no answer within {limit:?}")),
-            }
-        }
+    async fn put(&self, _: usize) -> Result<(), String> {
+        let (key, value) = self.records.next();
+        self.wait(self.connection().put(&key, value)).await
+    }
+
+    async fn fill(&self, _: usize, numbers: Range<u64>) -> Result<(), String> {
+        let keys: Vec<_> = numbers.map(|it| self.records.fill_key(it)).collect();
+        self.wait(self.connection().put_all(&keys, FILL_VALUE))
+            .await
     }
 }
 
@@ -224,7 +253,7 @@ fn dying_with_parent(program: &Path) -> Command {
 mod tests {
     use std::io::{self, Write};
 
-    use super::super::load::{Pace, drive};
+    use super::super::load::drive;
     use super::*;
 
     #[tokio::test]
@@ -234,19 +263,13 @@ mod tests {
             // The test harness would capture `eprintln!`.
             return writeln!(io::stderr(), "skipped: etcd is not installed").expect("written");
         }
-        let load = Load {
-            pace: Pace::Closed(4),
-            length: Duration::from_millis(200),
-            size_bytes: 512,
-            batch_signature: 1,
-            wait: consortium_api::Wait::Durable,
-            timeout: Duration::from_secs(30),
-        };
+        let load = Load::for_tests();
         let started = Etcd::start(program, load);
         let mut etcd = started.expect("it starts");
         let (pids, dir) = (etcd.pids(), etcd.dir.path().to_owned());
-        etcd.ready().await.expect("it is ready");
-        let outcome = drive(&etcd, load.pace, load.length, 0, Box::new(|_, _| {})).await;
+        let writers = etcd.ready().await.expect("it is ready");
+        fill(&*writers, 300).await.expect("it is filled");
+        let outcome = drive(&writers, load.pace, load.length).await;
         let outcome = outcome.expect("it is loaded");
         assert_eq!(outcome.first_failure, None);
         assert!(outcome.committed.len() >= 4);

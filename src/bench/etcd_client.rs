@@ -1,4 +1,4 @@
-//! A minimal gRPC client for etcd's `KV.Put` (see `rpc.proto` in etcd).
+//! A minimal gRPC client for etcd's `KV.Put` and `KV.Txn` (see `rpc.proto` in etcd).
 //!
 //! Like etcd's own client, it uses persistent HTTP/2 connections. A write has succeeded if the
 //! response has `grpc-status: 0`.
@@ -9,14 +9,21 @@ use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::{Builder, SendRequest};
 use h2::{RecvStream, SendStream};
 use hyper::header::{CONTENT_TYPE, HeaderMap, TE};
-use hyper::{Request, StatusCode};
+use hyper::{Request, StatusCode, Uri};
 use tokio::net::TcpStream;
 
+use crate::records::Key;
+
 const PUT: &str = "/etcdserverpb.KV/Put";
+const TXN: &str = "/etcdserverpb.KV/Txn";
 /// The protobuf tag of field 1 of `PutRequest`.
 const KEY: u8 = 0x0a;
 /// The protobuf tag of field 2 of `PutRequest`.
 const VALUE: u8 = 0x12;
+/// The protobuf tag of field 2 of `TxnRequest`, which lists the operations to execute.
+const SUCCESS: u8 = 0x12;
+/// The protobuf tag of field 2 of `RequestOp`, which is a `PutRequest`.
+const REQUEST_PUT: u8 = 0x12;
 
 /// The memory budget for small HTTP/2 frames that have not been read yet. `h2` counts each one as
 /// 256 bytes. Every etcd response is a small frame, so the default budget would close the
@@ -47,7 +54,8 @@ pub enum EtcdError {
 #[derive(Clone)]
 pub(crate) struct Connection {
     sender: SendRequest<Bytes>,
-    url: String,
+    put_url: Uri,
+    txn_url: Uri,
 }
 
 impl Connection {
@@ -61,21 +69,38 @@ impl Connection {
             .await?;
         // A connection error also reaches every pending request, so it can be ignored here.
         tokio::spawn(async move { connection.await.ok() });
+        let url = |path| Uri::try_from(format!("http://{address}{path}"));
         Ok(Self {
             sender,
-            url: format!("http://{address}{PUT}"),
+            put_url: url(PUT).map_err(hyper::http::Error::from)?,
+            txn_url: url(TXN).map_err(hyper::http::Error::from)?,
         })
     }
 
     /// Sets `key` to `value`. etcd responds once a quorum has written it to disk.
     pub(crate) async fn put(&self, key: &[u8], value: &[u8]) -> Result<(), EtcdError> {
-        let request = Request::post(&self.url)
+        self.call(&self.put_url, put_frame(key, value)).await
+    }
+
+    /// Sets all `keys` to `value` in one transaction.
+    pub(crate) async fn put_all(&self, keys: &[Key], value: &[u8]) -> Result<(), EtcdError> {
+        let mut transaction = BytesMut::new();
+        for key in keys {
+            let mut operation = BytesMut::new();
+            put_field(&mut operation, REQUEST_PUT, &put_request(key, value));
+            put_field(&mut transaction, SUCCESS, &operation);
+        }
+        self.call(&self.txn_url, frame(&transaction)).await
+    }
+
+    async fn call(&self, url: &Uri, frame: Bytes) -> Result<(), EtcdError> {
+        let request = Request::post(url)
             .header(CONTENT_TYPE, "application/grpc")
             .header(TE, "trailers")
             .body(())?;
         let mut sender = self.sender.clone().ready().await?;
         let (response, mut body): (_, SendStream<Bytes>) = sender.send_request(request, false)?;
-        body.send_data(put_frame(key, value), true)?;
+        body.send_data(frame, true)?;
         let (head, mut response) = response.await?.into_parts();
         if head.status != StatusCode::OK {
             return Err(EtcdError::Status(head.status));
@@ -111,16 +136,29 @@ fn check(headers: &HeaderMap) -> Result<(), EtcdError> {
 
 /// Encodes a `PutRequest` as an uncompressed gRPC message.
 fn put_frame(key: &[u8], value: &[u8]) -> Bytes {
+    frame(&put_request(key, value))
+}
+
+fn put_request(key: &[u8], value: &[u8]) -> BytesMut {
     let mut message = BytesMut::with_capacity(key.len() + value.len() + 12);
-    for (field, bytes) in [(KEY, key), (VALUE, value)] {
-        message.put_u8(field);
-        put_varint(&mut message, bytes.len());
-        message.put_slice(bytes);
-    }
+    put_field(&mut message, KEY, key);
+    put_field(&mut message, VALUE, value);
+    message
+}
+
+/// Writes a length-delimited protobuf field.
+fn put_field(out: &mut BytesMut, tag: u8, bytes: &[u8]) {
+    out.put_u8(tag);
+    put_varint(out, bytes.len());
+    out.put_slice(bytes);
+}
+
+/// Wraps `message` as an uncompressed gRPC message.
+fn frame(message: &[u8]) -> Bytes {
     let mut frame = BytesMut::with_capacity(message.len() + 5);
     frame.put_u8(0);
     frame.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
-    frame.put_slice(&message);
+    frame.put_slice(message);
     frame.freeze()
 }
 

@@ -1,34 +1,32 @@
-//! Measures a ledger. The load is spread over a few clients with random keys.
+//! Measures a ledger: fills its state, applies the load, and repeats the load beside a flood.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use consortium_admin::ClusterMember;
-use consortium_api::{Chosen, Wait};
-use consortium_application::kv::Operation;
-use consortium_blocks::Genesis;
-use consortium_client::{Api, AskError, Client, ClientError, Doors, Members, Options, Rules};
-use consortium_crypto::{PublicKey, SecretKey};
-use futures_util::future::{LocalBoxFuture, join_all};
+use consortium_api::{Role, Wait};
+use consortium_blocks::{GROUP_TRANSACTIONS_MAX, Genesis};
+use consortium_client::Api;
+use consortium_client::committee::Height;
+use futures_util::future::LocalBoxFuture;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
-use crate::load::{IN_FLIGHT_MAX, Records, Service, measure};
-use crate::report::Report;
+use crate::audit::{STATUS_TIMEOUT, audit, newest_status};
+use crate::clients::{Acknowledged, Clients, Shared};
+use crate::load::{FILL_WRITERS, Measured, drive, fill, measure};
+use crate::records::Records;
+use crate::report::{Figures, Flooded, Report, ratio};
 use crate::resource_usage::Gauge;
-use crate::{BenchError, Load, Pace, Profile, Progress};
+use crate::{BenchError, Load, Pace, Profile, Progress, block_on};
 
-/// The timeout of a status request.
-const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for acknowledged transactions to appear in the event stream.
-const READ_BACK: Duration = Duration::from_secs(10);
-/// The maximum number of client keys.
-const KEYS_MAX: u32 = 8;
-/// The maximum number of requests in flight. It is a little below the number that one member
-/// accepts.
-const CONNECTIONS_MAX: usize = 192;
+/// The interval at which a member is asked for its latest checkpoint.
+const CHECKPOINT_POLL: Duration = Duration::from_millis(250);
+/// How much longer a flood lasts than the warm-up and the measurement beside it.
+const FLOOD_MARGIN: Duration = Duration::from_millis(300);
 
 /// The running ledger to measure.
 pub struct Ledger<'a> {
@@ -36,6 +34,26 @@ pub struct Ledger<'a> {
     pub genesis: Option<&'a Genesis>,
     /// The members whose processes and directories are known to be on this machine.
     pub local: Vec<&'a ClusterMember>,
+    /// The members to which the clients submit.
+    pub submit_to: SubmitTo,
+    pub flood: Option<Flood>,
+}
+
+/// The members whose addresses the clients get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SubmitTo {
+    /// All members, among which the client library chooses.
+    Any,
+    /// Only the first member that has this role when the measurement starts.
+    First(Role),
+}
+
+/// Other clients that submit as fast as they can, with keys and a thread of their own.
+pub struct Flood {
+    /// The number of transactions in flight.
+    pub clients: u32,
+    /// The members' addresses. They must not share connections with those of the [`Ledger`].
+    pub apis: Vec<Api>,
 }
 
 impl<'a> Ledger<'a> {
@@ -47,147 +65,142 @@ impl<'a> Ledger<'a> {
         progress: Progress<'a>,
     ) -> LocalBoxFuture<'a, Result<Report, BenchError>> {
         Box::pin(async move {
-            let first = self.executed().await?;
-            let genesis = self.genesis.ok_or(BenchError::NoGenesis)?;
+            newest_status(&self.apis).await?;
             let (denials, mut denied) = mpsc::channel(1);
-            let clients = Clients {
+            let shared = Shared {
+                genesis: Arc::new(self.genesis.ok_or(BenchError::NoGenesis)?.clone()),
+                records: Records::new(&load)?,
+                executed: Arc::default(),
                 denials,
-                records: Records::new(load.size_bytes)?,
-                clients: clients(&load, &self.apis, genesis)?,
-                wait: load.wait,
             };
-            let gauge = Gauge::of(&self);
-            let measured = tokio::select! {
-                measured = measure(&clients, &load, &gauge, profile, progress) => measured?,
-                Some(error) = denied.recv() => return Err(error.into()),
-            };
-            let counts = self
-                .read_back(first, &measured.outcome.committed, load.timeout)
-                .await?;
-            Ok(Report::of(
-                self.apis.len(),
-                load.size_bytes,
-                &measured,
-                &counts,
-            ))
+            tokio::select! {
+                biased;
+                Some(error) = denied.recv() => Err(error.into()),
+                report = self.run(&shared, &load, profile, progress) => report,
+            }
         })
     }
 
-    /// Returns the highest count of executed transactions that any member reports.
-    async fn executed(&self) -> Result<u64, BenchError> {
-        let statuses = join_all(self.apis.iter().map(|api| api.status(STATUS_TIMEOUT))).await;
-        if let Some(most) = statuses.iter().flatten().map(|it| it.tip.sequence).max() {
-            return Ok(most);
-        }
-        let error = AskError::of_all(statuses.into_iter().filter_map(Result::err));
-        let is_denied = error.is_access_denied();
-        if let AskError::Problem(problem) = error
-            && is_denied
-        {
-            return Err(ClientError::Refused { problem }.into());
-        }
-        Err(BenchError::NoMember)
-    }
-
-    /// Reads the ledger's events, starting at sequence number `first`, and returns how often each
-    /// transaction in `committed` occurs in them.
-    async fn read_back(
+    async fn run(
         &self,
-        first: u64,
-        committed: &[(PublicKey, u64)],
-        limit: Duration,
-    ) -> Result<Vec<u64>, BenchError> {
-        let mut counts: BTreeMap<_, u64> = committed.iter().map(|id| (*id, 0)).collect();
-        let deadline = Instant::now() + READ_BACK;
-        let mut events = Members::new(self.apis.iter().cloned(), limit).events(first);
-        loop {
-            let end = self.executed().await?;
-            while events.position() < end {
-                let step = timeout(limit, events.step()).await;
-                let step = step
-                    .unwrap_or_else(|_| Err(events.trouble().cloned().unwrap_or(AskError::Silent)));
-                if let Chosen::Event(it) = step.map_err(BenchError::ReadBack)? {
-                    let id = (it.event.client, it.event.client_sequence);
-                    counts.entry(id).and_modify(|count| *count += 1);
-                }
-            }
-            if counts.values().all(|count| *count > 0) || Instant::now() > deadline {
-                return Ok(counts.into_values().collect());
-            }
-            sleep(Duration::from_millis(100)).await;
-        }
-    }
-}
-
-/// The clients that submit to one ledger.
-struct Clients {
-    clients: Vec<Client>,
-    records: Records,
-    wait: Wait,
-    /// Ends the measurement if the members reject the credentials.
-    denials: mpsc::Sender<ClientError>,
-}
-
-impl Service for Clients {
-    type Id = (PublicKey, u64);
-
-    fn put(&self, number: u64) -> impl Future<Output = Result<Self::Id, String>> + Send + 'static {
-        let index = usize::try_from(number).unwrap_or(0) % self.clients.len();
-        let (client, wait) = (self.clients[index].clone(), self.wait);
-        let (key, value) = self.records.get(number);
-        let put = Operation::Put {
-            key: key.as_bytes(),
-            value: &value,
+        shared: &Shared,
+        load: &Load,
+        profile: Option<&Profile>,
+        progress: Progress<'_>,
+    ) -> Result<Report, BenchError> {
+        let fill_seconds = self.fill(shared, load).await?;
+        let first = newest_status(&self.apis).await?.tip.sequence;
+        shared.executed.store(0, Ordering::Relaxed);
+        let chosen = self.chosen_members().await?;
+        let clients = Arc::new(Clients::new(shared, load, &self.apis[chosen.clone()])?);
+        let gauge = Gauge::of(self);
+        let mut checkpoints = BTreeSet::new();
+        let measured = tokio::select! {
+            measured = measure(&clients, load, &gauge, profile, progress) => measured?,
+            never = self.watch_checkpoints(&mut checkpoints) => match never {},
         };
-        let operation = Bytes::from(put.to_bytes().unwrap_or_default());
-        let denials = self.denials.clone();
-        async move {
-            let result = client.submit(operation, wait).await;
-            if let Err(error) = &result
-                && error.is_access_denied()
-            {
-                // The first denial is enough, so a full channel does not matter.
-                denials.try_send(error.clone()).ok();
+        let mut report = Report::of(self.apis.len(), load, &measured);
+        report.fill_seconds = fill_seconds;
+        let is_measured = |height: &&Height| Some(height.0 as f64) > measured.before.height;
+        report.checkpoints = checkpoints.iter().filter(is_measured).count();
+        let mut committed = measured.outcome.committed;
+        if let Some(flood) = &self.flood {
+            let apis = flood.apis[chosen].to_vec();
+            let (measured, flood_per_second) =
+                beside_flood(&clients, load, shared, flood.clients, apis).await?;
+            let figures = Figures::of(&measured);
+            let p99 = |figures: &Figures| Some(figures.latency_ms.p99);
+            report.flooded = Some(Flooded {
+                flood_clients: flood.clients,
+                flood_per_second,
+                latency_p99_ratio: ratio(p99(&figures), p99(&report.figures)),
+                committed: figures.committed,
+                failed: figures.failed,
+                latency_ms: figures.latency_ms,
+            });
+            committed.extend(measured.outcome.committed);
+        }
+        let proved = shared.executed.load(Ordering::Relaxed);
+        let findings = audit(&self.apis, first, proved, &committed, load.timeout).await?;
+        (report.lost, report.duplicated) = (findings.lost, findings.duplicated);
+        Ok(report)
+    }
+
+    /// Writes the records that the state should hold beforehand, and returns how long that took.
+    async fn fill(&self, shared: &Shared, load: &Load) -> Result<Option<f64>, BenchError> {
+        if load.fill_keys == 0 {
+            return Ok(None);
+        }
+        let filling = Load {
+            pace: Pace::Closed(FILL_WRITERS),
+            batch_signature: GROUP_TRANSACTIONS_MAX,
+            wait: Wait::Durable,
+            ..*load
+        };
+        let (clients, start) = (Clients::new(shared, &filling, &self.apis)?, Instant::now());
+        fill(&clients, load.fill_keys).await?;
+        Ok(Some(start.elapsed().as_secs_f64()))
+    }
+
+    /// Returns the positions in `apis` of the members to which the clients submit.
+    async fn chosen_members(&self) -> Result<std::ops::Range<usize>, BenchError> {
+        let SubmitTo::First(role) = self.submit_to else {
+            return Ok(0..self.apis.len());
+        };
+        for (member, api) in self.apis.iter().enumerate() {
+            let status = api.status(STATUS_TIMEOUT).await;
+            if status.is_ok_and(|status| status.order.role == role) {
+                return Ok(member..member + 1);
             }
-            let id = result.map(|submitted| (submitted.client, submitted.sequence));
-            id.map_err(|error| error.to_string())
+        }
+        Err(BenchError::NoMemberInRole)
+    }
+
+    /// Collects the heights of the checkpoint blocks that the members report.
+    async fn watch_checkpoints(&self, heights: &mut BTreeSet<Height>) -> Infallible {
+        let mut member = 0;
+        loop {
+            match self.apis[member].status(STATUS_TIMEOUT).await {
+                Ok(status) => drop(heights.insert(status.last_checkpoint)),
+                Err(_) => member = (member + 1) % self.apis.len(),
+            }
+            sleep(CHECKPOINT_POLL).await;
         }
     }
 }
 
-fn clients(load: &Load, apis: &[Api], genesis: &Genesis) -> Result<Vec<Client>, BenchError> {
-    let rules = Rules::of(genesis)?;
-    let per_group = load.batch_signature;
-    let (keys, in_flight) = match load.pace {
-        Pace::Rate(_) => (KEYS_MAX, IN_FLIGHT_MAX),
-        Pace::Closed(clients) => (clients.min(KEYS_MAX), clients as usize),
+/// Measures `polite` while other clients keep `in_flight` transactions in flight at `apis`. Also
+/// returns how many transactions the flood committed per second.
+async fn beside_flood(
+    polite: &Arc<Clients>,
+    load: &Load,
+    shared: &Shared,
+    in_flight: u32,
+    apis: Vec<Api>,
+) -> Result<(Measured<Acknowledged>, f64), BenchError> {
+    let flood = Load {
+        pace: Pace::Closed(in_flight),
+        length: load.warm_up() + load.length + FLOOD_MARGIN,
+        ..*load
     };
-    let options = Options {
-        group_transactions_max: per_group,
-        // The client signs several transactions together only if they queue up behind earlier
-        // requests. Allow few requests in flight, so that such a queue forms.
-        groups_under_way_max: match per_group {
-            1 => in_flight
-                .div_ceil(keys as usize)
-                .min(CONNECTIONS_MAX / keys as usize),
-            _ => (in_flight / (keys as usize * per_group)).clamp(1, 8),
-        },
-        limit: load.timeout,
-        ..Options::default()
-    };
-    let transport = Arc::new(Doors(apis.to_vec()));
-    let mut clients = Vec::new();
-    for _ in 0..keys {
-        let secret = SecretKey::from_seed(consortium_admin::random()?);
-        let rules = rules.clone();
-        let client = Client::new(
-            transport.clone(),
-            rules,
-            &genesis.parameters,
-            secret,
-            options.clone(),
+    let shared = shared.clone();
+    let (done, flooded) = tokio::sync::oneshot::channel();
+    let flooding = async move {
+        let (clients, start) = (
+            Arc::new(Clients::new(&shared, &flood, &apis)?),
+            Instant::now(),
         );
-        clients.push(client);
-    }
-    Ok(clients)
+        let outcome = drive(&clients, flood.pace, flood.length).await?;
+        Ok::<_, BenchError>(outcome.committed.len() as f64 / start.elapsed().as_secs_f64())
+    };
+    // A thread of its own keeps the flood from delaying the polite client inside this process. It
+    // is detached, so that an interrupted measurement does not wait for it.
+    let thread = std::thread::Builder::new().name("flood".into());
+    let run = move || drop(done.send(block_on(flooding).and_then(|result| result)));
+    thread.spawn(run).map_err(BenchError::System)?;
+    let measured = measure(polite, load, &Gauge::default(), None, Box::new(|_, _| {})).await?;
+    let per_second = flooded
+        .await
+        .expect("the flood's thread should not panic")?;
+    Ok((measured, per_second))
 }

@@ -4,29 +4,37 @@
 //! In an open loop, latency counts from the time for which a write was scheduled, so that a stalled
 //! service cannot hide its delay by slowing the sender (coordinated omission).
 
+use std::convert::Infallible;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use consortium_api::Wait;
+use futures_util::future::try_join_all;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::resource_usage::{Gauge, Reading};
-use crate::{BenchError, Profile};
+use crate::{BenchError, Keys, Profile};
 
 /// The maximum number of writes in flight when writes are sent at a fixed rate (an open loop).
 /// Further writes wait, and the waiting time counts towards their latency.
 pub(crate) const IN_FLIGHT_MAX: usize = 16_384;
-/// The size of a `put` without its value: the opcode, two lengths and a 40-byte key.
-const FRAME_BYTES: usize = 9 + 40;
-/// The size of the smallest operation, whose value has one byte.
-pub const SIZE_BYTES_MIN: usize = FRAME_BYTES + 1;
+/// The number of requests in flight while the state is filled.
+pub(crate) const FILL_WRITERS: u32 = 32;
+/// The number of records in each of those requests. etcd accepts no more by default.
+const FILL_RECORDS: u64 = 128;
+/// How often such a request is sent before the measurement is given up, and the pause in between.
+const FILL_ATTEMPTS: u32 = 20;
+const FILL_PAUSE: Duration = Duration::from_millis(50);
+/// The interval between two reports of progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// The warm-up takes one fifth of the measured time, up to [`WARM_UP_MAX`].
 const WARM_UP_SHARE: u32 = 5;
 const WARM_UP_MAX: Duration = Duration::from_secs(2);
 
-/// A callback that takes the elapsed and total time in ms. It runs at most once per millisecond.
+/// A callback that takes the elapsed and total time in ms.
 pub type Progress<'a> = Box<dyn FnMut(u64, u64) + 'a>;
 
 /// The load to apply.
@@ -37,6 +45,11 @@ pub struct Load {
     pub length: Duration,
     /// The size of each encoded operation.
     pub size_bytes: usize,
+    pub keys: Keys,
+    /// Loads with the same seed write the same keys.
+    pub seed: u64,
+    /// The number of records that are written before the warm-up.
+    pub fill_keys: u64,
     /// The maximum number of transactions that share one signature. It does not apply to etcd.
     pub batch_signature: usize,
     /// The stage that a transaction must reach to be acknowledged. It does not apply to etcd.
@@ -45,13 +58,37 @@ pub struct Load {
     pub timeout: Duration,
 }
 
-/// A system under test.
-pub(crate) trait Service {
+impl Load {
+    pub(crate) fn warm_up(&self) -> Duration {
+        (self.length / WARM_UP_SHARE).min(WARM_UP_MAX)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn for_tests() -> Self {
+        Self {
+            pace: Pace::Closed(4),
+            length: Duration::from_millis(200),
+            size_bytes: 512,
+            keys: Keys::Random,
+            seed: 1,
+            fill_keys: 0,
+            batch_signature: 1,
+            wait: Wait::Durable,
+            timeout: Duration::from_secs(30),
+        }
+    }
+}
+
+/// A system under test. `writer` numbers the caller, and selects its key or connection.
+pub(crate) trait Service: Send + Sync + 'static {
     /// The identifier of an acknowledged write.
     type Id: Send + 'static;
 
-    /// Writes record `number` and waits for its acknowledgement.
-    fn put(&self, number: u64) -> impl Future<Output = Result<Self::Id, String>> + Send + 'static;
+    /// Writes the next record and waits for its acknowledgement.
+    fn put(&self, writer: usize) -> impl Future<Output = Result<Self::Id, String>> + Send;
+
+    /// Writes some of the records that fill the state, in the cheapest way.
+    async fn fill(&self, writer: usize, numbers: Range<u64>) -> Result<(), String>;
 }
 
 /// The schedule on which writes are sent.
@@ -63,19 +100,12 @@ pub enum Pace {
     Closed(u32),
 }
 
-/// Generates records of a fixed size, under keys that are unique to this run.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Records {
-    run: u64,
-    value_bytes: usize,
-}
-
 /// The results of one run.
 #[derive(Debug)]
 pub(crate) struct Outcome<T> {
     pub(crate) submitted: u64,
     pub(crate) committed: Vec<T>,
-    /// The latencies of the committed writes, in ascending order.
+    /// The latencies of the committed writes. [`measure`] sorts them.
     pub(crate) latencies_us: Vec<u64>,
     pub(crate) failed: u64,
     pub(crate) first_failure: Option<String>,
@@ -89,42 +119,48 @@ pub(crate) struct Measured<T> {
     pub(crate) took: Duration,
 }
 
-impl Records {
-    /// Sizes the values so that each encoded `put` has `size` bytes.
-    pub(crate) fn new(size: usize) -> Result<Self, BenchError> {
-        if size < SIZE_BYTES_MIN {
-            return Err(BenchError::TooSmall { size_bytes: size });
+/// Writes the `count` records that the state should hold before a measurement.
+pub(crate) async fn fill(service: &impl Service, count: u64) -> Result<(), BenchError> {
+    let write = async |writer: usize| {
+        let firsts = (0..count).step_by(FILL_RECORDS as usize);
+        for first in firsts.skip(writer).step_by(FILL_WRITERS as usize) {
+            let numbers = first..count.min(first + FILL_RECORDS);
+            let mut attempts = 1;
+            while let Err(error) = service.fill(writer, numbers.clone()).await {
+                if attempts == FILL_ATTEMPTS {
+                    return Err(BenchError::Fill(error));
+                }
+                attempts += 1;
+                sleep(FILL_PAUSE).await;
+            }
         }
-        Ok(Self {
-            run: u64::from_le_bytes(consortium_admin::random()?),
-            value_bytes: size - FRAME_BYTES,
-        })
-    }
-
-    /// Returns the key and value of record `number`.
-    pub(crate) fn get(&self, number: u64) -> (String, Vec<u8>) {
-        let key = format!("bench/{:016x}/{number:017x}", self.run);
-        (key, vec![b'a' + (number % 26) as u8; self.value_bytes])
-    }
+        Ok(())
+    };
+    try_join_all((0..FILL_WRITERS as usize).map(write))
+        .await
+        .map(drop)
 }
 
 /// Warms `service` up and then measures it.
 pub(crate) async fn measure<S: Service>(
-    service: &S,
+    service: &Arc<S>,
     load: &Load,
     gauge: &Gauge,
     profile: Option<&Profile>,
     progress: Progress<'_>,
 ) -> Result<Measured<S::Id>, BenchError> {
-    let warm_up = (load.length / WARM_UP_SHARE).min(WARM_UP_MAX);
-    let warmed = drive(service, load.pace, warm_up, 0, Box::new(|_, _| {})).await?;
+    drive(service, load.pace, load.warm_up()).await?;
     let recording = profile.map(|profile| profile.record(&gauge.pids));
     let recording = recording.transpose()?;
     let before = gauge.read().await;
     let start = Instant::now();
-    let outcome = drive(service, load.pace, load.length, warmed.submitted, progress).await?;
+    let mut outcome = tokio::select! {
+        outcome = drive(service, load.pace, load.length) => outcome?,
+        never = report_progress(progress, load.length) => match never {},
+    };
     let took = start.elapsed();
     let after = gauge.read().await;
+    outcome.latencies_us.sort_unstable();
     if let Some(recording) = recording {
         recording.draw().await?;
     }
@@ -136,64 +172,91 @@ pub(crate) async fn measure<S: Service>(
     })
 }
 
-/// Sends load to `service` for `length`, starting with record number `first`.
+async fn report_progress(mut progress: Progress<'_>, length: Duration) -> Infallible {
+    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    let start = Instant::now();
+    loop {
+        progress(ms(start.elapsed().min(length)), ms(length));
+        sleep(PROGRESS_INTERVAL).await;
+    }
+}
+
+/// Sends load to `service` for `length`, and waits for the last responses.
 pub(crate) async fn drive<S: Service>(
-    service: &S,
+    service: &Arc<S>,
     pace: Pace,
     length: Duration,
-    first: u64,
-    mut progress: Progress<'_>,
+) -> Result<Outcome<S::Id>, BenchError> {
+    match pace {
+        Pace::Rate(rate) => open_loop(service, rate, length).await,
+        Pace::Closed(writers) => closed_loop(service, writers as usize, length).await,
+    }
+}
+
+/// Runs `writers` tasks, each of which sends its next write when the previous one has ended.
+async fn closed_loop<S: Service>(
+    service: &Arc<S>,
+    writers: usize,
+    length: Duration,
+) -> Result<Outcome<S::Id>, BenchError> {
+    let end = Instant::now() + length;
+    let mut tasks = JoinSet::new();
+    for writer in 0..writers {
+        let service = Arc::clone(service);
+        tasks.spawn(async move {
+            let (mut outcome, mut sent) = (Outcome::default(), Instant::now());
+            while sent < end {
+                let result = service.put(writer).await;
+                let now = Instant::now();
+                outcome.add(result.map(|id| (id, now - sent)));
+                sent = now;
+                // A write that fails at once must not keep the thread from the other tasks.
+                tokio::task::coop::consume_budget().await;
+            }
+            outcome
+        });
+    }
+    let mut all = Outcome::default();
+    while let Some(outcome) = tasks.join_next().await {
+        all.merge(outcome?);
+    }
+    Ok(all)
+}
+
+/// Starts `rate` writes per second, whether or not the earlier ones have ended.
+async fn open_loop<S: Service>(
+    service: &Arc<S>,
+    rate: f64,
+    length: Duration,
 ) -> Result<Outcome<S::Id>, BenchError> {
     let start = Instant::now();
     let end = start + length;
-    let total = u64::try_from(length.as_millis()).unwrap_or(u64::MAX);
-    let mut reported_ms = 0;
-    progress(0, total);
-    let mut outcome = Outcome::default();
-    let mut tasks = JoinSet::new();
-    let (limit, rate) = match pace {
-        Pace::Rate(rate) => (IN_FLIGHT_MAX, Some(rate)),
-        Pace::Closed(clients) => (clients as usize, None),
-    };
-    let permits = Arc::new(Semaphore::new(limit));
-    let mut number = 0_u64;
-    loop {
-        let due = rate.map_or_else(Instant::now, |rate| {
-            start + Duration::from_secs_f64(number as f64 / rate)
-        });
+    let (mut outcome, mut tasks) = (Outcome::default(), JoinSet::new());
+    let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+    for number in 0.. {
+        let due = start + Duration::from_secs_f64(number as f64 / rate);
         if due >= end {
             break;
         }
-        if rate.is_some() {
-            sleep_until(due).await;
-        }
+        sleep_until(due).await;
         let permit = Arc::clone(&permits).acquire_owned().await;
         let permit = permit.expect("the semaphore should never be closed");
-        let due = if rate.is_some() { due } else { Instant::now() };
         if Instant::now() >= end {
             break;
         }
-        let put = service.put(first + number);
+        let service = Arc::clone(service);
         tasks.spawn(async move {
-            let result = put.await;
+            let result = service.put(number).await;
             drop(permit);
             result.map(|id| (id, due.elapsed()))
         });
-        number += 1;
         while let Some(done) = tasks.try_join_next() {
             outcome.add(done?);
-        }
-        let elapsed_ms = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
-        if elapsed_ms > reported_ms {
-            reported_ms = elapsed_ms;
-            progress(elapsed_ms, total);
         }
     }
     while let Some(done) = tasks.join_next().await {
         outcome.add(done?);
     }
-    outcome.submitted = number;
-    outcome.latencies_us.sort_unstable();
     Ok(outcome)
 }
 
@@ -210,7 +273,16 @@ impl<T> Default for Outcome<T> {
 }
 
 impl<T> Outcome<T> {
+    fn merge(&mut self, other: Self) {
+        self.submitted += other.submitted;
+        self.committed.extend(other.committed);
+        self.latencies_us.extend(other.latencies_us);
+        self.failed += other.failed;
+        self.first_failure = self.first_failure.take().or(other.first_failure);
+    }
+
     fn add(&mut self, result: Result<(T, Duration), String>) {
+        self.submitted += 1;
         match result {
             Ok((id, took)) => {
                 self.committed.push(id);

@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::load::Measured;
 use super::resource_usage::Reading;
-use super::threads;
+use super::{Keys, Load, threads};
 
 /// The results for one ledger.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -14,6 +14,11 @@ pub struct Report {
     pub mode: &'static str,
     pub members: usize,
     pub size_bytes: usize,
+    /// The order of the keys, `random` or `ascending`.
+    pub keys: &'static str,
+    /// The number of records that were written beforehand, and how long that took.
+    pub fill_keys: u64,
+    pub fill_seconds: Option<f64>,
     #[serde(flatten)]
     pub figures: Figures,
     pub log_bytes_per_tx: Option<f64>,
@@ -24,9 +29,47 @@ pub struct Report {
     /// The number of 4xx responses, which under load are mostly `busy`.
     pub refusals: Option<f64>,
     pub leader_changes: Option<f64>,
+    /// The number of checkpoints that were certified during the measurement.
+    pub checkpoints: usize,
     pub per_tx: PerTransaction,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub delay: Option<Delay>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub flooded: Option<Flooded>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub baseline: Option<Box<Baseline>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub beside: Option<Beside>,
+}
+
+/// The delay between the members.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Delay {
+    pub round_trip_ms: u32,
+    /// The median latency divided by the round trip.
+    pub p50_round_trips: f64,
+}
+
+/// The results of the same load while other clients flood the ledger.
+#[derive(Clone, Debug, Serialize)]
+pub struct Flooded {
+    /// The number of transactions that the flood kept in flight, and how many it committed.
+    pub flood_clients: u32,
+    pub flood_per_second: f64,
+    pub committed: u64,
+    pub failed: u64,
+    pub latency_ms: Latency,
+    /// The p99 latency divided by that without the flood.
+    pub latency_p99_ratio: Option<f64>,
+}
+
+/// The results of the same load on members that run another program.
+#[derive(Clone, Debug, Serialize)]
+pub struct Baseline {
+    pub program: String,
+    #[serde(flatten)]
+    pub report: Report,
+    pub ratios: Ratios,
 }
 
 /// The figures that can be measured for both the ledger and etcd.
@@ -106,30 +149,28 @@ pub struct Ratios {
 }
 
 impl Report {
-    /// Builds the report. `executions` counts how often each acknowledged transaction executed.
-    pub(crate) fn of<T>(
-        members: usize,
-        size_bytes: usize,
-        measured: &Measured<T>,
-        executions: &[u64],
-    ) -> Self {
+    /// Builds the parts of the report that come from one measurement.
+    pub(crate) fn of<T>(members: usize, load: &Load, measured: &Measured<T>) -> Self {
         let Measured { before, after, .. } = measured;
         let figures = Figures::of(measured);
         let per_tx = PerTransaction::of(figures.committed, before, after);
         Self {
             mode: "R",
             members,
-            size_bytes,
+            size_bytes: load.size_bytes,
+            keys: match load.keys {
+                Keys::Random => "random",
+                Keys::Ascending => "ascending",
+            },
+            fill_keys: load.fill_keys,
             log_bytes_per_tx: per_tx.log_bytes,
             table_bytes_per_tx: per_tx.table_bytes,
             fsyncs_per_second: grown(before.syncs, after.syncs).map(|s| s / figures.seconds),
-            lost: executions.iter().filter(|count| **count == 0).count() as u64,
-            duplicated: executions.iter().filter(|count| **count > 1).count() as u64,
             refusals: grown(before.refusals, after.refusals),
             leader_changes: grown(before.regency, after.regency),
             per_tx,
-            beside: None,
             figures,
+            ..Self::default()
         }
     }
 }

@@ -27,6 +27,7 @@ pub(crate) struct Gauge {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Reading {
     pub(crate) members_us: Option<f64>,
+    /// The processor time of the calling thread, on which the clients run.
     pub(crate) own_us: Option<f64>,
     pub(crate) rss_max_mib: Option<f64>,
     pub(crate) log_bytes: Option<f64>,
@@ -80,7 +81,7 @@ impl Gauge {
             members_us: members
                 .filter(|all| !all.is_empty())
                 .map(|all| all.iter().sum()),
-            own_us: processor_us("/proc/self/stat"),
+            own_us: processor_us("/proc/thread-self/stat"),
             rss_max_mib: rss.max_by(f64::total_cmp),
             log_bytes: sum(&texts, "log_appended_bytes", ""),
             table_bytes: bytes(|path| !is_log(path)),

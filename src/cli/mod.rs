@@ -123,7 +123,7 @@ fn run(cli: &Cli) -> Result<ExitCode, Failure> {
         #[cfg(feature = "lab")]
         Command::Lab(command) => lab::run(common, command),
         #[cfg(feature = "lab")]
-        Command::Bench(args) => on_runtime(bench::run(common, args)),
+        Command::Bench(args) => bench::run(common, args),
         #[cfg(feature = "lab")]
         Command::Simulate(args) => return simulate::run(common, args),
         Command::Engines(args) => engines::run(common, args),

@@ -511,6 +511,32 @@ fn a_ledger_takes_proves_and_tells_what_was_put() {
 }
 
 #[test]
+#[cfg(feature = "lab")]
+fn bench_fills_delays_floods_and_compares_with_another_program() {
+    let home = tempfile::tempdir().expect("a directory");
+    let line = "bench --application records --members 2 --seconds 0.2 --clients 1 --fill 200 \
+                --round-trip-ms 4 --flood 2 -o json --baseline";
+    let mut words: Vec<&str> = line.split(' ').collect();
+    words.push(env!("CARGO_BIN_EXE_consortium"));
+    let ours = json(&run(home.path(), &words));
+    for report in [&ours, &ours["baseline"]] {
+        let number = |place| report.pointer(place).and_then(Value::as_f64).expect(place);
+        for none in ["/lost", "/duplicated", "/failed", "/flooded/failed"] {
+            assert_eq!(number(none), 0.0, "{report}");
+        }
+        assert_eq!(
+            (number("/fill_keys"), &report["keys"]),
+            (200.0, &"random".into())
+        );
+        assert!(number("/flooded/committed") > 0.0, "{report}");
+        assert!(number("/flooded/flood_per_second") > 0.0, "{report}");
+        // The relays never deliver early, however fast the members are.
+        assert!(number("/delay/p50_round_trips") >= 1.0, "{report}");
+    }
+    assert!(ours["baseline"]["ratios"]["latency_p50"].is_f64(), "{ours}");
+}
+
+#[test]
 fn an_observer_answers_figures_are_counted_and_an_ended_member_has_no_process() {
     let home = tempfile::tempdir().expect("a folder");
     let home = home.path();

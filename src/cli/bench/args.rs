@@ -24,6 +24,30 @@ pub(crate) struct BenchArgs {
     /// Size of each operation in bytes.
     #[arg(long, default_value_t = 512)]
     pub(crate) size: usize,
+    /// Order in which keys are written.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) keys: KeyOrder,
+    /// Write this many records of 100 bytes under random keys before the measurement.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(crate) fill: u32,
+    /// Take a checkpoint after this many MiB of operations [default: 1024].
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) checkpoint_mib: Option<u32>,
+    /// Delay the traffic between members, so that a round trip takes this many milliseconds.
+    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub(crate) round_trip_ms: Option<u32>,
+    /// Members that the clients submit to [default: any, or follower with --round-trip-ms].
+    #[arg(long, value_enum, value_name = "MEMBER")]
+    pub(crate) submit_to: Option<Receiver>,
+    /// Measure the load again while other clients keep this many transactions in flight.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=65_536))]
+    pub(crate) flood: Option<u32>,
+    /// Program that the members run [default: this program].
+    #[arg(long, value_name = "FILE")]
+    pub(crate) program: Option<PathBuf>,
+    /// Afterwards, measure the same load on members that run this program.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["compare_tls", "profile"])]
+    pub(crate) baseline: Option<PathBuf>,
     /// Durability and signing mode. Only R, the mode of a real ledger, is supported.
     #[arg(long, value_enum, default_value_t)]
     pub(crate) mode: BenchMode,
@@ -48,7 +72,12 @@ pub(crate) struct BenchArgs {
     #[command(flatten)]
     pub(crate) engines: EngineArgs,
     /// Afterwards, start this system on the same machine and measure the same load.
-    #[arg(long, value_enum, value_name = "STORE")]
+    #[arg(
+        long,
+        value_enum,
+        value_name = "STORE",
+        conflicts_with = "round_trip_ms"
+    )]
     pub(crate) beside: Option<Store>,
     /// Compare the processor time of TLS with a token to plain HTTP, in this many rounds.
     #[arg(
@@ -64,6 +93,27 @@ pub(crate) struct BenchArgs {
     /// Write a flame graph of the members to FILE as SVG (needs perf and inferno).
     #[arg(long, value_name = "FILE")]
     pub(crate) profile: Option<PathBuf>,
+}
+
+/// The order in which keys are written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum KeyOrder {
+    /// Each key falls at a random place among the others.
+    #[default]
+    Random,
+    /// Each key follows the previous one.
+    Ascending,
+}
+
+/// The members that the clients submit to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Receiver {
+    /// The client library chooses among all members.
+    Any,
+    /// Only the member that leads at the start.
+    Leader,
+    /// Only one member that does not lead at the start.
+    Follower,
 }
 
 /// A system to compare the ledger with.

@@ -7,13 +7,20 @@ mod args;
 mod tables;
 mod tls;
 
+use std::path::Path;
+use std::time::Duration;
+
 use consortium_admin::{Cluster, LedgerOptions, LocalAccess, Processes, require_tls_and_token};
+use consortium_api::Role;
 use consortium_bench::etcd::{self, Etcd};
-use consortium_bench::report::{Beside, Figures, Ratios, Report};
-use consortium_bench::{BenchError, Ledger, Load, Pace, Profile, SIZE_BYTES_MIN, Step, TempDir};
+use consortium_bench::report::{Baseline, Beside, Delay, Figures, Ratios, Report};
+use consortium_bench::{
+    BenchError, Flood, Keys, Ledger, Load, Pace, Profile, Relay, SIZE_BYTES_MIN, Step, SubmitTo,
+    TempDir,
+};
 
 pub(crate) use self::args::BenchArgs;
-use self::args::{BenchMode, Store};
+use self::args::{BenchMode, KeyOrder, Receiver, Store};
 use self::tls::Link;
 use super::args::Common;
 use super::dev::Signals;
@@ -27,6 +34,8 @@ use crate::node::member_dir::read_genesis;
 
 /// The default number of writes in flight in a closed loop.
 const CLIENTS: u32 = 64;
+/// The largest ledger whose traffic can be delayed. Each connection needs four threads.
+const DELAYED_MEMBERS_MAX: u16 = 16;
 
 /// The settings of one `bench` command.
 struct Bench<'a> {
@@ -36,7 +45,11 @@ struct Bench<'a> {
     profile: Option<Profile>,
 }
 
-pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
+pub(crate) fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
+    consortium_bench::block_on(measure(common, args))?
+}
+
+async fn measure(common: &Common, args: &BenchArgs) -> Result<(), Failure> {
     refuse_other_modes(args.mode)?;
     let is_running = common.lists_members() || common.dir.is_some();
     if is_running && args.members.len() > 1 {
@@ -49,6 +62,7 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure
             "engines can be chosen only for a new ledger, but --api or --dir selects a running one";
         return Err(Failure::usage(what, "omit one of these options"));
     }
+    check_new_ledger_options(args, is_running)?;
     if args.profile.is_some() && args.members.len() > 1 {
         let what = "--profile records one ledger, but --members asks for several";
         return Err(Failure::usage(what, "give a single number to --members"));
@@ -75,6 +89,12 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure
             pace: pace(args)?,
             length: seconds(args.seconds, "--seconds")?,
             size_bytes: args.size,
+            keys: match args.keys {
+                KeyOrder::Random => Keys::Random,
+                KeyOrder::Ascending => Keys::Ascending,
+            },
+            seed: u64::from_le_bytes(consortium_admin::random()?),
+            fill_keys: args.fill.into(),
             batch_signature: args.batch_signature.into(),
             wait: args.wait.into(),
             timeout: seconds(common.timeout, "--timeout")?,
@@ -87,11 +107,24 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure
     let mut reports = Vec::new();
     let done = async {
         if is_running {
-            let targets = Targets::find(common)?;
-            reports.push(until_signal(&mut signals, bench.ledger(&targets)).await?);
+            let measuring = bench.ledger(|| Targets::find(common));
+            reports.push(until_signal(&mut signals, measuring).await?);
         } else {
             for &members in &args.members {
-                reports.push(bench.new_ledger(members, Link::Plain, &mut signals).await?);
+                let program = args.program.as_deref();
+                let measuring = bench.new_ledger(program, members, Link::Plain, &mut signals);
+                reports.push(measuring.await?);
+                if let (Some(program), Some(ours)) = (&args.baseline, reports.last_mut()) {
+                    let measuring =
+                        bench.new_ledger(Some(program), members, Link::Plain, &mut signals);
+                    let report = measuring.await?;
+                    check_report(&report)?;
+                    ours.baseline = Some(Box::new(Baseline {
+                        program: program.display().to_string(),
+                        ratios: Ratios::of(&ours.figures, &report.figures),
+                        report,
+                    }));
+                }
             }
         }
         if let Some(version) = version {
@@ -113,6 +146,34 @@ pub(crate) async fn run(common: &Common, args: &BenchArgs) -> Result<(), Failure
     print(common, args, &reports)?;
     done?;
     reports.iter().try_for_each(check_report)
+}
+
+/// Checks the options that apply only to a ledger that `bench` starts itself.
+fn check_new_ledger_options(args: &BenchArgs, is_running: bool) -> Result<(), Failure> {
+    let options = [
+        ("--checkpoint-mib", args.checkpoint_mib.is_some()),
+        ("--round-trip-ms", args.round_trip_ms.is_some()),
+        ("--program", args.program.is_some()),
+        ("--baseline", args.baseline.is_some()),
+    ];
+    if let Some((option, _)) = options.iter().find(|(_, is_given)| is_running && *is_given) {
+        let what = format!("{option} needs a new ledger, but --api or --dir selects a running one");
+        return Err(Failure::usage(what, "omit one of these options"));
+    }
+    let can_be_delayed = |members| (2..=DELAYED_MEMBERS_MAX).contains(members);
+    if args.round_trip_ms.is_some() && !args.members.iter().all(can_be_delayed) {
+        let what = format!("--round-trip-ms needs 2 to {DELAYED_MEMBERS_MAX} members");
+        return Err(Failure::usage(what, "give another number to --members"));
+    }
+    let mut programs = args.program.iter().chain(&args.baseline);
+    if let Some(missing) = programs.find(|program| !program.is_file()) {
+        let what = format!("the program '{}' does not exist", missing.display());
+        return Err(Failure::usage(
+            what,
+            "give the path of a `consortium` executable",
+        ));
+    }
+    Ok(())
 }
 
 /// Runs the future `act`, or fails if a signal arrives first.
@@ -156,9 +217,10 @@ fn refuse_other_modes(mode: BenchMode) -> Result<(), Failure> {
 }
 
 impl Bench<'_> {
-    /// Starts a temporary ledger and measures it.
+    /// Starts a temporary ledger and measures it. Its members run `program`, or this program.
     async fn new_ledger(
         &self,
+        program: Option<&Path>,
         members: u16,
         link: Link,
         signals: &mut Signals,
@@ -167,14 +229,32 @@ impl Bench<'_> {
         options.parameters.application = super::tools::known_application(&self.args.application)?;
         let engines = &self.args.engines;
         engines.apply_to(&mut options.parameters, members.into())?;
+        if let Some(mib) = self.args.checkpoint_mib {
+            options.parameters.checkpoints.every_bytes = u64::from(mib) << 20;
+        }
+        let mut relays = Vec::new();
+        for number in (0..members).filter(|_| self.args.round_trip_ms.is_some()) {
+            let (name, relay) = (format!("member-{number}"), Relay::bind());
+            let relay = relay.map_err(BenchError::System)?;
+            let peers = &mut options.config.neighbours.peers;
+            peers.insert(name.clone(), relay.address().to_string());
+            options.founding.names.push(name);
+            relays.push(relay);
+        }
         let dir = TempDir::create("bench")?;
+        let cluster = Cluster::create(dir.path(), &options)?;
+        let round_trip = Duration::from_millis(self.args.round_trip_ms.unwrap_or(0).into());
+        for (relay, member) in relays.iter().zip(cluster.all()) {
+            let started = relay.forward_to(member.p2p.clone(), round_trip);
+            started.map_err(BenchError::System)?;
+        }
         let mut tokens = Vec::new();
         if link == Link::TlsWithToken {
-            for member in Cluster::create(dir.path(), &options)?.all() {
-                tokens.push((member.clone(), require_tls_and_token(member).await?));
+            for member in cluster.all() {
+                tokens.push((member, require_tls_and_token(member).await?));
             }
         }
-        let mut processes = Processes::start(dir.path(), &options, say)?;
+        let mut processes = Processes::start_program(program, dir.path(), &options, say)?;
         let measured = until_signal(signals, async {
             processes.ready().await?;
             processes.write()?;
@@ -182,27 +262,52 @@ impl Bench<'_> {
                 dir: Some(processes.dir.clone()),
                 ..self.common.clone()
             };
-            let mut targets = Targets::find(&common_here)?;
-            targets.genesis = Some(read_genesis(&processes.cluster.genesis)?);
-            // Use ordinary tokens, because the operator's may be cheaper to check.
-            for (target, (member, token)) in targets.members.iter_mut().zip(&tokens) {
-                let access = LocalAccess::new(&member.dir, &member.api);
-                let credentials = access.trust()?.with_token(token)?;
-                target.api = Api::with_credentials(&access.url, &credentials)?;
-            }
-            self.ledger(&targets).await
+            let connect = || {
+                let mut targets = Targets::find(&common_here)?;
+                targets.genesis = Some(read_genesis(&processes.cluster.genesis)?);
+                // Use ordinary tokens, because the operator's may be cheaper to check.
+                for (target, (member, token)) in targets.members.iter_mut().zip(&tokens) {
+                    let access = LocalAccess::new(&member.dir, &member.api);
+                    let credentials = access.trust()?.with_token(token)?;
+                    target.api = Api::with_credentials(&access.url, &credentials)?;
+                }
+                Ok(targets)
+            };
+            self.ledger(connect).await
         });
         let measured = measured.await;
         processes.stop().await;
-        measured
+        let mut report = measured?;
+        report.delay = self.args.round_trip_ms.map(|round_trip_ms| Delay {
+            round_trip_ms,
+            p50_round_trips: report.figures.latency_ms.p50 / f64::from(round_trip_ms),
+        });
+        Ok(report)
     }
 
-    /// Measures a running ledger.
-    async fn ledger(&self, targets: &Targets) -> Result<Report, Failure> {
+    /// Measures a running ledger. Each call of `connect` returns new connections to its members.
+    async fn ledger(
+        &self,
+        connect: impl Fn() -> Result<Targets, Failure>,
+    ) -> Result<Report, Failure> {
+        let targets = &connect()?;
+        let flood = self.args.flood.map(|clients| {
+            let apis = connect()?.apis();
+            Ok::<_, Failure>(Flood { clients, apis })
+        });
+        // Only the traffic between members is delayed, so a client that could reach all of them
+        // would be in every data centre at once.
+        let beside_one = self.args.round_trip_ms.map(|_| Receiver::Follower);
         let ledger = Ledger {
             apis: targets.apis(),
             genesis: targets.genesis.as_ref(),
             local: targets.members.iter().flat_map(|it| &it.known).collect(),
+            submit_to: match self.args.submit_to.or(beside_one) {
+                None | Some(Receiver::Any) => SubmitTo::Any,
+                Some(Receiver::Leader) => SubmitTo::First(Role::Leader),
+                Some(Receiver::Follower) => SubmitTo::First(Role::Follower),
+            },
+            flood: flood.transpose()?,
         };
         let progress = Box::new(progress(self.common, "bench"));
         match ledger
@@ -240,6 +345,11 @@ impl From<BenchError> for Failure {
             BenchError::EtcdNotReady(_) => {
                 let next = "check that the disk is not full and that the machine is not overloaded";
                 return Self::new(Exit::TimedOut, error, next);
+            }
+            BenchError::NoMemberInRole => "use --submit-to any",
+            BenchError::Fill(_) => "lower --fill, or raise --timeout",
+            BenchError::System(_) => {
+                "raise the limits on threads and open files (`ulimit -u` and `ulimit -n`)"
             }
             BenchError::Panicked(_) => "this is a bug; please report it",
             BenchError::EtcdUnavailable { .. } | BenchError::NotEtcd { .. } => {

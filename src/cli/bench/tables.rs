@@ -1,7 +1,7 @@
 //! Formats the results of `bench` as text.
 
 use consortium_bench::report::{
-    COMPARED, Compared, Figures, PerTransaction, Report, ThreadUsage, ratio,
+    COMPARED, Compared, Figures, Latency, PerTransaction, Report, ThreadUsage, ratio,
 };
 
 use crate::cli::output::{pairs, table};
@@ -12,18 +12,15 @@ const SHARE_MIN: f64 = 0.01;
 /// Formats the whole report as text.
 pub(crate) fn text(report: &Report) -> String {
     let mut text = format!("{}\n\n{}", summary(report), costs(&report.per_tx));
+    if let Some(baseline) = &report.baseline {
+        let theirs = &baseline.report;
+        let (summary, costs) = (summary(theirs), costs(&theirs.per_tx));
+        text += &format!("\n\nbaseline {}:\n{summary}\n\n{costs}", baseline.program);
+        text += &comparison(report, "baseline", &theirs.figures);
+    }
     if let Some(beside) = &report.beside {
-        let rows = COMPARED.map(|(name, figure)| {
-            let (ours, theirs) = (figure(&report.figures), figure(&beside.figures));
-            let ratio = number(ratio(ours, theirs));
-            vec![name.to_owned(), number(ours), number(theirs), ratio]
-        });
-        let [ours, theirs] = [
-            format!("ledger of {}", report.members),
-            format!("{} of {}", beside.name, beside.members),
-        ];
-        let heads = ["beside", &ours, &theirs, "ratio"];
-        text += &format!("\n\n{}", table(&heads, &rows));
+        let name = format!("{} of {}", beside.name, beside.members);
+        text += &comparison(report, &name, &beside.figures);
         if let Some(failure) = &beside.figures.first_failure {
             let failed = beside.figures.failed;
             text += &format!("\n{} failed: {failed}, the first: {failure}", beside.name);
@@ -32,18 +29,32 @@ pub(crate) fn text(report: &Report) -> String {
     text
 }
 
+/// Formats the figures of `report` beside those of the system `name`, after an empty line.
+fn comparison(report: &Report, name: &str, theirs: &Figures) -> String {
+    let rows = COMPARED.map(|(name, figure)| {
+        let (ours, theirs) = (figure(&report.figures), figure(theirs));
+        let ratio = number(ratio(ours, theirs));
+        vec![name.to_owned(), number(ours), number(theirs), ratio]
+    });
+    let ours = format!("ledger of {}", report.members);
+    format!("\n\n{}", table(&["beside", &ours, name, "ratio"], &rows))
+}
+
 fn summary(report: &Report) -> String {
     let number = |value: Option<f64>| value.map_or_else(|| "-".into(), |v| format!("{v:.1}"));
     let count = |value: Option<f64>| value.map_or_else(|| "-".into(), |v| format!("{v:.0}"));
-    let (f, l) = (&report.figures, &report.figures.latency_ms);
-    let latency = format!(
-        "p50 {:.1}  p95 {:.1}  p99 {:.1}  max {:.1}",
-        l.p50, l.p95, l.p99, l.max
-    );
+    let f = &report.figures;
+    let latency = |l: &Latency| {
+        format!(
+            "p50 {:.1}  p95 {:.1}  p99 {:.1}  max {:.1}",
+            l.p50, l.p95, l.p99, l.max
+        )
+    };
     let mut rows = vec![
         ("mode", report.mode.to_owned()),
         ("members", report.members.to_string()),
         ("size_bytes", report.size_bytes.to_string()),
+        ("keys", report.keys.to_owned()),
         ("seconds", format!("{:.1}", f.seconds)),
         ("submitted", f.submitted.to_string()),
         ("committed", f.committed.to_string()),
@@ -51,7 +62,7 @@ fn summary(report: &Report) -> String {
             "committed_per_second",
             format!("{:.0}", f.committed_per_second),
         ),
-        ("latency_ms", latency),
+        ("latency_ms", latency(&f.latency_ms)),
         ("cpu_us_per_tx members", number(f.cpu_us_per_tx.members)),
         ("cpu_us_per_tx clients", number(f.cpu_us_per_tx.clients)),
         ("rss_max_mib", number(f.rss_max_mib)),
@@ -62,8 +73,29 @@ fn summary(report: &Report) -> String {
         ("duplicated", report.duplicated.to_string()),
         ("refusals", count(report.refusals)),
         ("leader_changes", count(report.leader_changes)),
+        ("checkpoints", report.checkpoints.to_string()),
         ("failed", f.failed.to_string()),
     ];
+    if let Some(seconds) = report.fill_seconds {
+        rows.push((
+            "fill",
+            format!("{} keys in {seconds:.1} s", report.fill_keys),
+        ));
+    }
+    if let Some(delay) = &report.delay {
+        let (trips, ms) = (delay.p50_round_trips, delay.round_trip_ms);
+        rows.push(("p50_round_trips", format!("{trips:.2} of {ms} ms")));
+    }
+    if let Some(flooded) = &report.flooded {
+        let (clients, rate) = (flooded.flood_clients, flooded.flood_per_second);
+        let ratio = flooded.latency_p99_ratio.unwrap_or(f64::NAN);
+        rows.extend([
+            ("flood", format!("{clients} clients, {rate:.0} per second")),
+            ("flooded latency_ms", latency(&flooded.latency_ms)),
+            ("flooded p99_ratio", format!("{ratio:.2}")),
+            ("flooded failed", flooded.failed.to_string()),
+        ]);
+    }
     if let Some(failure) = &f.first_failure {
         rows.push(("first_failure", failure.clone()));
     }
@@ -94,10 +126,18 @@ pub(crate) fn by_members(reports: &[Report]) -> String {
         let cells = [name].into_iter().chain(COMPARED.iter().map(figure));
         cells.chain(more).chain([failed]).collect::<Vec<_>>()
     };
-    let ours = reports.iter().map(|report| {
+    let ledger = |name: String, report: &Report| {
         let t = &report.per_tx;
         let more = [t.wake_ups, t.syncs, t.vote_bytes, t.log_bytes];
-        row(report.members.to_string(), &report.figures, more)
+        row(name, &report.figures, more)
+    };
+    let ours = reports.iter().flat_map(|report| {
+        let baseline = report.baseline.as_ref();
+        let baseline =
+            baseline.map(|it| ledger(format!("baseline of {}", report.members), &it.report));
+        [ledger(report.members.to_string(), report)]
+            .into_iter()
+            .chain(baseline)
     });
     let beside = reports.last().and_then(|report| report.beside.as_ref());
     let theirs = beside.map(|beside| {
@@ -154,7 +194,7 @@ fn number(value: Option<f64>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use consortium_bench::report::{Beside, Cpu, Latency, Ratios};
+    use consortium_bench::report::{Beside, Cpu, Ratios};
 
     use super::*;
 

@@ -42,7 +42,8 @@ impl Bench<'_> {
         signals: &mut Signals,
     ) -> Result<(), Failure> {
         let mut measure = async |link| {
-            let report = self.new_ledger(self.args.members[0], link, signals).await?;
+            let (program, members) = (self.args.program.as_deref(), self.args.members[0]);
+            let report = self.new_ledger(program, members, link, signals).await?;
             check_report(&report).map(|()| report)
         };
         let mut rounds = Vec::new();

@@ -1,0 +1,150 @@
+//! The clients that submit the load to a ledger. They use a few random keys, and verify the proof
+//! of every result.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use consortium_api::{Submitted, Wait};
+use consortium_application::{kv, records};
+use consortium_blocks::Genesis;
+use consortium_client::committee::Height;
+use consortium_client::{Api, Client, ClientError, Doors, Options, Rules};
+use consortium_crypto::{PublicKey, SecretKey};
+use tokio::sync::mpsc;
+
+use crate::load::{IN_FLIGHT_MAX, Service};
+use crate::records::{FILL_VALUE, Records};
+use crate::{BenchError, Load, Pace};
+
+/// The maximum number of client keys.
+const KEYS_MAX: u32 = 8;
+/// The maximum number of requests in flight. It is a little below the number that one member
+/// accepts.
+const CONNECTIONS_MAX: usize = 192;
+
+/// A transaction that the ledger has acknowledged.
+pub(crate) struct Acknowledged {
+    pub(crate) client: PublicKey,
+    pub(crate) sequence: u64,
+    pub(crate) height: Height,
+}
+
+/// What all clients of one measurement share.
+#[derive(Clone)]
+pub(crate) struct Shared {
+    pub(crate) genesis: Arc<Genesis>,
+    pub(crate) records: Records,
+    /// The number of transactions whose execution the members have proved.
+    pub(crate) executed: Arc<AtomicU64>,
+    /// Ends the measurement if the members reject the credentials.
+    pub(crate) denials: mpsc::Sender<ClientError>,
+}
+
+pub(crate) struct Clients {
+    clients: Vec<Client>,
+    shared: Shared,
+    wait: Wait,
+    /// Whether the application understands `put`, so that a result code other than 0 is a failure.
+    has_put: bool,
+}
+
+impl Clients {
+    /// Creates clients that can keep `load` in flight. They submit to the members at `apis`.
+    pub(crate) fn new(shared: &Shared, load: &Load, apis: &[Api]) -> Result<Self, BenchError> {
+        let rules = Rules::of(&shared.genesis)?;
+        let per_group = load.batch_signature;
+        let (keys, in_flight) = match load.pace {
+            Pace::Rate(_) => (KEYS_MAX, IN_FLIGHT_MAX),
+            Pace::Closed(clients) => (clients.min(KEYS_MAX), clients as usize),
+        };
+        let options = Options {
+            group_transactions_max: per_group,
+            // The client signs several transactions together only if they queue up behind earlier
+            // requests. Allow few requests in flight, so that such a queue forms.
+            groups_under_way_max: match per_group {
+                1 => in_flight
+                    .div_ceil(keys as usize)
+                    .min(CONNECTIONS_MAX / keys as usize),
+                _ => (in_flight / (keys as usize * per_group)).clamp(1, 8),
+            },
+            limit: load.timeout,
+            ..Options::default()
+        };
+        let transport = Arc::new(Doors(apis.to_vec()));
+        let parameters = &shared.genesis.parameters;
+        let mut clients = Vec::new();
+        for _ in 0..keys {
+            let secret = SecretKey::from_seed(consortium_admin::random()?);
+            let (transport, rules) = (transport.clone(), rules.clone());
+            clients.push(Client::new(
+                transport,
+                rules,
+                parameters,
+                secret,
+                options.clone(),
+            ));
+        }
+        Ok(Self {
+            clients,
+            shared: shared.clone(),
+            wait: load.wait,
+            has_put: ["kv", "records"].contains(&parameters.application_name()),
+        })
+    }
+
+    async fn submit(&self, writer: usize, operation: Vec<u8>) -> Result<Submitted, String> {
+        let client = &self.clients[writer % self.clients.len()];
+        let submitted = client.submit(operation.into(), self.wait).await;
+        let submitted = submitted.map_err(|error| {
+            if error.is_access_denied() {
+                // The first denial is enough, so a full channel does not matter.
+                self.shared.denials.try_send(error.clone()).ok();
+            }
+            error.to_string()
+        })?;
+        if let Some(result) = &submitted.result {
+            self.shared.executed.fetch_add(1, Ordering::Relaxed);
+            if self.has_put && result.code != 0 {
+                let code = result.code;
+                let name = records::code_name(code).unwrap_or("unknown");
+                return Err(format!("a write had the result code {code} ({name})"));
+            }
+        }
+        Ok(submitted)
+    }
+}
+
+impl Service for Clients {
+    type Id = Acknowledged;
+
+    async fn put(&self, writer: usize) -> Result<Acknowledged, String> {
+        let (key, value) = self.shared.records.next();
+        let submitted = self.submit(writer, put(&key, value)).await?;
+        Ok(Acknowledged {
+            client: submitted.client,
+            sequence: submitted.sequence,
+            height: submitted.height,
+        })
+    }
+
+    async fn fill(&self, writer: usize, numbers: Range<u64>) -> Result<(), String> {
+        let keys = numbers.map(|number| self.shared.records.fill_key(number));
+        if self.shared.genesis.parameters.application_name() != "records" {
+            let puts = keys.map(|key| self.submit(writer, put(&key, FILL_VALUE)));
+            return futures_util::future::try_join_all(puts).await.map(drop);
+        }
+        let transaction = keys.fold(records::Transaction::default(), |transaction, key| {
+            transaction.put(Bytes::copy_from_slice(&key), FILL_VALUE)
+        });
+        let operation = records::Operation::Transact(transaction).to_bytes();
+        let operation = operation.map_err(|error| error.to_string())?;
+        self.submit(writer, operation).await.map(drop)
+    }
+}
+
+fn put(key: &[u8], value: &[u8]) -> Vec<u8> {
+    let put = kv::Operation::Put { key, value };
+    put.to_bytes().unwrap_or_default()
+}

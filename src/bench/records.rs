@@ -1,0 +1,115 @@
+//! Generates the keys and values that the benchmark writes, the same for the ledger and for etcd.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::{BenchError, Load};
+
+const KEY_BYTES: usize = 40;
+/// The size of a `put` without its value: the opcode, two lengths and the key.
+const FRAME_BYTES: usize = 9 + KEY_BYTES;
+/// The size of the smallest operation, whose value has one byte.
+pub const SIZE_BYTES_MIN: usize = FRAME_BYTES + 1;
+/// The value of the records that fill the state beforehand. With its key, each has 100 bytes.
+pub(crate) const FILL_VALUE: &[u8] = &[b'f'; 100 - KEY_BYTES];
+/// The records that fill the state are numbered from here, so that no write replaces one.
+const FILL_FIRST: u64 = 1 << 63;
+
+pub(crate) type Key = [u8; KEY_BYTES];
+
+/// The order in which keys are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keys {
+    /// Each key falls at a random place among the others.
+    Random,
+    /// Each key follows the previous one, which is the best case for an ordered tree.
+    Ascending,
+}
+
+/// Generates records of a fixed size with distinct keys. Clones continue the same series.
+#[derive(Clone, Debug)]
+pub(crate) struct Records {
+    seed: u64,
+    keys: Keys,
+    value: Arc<[u8]>,
+    next: Arc<AtomicU64>,
+}
+
+impl Records {
+    /// Sizes the values so that each encoded `put` has the size that `load` asks for.
+    pub(crate) fn new(load: &Load) -> Result<Self, BenchError> {
+        let size_bytes = load.size_bytes;
+        if size_bytes < SIZE_BYTES_MIN {
+            return Err(BenchError::TooSmall { size_bytes });
+        }
+        let letters = (b'a'..=b'z').cycle().take(size_bytes - FRAME_BYTES + 26);
+        Ok(Self {
+            seed: load.seed,
+            keys: load.keys,
+            value: letters.collect(),
+            next: Arc::default(),
+        })
+    }
+
+    /// Returns the key and value of the next record.
+    pub(crate) fn next(&self) -> (Key, &[u8]) {
+        let number = self.next.fetch_add(1, Ordering::Relaxed);
+        let from = (number % 26) as usize;
+        let value = &self.value[from..][..self.value.len() - 26];
+        (self.key(self.keys, number), value)
+    }
+
+    /// Returns the key of one of the records that fill the state.
+    pub(crate) fn fill_key(&self, number: u64) -> Key {
+        self.key(Keys::Random, FILL_FIRST + number)
+    }
+
+    fn key(&self, keys: Keys, number: u64) -> Key {
+        let place = match keys {
+            Keys::Random => mix(self.seed.wrapping_add(number)),
+            Keys::Ascending => self.seed,
+        };
+        let mut key = *b"bench/................/0................";
+        write_hex(&mut key[6..22], place);
+        write_hex(&mut key[24..], number);
+        key
+    }
+}
+
+/// The finalizer of SplitMix64, which maps distinct numbers to distinct pseudorandom ones.
+fn mix(number: u64) -> u64 {
+    let number = (number ^ (number >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let number = (number ^ (number >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+    number ^ (number >> 31)
+}
+
+fn write_hex(digits: &mut [u8], number: u64) {
+    for (place, digit) in digits.iter_mut().rev().enumerate() {
+        *digit = b"0123456789abcdef"[(number >> (4 * place)) as usize & 15];
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_seed_gives_the_same_distinct_keys_in_the_chosen_order() {
+        for keys in [Keys::Random, Keys::Ascending] {
+            let series = || {
+                let records = Records::new(&Load {
+                    keys,
+                    ..Load::for_tests()
+                })
+                .unwrap();
+                assert_eq!(records.next().1.len(), 512 - FRAME_BYTES);
+                let mut series: Vec<Key> = (0..100).map(|_| records.next().0).collect();
+                assert_eq!(series.is_sorted(), keys == Keys::Ascending);
+                series.extend((0..100).map(|number| records.fill_key(number)));
+                series
+            };
+            assert_eq!(series(), series());
+            assert_eq!(std::collections::BTreeSet::from_iter(series()).len(), 200);
+        }
+    }
+}
