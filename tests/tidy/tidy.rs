@@ -18,6 +18,7 @@ mod source;
 /// controls their dependencies, but not what they use from the standard library.
 const DETERMINISTIC: &[&str] = &[
     "machine",
+    "lanes",
     "crypto",
     "committee",
     "blocks",

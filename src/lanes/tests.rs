@@ -1,0 +1,53 @@
+//! Compares the hashes with those of the `blake3` crate.
+
+use blake3::hazmat::hash_derive_key_context;
+
+use super::hash_many;
+
+const CONTEXT: &str = "consortium lanes test";
+
+fn random_bytes(seed: u8, length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    let mut output = blake3::Hasher::new().update(&[seed]).finalize_xof();
+    output.fill(&mut bytes);
+    bytes
+}
+
+/// Hashes different inputs with the given lengths in one call.
+fn check(lengths: &[usize]) {
+    let longest = lengths.iter().max().unwrap_or(&0);
+    let bytes = random_bytes(0, lengths.len() + longest);
+    let inputs = lengths.iter().enumerate();
+    let inputs: Vec<&[u8]> = inputs.map(|(at, length)| &bytes[at..][..*length]).collect();
+    let hashes = hash_many(&hash_derive_key_context(CONTEXT), &inputs);
+    assert_eq!(hashes.len(), inputs.len());
+    for (input, hash) in inputs.iter().zip(hashes) {
+        let expected = blake3::derive_key(CONTEXT, input);
+        assert_eq!(hash, expected, "{} bytes among {lengths:?}", input.len());
+    }
+}
+
+#[test]
+fn every_length_up_to_five_chunks_has_the_hash_of_blake3() {
+    check(&Vec::from_iter(0..=5 * 1024));
+}
+
+#[test]
+fn lengths_around_each_chunk_boundary_work_in_any_number_of_lanes() {
+    for boundary in (0..=18).map(|chunks| chunks * 1024_usize) {
+        for length in boundary.saturating_sub(1)..=boundary + 1 {
+            (0..=9).for_each(|count| check(&vec![length; count]));
+        }
+    }
+}
+
+#[test]
+fn inputs_of_random_lengths_do_not_affect_each_other() {
+    for seed in 0..=255 {
+        let numbers = random_bytes(seed, 2 * usize::from(seed % 20));
+        let bound = [3, 130, 1100, 4200, 20_000][usize::from(seed / 20 % 5)];
+        let numbers = numbers.as_chunks().0.iter();
+        let lengths = numbers.map(|number| usize::from(u16::from_le_bytes(*number)) % bound);
+        check(&Vec::from_iter(lengths));
+    }
+}
