@@ -18,6 +18,7 @@
 
 pub mod kv;
 pub mod map;
+mod prefetch;
 mod read;
 pub mod records;
 mod registry;

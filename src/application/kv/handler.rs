@@ -20,7 +20,7 @@ use super::super::{
     RestoreError, Signer, Signers, Snapshot, TableEntries, VerifyError, newest_rules,
 };
 use super::json::check_error;
-use super::{Code, KEY, Kv, VALUE, ValueRef, entry_bytes, key_path, outcome};
+use super::{Code, KEY, Kv, VALUE, entry_bytes, outcome};
 
 /// The result code for an operation that would make the state larger than
 /// [`STATE_BYTES_MAX`](super::STATE_BYTES_MAX).
@@ -171,11 +171,10 @@ impl<'a> State<'a> {
     /// Returns how much the current entry for `key` counts towards the state's size limit, or 0 if
     /// there is none.
     fn counted_bytes(&self, key: &[u8]) -> u64 {
-        let value = match self.changes.get(key) {
-            Some(changed) => changed.as_ref().map(ValueRef::Shared),
-            None => self.kv.value(&key_path(key), key),
-        };
-        value.map_or(0, |value| entry_bytes(key, &value))
+        match self.changes.get(key) {
+            Some(changed) => changed.as_ref().map_or(0, |value| entry_bytes(key, value)),
+            None => self.kv.counted_bytes(key).unwrap_or(0),
+        }
     }
 }
 

@@ -1,8 +1,7 @@
 //! The `kv` application: put, get, delete and compare-and-set on an authenticated [`Map`].
 //!
 //! The whole state is kept in memory. A block's changes are collected and applied to the map
-//! together. The Merkle root is computed only for blocks whose header the committee signs. An
-//! operation changes the state only if its result code is `Done`.
+//! together. An operation changes the state only if its result code is `Done`.
 //!
 //! The result that this module returns for a given operation and state must be the same in every
 //! release, because block certificates commit to results.
@@ -29,7 +28,7 @@ pub use self::operation::{Code, Operation};
 pub use self::snapshot::SNAPSHOT_VERSION;
 pub use self::view::Answer;
 use self::view::View;
-use super::map::{Edit, KEY, Map, MapProof, VALUE, ValueRef, key_path, value_digest};
+use super::map::{Edit, KEY, Map, MapProof, VALUE, key_path, value_digest};
 pub use super::map::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use super::{
     Application, Block, Change, CheckError, Chunks, Executed, Outcome, Plugin, QueryError, Reader,
@@ -45,10 +44,12 @@ pub const STATE_BYTES_MAX: u64 = 4 << 30;
 const WAITING_BYTES_MAX: u64 = 4 << 20;
 
 /// The number of bytes that is added to the size of each entry's key and value when the state is
-/// measured against [`STATE_BYTES_MAX`]. A long entry really needs about this much extra memory,
-/// and a short entry about a quarter of it. This number must not change, because it determines
-/// which puts fail with `Full`.
+/// measured against [`STATE_BYTES_MAX`]. It is more than the extra memory that any entry needs.
+/// This number must not change, because it determines which puts fail with `Full`.
 pub const ENTRY_BYTES: u64 = 320;
+
+/// The number of operations whose keys are fetched together before they execute.
+const PREFETCHED_OPERATIONS: usize = 64;
 
 /// The maximum number of past states that are retained for proofs. The oldest is released first.
 pub const ROOTS_MAX: usize = 256;
@@ -71,7 +72,7 @@ pub struct Kv {
     /// The latest value of each key that has changed since the last `drain_changes`.
     changes: BTreeMap<Bytes, Option<Bytes>>,
     /// The current block's changes that are not applied to the map yet, in order.
-    edits: Vec<Edit>,
+    edits: Vec<Change>,
     /// The total size of the buffered changes that have not been applied to the map yet.
     waiting: u64,
     /// The size of the state, including buffered changes, as counted towards its size limit.
@@ -106,8 +107,8 @@ impl Kv {
         match Operation::from_bytes(operation) {
             Err(_) => outcome(Code::Malformed, Bytes::new()),
             Ok(Operation::Raw { .. }) => outcome(Code::Raw, Bytes::new()),
-            Ok(Operation::Get { key }) => match self.value(&key_path(key), key) {
-                Some(value) => outcome(Code::Done, value.to_bytes()),
+            Ok(Operation::Get { key }) => match self.value(key) {
+                Some(value) => outcome(Code::Done, value),
                 None => outcome(Code::Absent, Bytes::new()),
             },
             Ok(Operation::Delete { key }) => {
@@ -121,7 +122,7 @@ impl Kv {
                 None => outcome(Code::Full, Bytes::new()),
             },
             Ok(Operation::CompareAndSet { key, old, new }) => {
-                let present = self.value(&key_path(key), key);
+                let present = self.value(key);
                 if present.as_deref() != old {
                     let digest = present.map(|value| value_digest(&value).0.to_vec());
                     return outcome(Code::Mismatch, digest.unwrap_or_default().into());
@@ -160,22 +161,29 @@ impl Kv {
         }
     }
 
-    /// Returns the latest value of `key`, including pending changes. `path` is the key's digest,
-    /// which locates it in the trie.
-    fn value(&self, path: &Digest, key: &[u8]) -> Option<ValueRef<'_>> {
+    /// Returns the latest value of `key`, including pending changes.
+    fn value(&self, key: &[u8]) -> Option<Bytes> {
         // `changes` always has the latest value, whether or not it has been applied to the map.
         match self.changes.get(key) {
-            Some(changed) => changed.as_ref().map(ValueRef::Shared),
-            None => self.view.map.value_at(path, key),
+            Some(changed) => changed.clone(),
+            None => self.view.map.value_at(&key_path(key)),
         }
+    }
+
+    /// Returns how much the latest entry for `key` counts towards the state's size limit, or `None`
+    /// if there is none.
+    fn counted_bytes(&self, key: &[u8]) -> Option<u64> {
+        let value_bytes = match self.changes.get(key) {
+            Some(changed) => changed.as_ref()?.len(),
+            None => self.view.map.value_bytes_at(&key_path(key))?,
+        };
+        Some(entry_bytes(key, &[]) + value_bytes as u64)
     }
 
     /// Returns whether `key` exists, and how many bytes would count towards the state's size limit
     /// after setting `key` to `value`.
-    fn counts_with(&self, path: &Digest, key: &[u8], value: Option<&[u8]>) -> (bool, u64) {
-        let before = self
-            .value(path, key)
-            .map(|before| entry_bytes(key, &before));
+    fn counts_with(&self, key: &[u8], value: Option<&[u8]>) -> (bool, u64) {
+        let before = self.counted_bytes(key);
         let after = value.map_or(0, |value| entry_bytes(key, value));
         let bytes = self.bytes - before.unwrap_or(0) + after;
         (before.is_some(), bytes)
@@ -183,32 +191,29 @@ impl Kv {
 
     /// Sets or removes `key`, and returns whether it existed. The caller must enforce the limits.
     fn change(&mut self, key: Bytes, value: Option<Bytes>) -> bool {
-        let path = key_path(&key);
-        let (was_there, bytes) = self.counts_with(&path, &key, value.as_deref());
+        let (was_there, bytes) = self.counts_with(&key, value.as_deref());
         if value.is_some() || was_there {
-            self.edit(Edit::new(path, key, value), bytes);
+            self.edit(key, value, bytes);
         }
         was_there
     }
 
     /// Sets `key`, and returns whether it existed. Returns `None` if the state is full.
     fn set(&mut self, key: &[u8], value: &[u8]) -> Option<bool> {
-        let path = key_path(key);
-        let (was_there, bytes) = self.counts_with(&path, key, Some(value));
+        let (was_there, bytes) = self.counts_with(key, Some(value));
         if bytes > self.state_bytes_max {
             return None;
         }
         // The key and the value share one allocation.
-        let entry = Bytes::from([key, value].concat());
-        let (key, value) = (entry.slice(..key.len()), Some(entry.slice(key.len()..)));
-        self.edit(Edit::new(path, key, value), bytes);
+        let mut value = Bytes::from([key, value].concat());
+        self.edit(value.split_to(key.len()), Some(value), bytes);
         Some(was_there)
     }
 
-    fn edit(&mut self, edit: Edit, bytes: u64) {
-        self.changes.insert(edit.key.clone(), edit.value.clone());
-        self.waiting += entry_bytes(&edit.key, edit.value.as_deref().unwrap_or_default());
-        self.edits.push(edit);
+    fn edit(&mut self, key: Bytes, value: Option<Bytes>, bytes: u64) {
+        self.changes.insert(key.clone(), value.clone());
+        self.waiting += entry_bytes(&key, value.as_deref().unwrap_or_default());
+        self.edits.push((key, value));
         self.bytes = bytes;
         // Check the buffer's size after every change. A short operation can make a handler write a
         // long value, so even a small block can fill the buffer.
@@ -218,7 +223,7 @@ impl Kv {
     }
 
     fn apply_edits(&mut self) {
-        self.view.map.apply(mem::take(&mut self.edits));
+        self.view.map.apply(&Edit::all(&mem::take(&mut self.edits)));
         self.waiting = 0;
     }
 
@@ -267,7 +272,20 @@ impl Application for Kv {
     }
 
     fn execute(&mut self, block: &Block<'_>) -> Executed {
-        self.execute_by(block, Self::apply)
+        let mut groups = block.operations.chunks(PREFETCHED_OPERATIONS);
+        let mut left = 0;
+        self.execute_by(block, |kv, operation| {
+            if left == 0 {
+                let group = groups.next().unwrap_or_default();
+                let keys = group
+                    .iter()
+                    .filter_map(|bytes| Operation::from_bytes(bytes).ok()?.key());
+                kv.view.map.prefetch(keys);
+                left = group.len();
+            }
+            left -= 1;
+            kv.apply(operation)
+        })
     }
 
     fn height(&self) -> u64 {
@@ -392,7 +410,7 @@ struct StateBuilder {
     map: Map,
     state_bytes_max: u64,
     /// The buffered entries, in input order.
-    edits: Vec<Edit>,
+    edits: Vec<Change>,
     /// The size of the state, including the buffered entries, as counted towards the state's size
     /// limit.
     bytes: u64,
@@ -412,8 +430,7 @@ impl StateBuilder {
         KEY.check(key.len())?;
         VALUE.check(value.len())?;
         self.bytes += entry_bytes(&key, &value);
-        let (path, value) = (key_path(&key), Some(value));
-        self.edits.push(Edit::new(path, key, value));
+        self.edits.push((key, Some(value)));
         let waiting = self.bytes - state_bytes(&self.map);
         if self.edits.len() == BUFFERED_ENTRIES_MAX || waiting > BUFFERED_BYTES_MAX {
             self.apply()?;
@@ -432,11 +449,12 @@ impl StateBuilder {
 
     fn apply(&mut self) -> Result<(), RestoreError> {
         let before = self.map.clone();
-        self.map.apply(self.edits.clone());
+        let edits = Edit::all(&self.edits);
+        self.map.apply(&edits);
         if self.map.len() != before.len() + self.edits.len() as u64 {
             let mut seen = BTreeSet::new();
-            let place = self.edits.iter().position(|edit| {
-                before.value_at(&edit.path, &edit.key).is_some() || !seen.insert(edit.path)
+            let place = edits.iter().position(|edit| {
+                before.value_bytes_at(&edit.path).is_some() || !seen.insert(edit.path)
             });
             let place =
                 place.expect("fewer keys were added than given, so one must be a duplicate") as u64;

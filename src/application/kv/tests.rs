@@ -651,9 +651,9 @@ fn values_that_a_block_replaces_again_and_again_do_not_pile_up() {
     for number in 0..200_u8 {
         assert!(kv.set(b"key", &vec![number; 100_000]).is_some());
         assert!(kv.waiting <= WAITING_BYTES_MAX);
-        let held = kv.edits.iter().flat_map(|edit| &edit.value);
+        let held = kv.edits.iter().flat_map(|(_, value)| value);
         assert!(held.map(Bytes::len).sum::<usize>() as u64 <= WAITING_BYTES_MAX);
     }
-    let value = kv.value(&key_path(b"key"), b"key");
+    let value = kv.value(b"key");
     assert_eq!(value.as_deref(), Some(&vec![199; 100_000][..]));
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use consortium_crypto::Digest;
 
-use super::super::map::{KEY, Map};
+use super::super::map::{KEY, Map, key_path};
 use super::super::{QueryError, Reader};
 use super::Operation;
 
@@ -44,14 +44,15 @@ impl Reader for View {
     }
 
     fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError> {
-        let value = self.map.value(requested_key(request)?);
-        Ok(value.map_or_else(|| vec![0], |value| [&[1], value].concat()))
+        let value = self.map.value_at(&key_path(requested_key(request)?));
+        Ok(value.map_or_else(|| vec![0], |value| [&[1], &value[..]].concat()))
     }
 
     fn read_bytes(&self, operation: &[u8]) -> usize {
         let operation = Operation::from_bytes(operation).ok();
-        let value = operation.and_then(|operation| self.map.value(operation.read_key()?));
-        value.map_or(0, <[u8]>::len)
+        let key = operation.and_then(|operation| operation.read_key());
+        key.and_then(|key| self.map.value_bytes_at(&key_path(key)))
+            .unwrap_or(0)
     }
 
     fn prove(&self, key: &[u8], root: &Digest) -> Result<Vec<u8>, QueryError> {

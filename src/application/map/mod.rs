@@ -5,29 +5,41 @@
 //! below it differ, and its hash covers that bit index. Following a key's bits therefore leads to
 //! exactly one leaf, which is either the key's own or proves that the key is absent.
 //!
-//! To save memory, subtrees of up to eight short entries are packed into one allocation, called a
-//! *part*. An entry then takes about 70 bytes besides its key and value. Parts are hashed when they
-//! change, and the branches above them only when the root is requested.
+//! Branches are slots in one array that all versions share (`nodes`), and hold the hashes of their
+//! children, so a change reads no sibling. Subtrees of up to eight entries are packed into
+//! *buckets*. An entry then takes about 90 bytes besides its key and value. A block's edits are
+//! sorted, walk down together, and are hashed level by level (`update`).
 //!
 //! Invariants:
 //! - The trie's shape depends only on the set of keys, so the root depends only on the contents.
 //! - Bit indexes strictly increase from the root down.
 
-mod node;
-mod part;
+mod bucket;
+mod builder;
+mod hash;
+mod iter;
+mod nodes;
 mod proof;
+mod update;
 mod value_cache;
 
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
-pub use self::node::value_digest;
-pub(crate) use self::node::{Edit, ValueRef, key_path};
-use self::node::{Node, Trie, empty_hash, merge, side, stored_digest};
+use self::bucket::{Bucket, Entry, fork, hash_of};
+pub(crate) use self::builder::Builder;
+pub(crate) use self::hash::key_path;
+pub use self::hash::value_digest;
+use self::hash::{empty_hash, key_paths, prefix, side, value_digests};
+pub use self::iter::{Entries, Pieces};
+use self::nodes::Root;
 pub use self::proof::{MapProof, PROOF_BYTES_MAX, ProofError};
+use self::update::{Size, update};
 use self::value_cache::ValueCache;
 use super::read::Bound;
 
@@ -48,10 +60,43 @@ pub(crate) const VALUE: Bound = Bound {
     max: VALUE_BYTES_MAX,
 };
 
+/// The number of edits that walk down together. Their paths fit in the processor's cache, and
+/// readers wait only while the nodes of one such group are stored.
+const EDITS_AT_ONCE: usize = if cfg!(test) { 16 } else { 128 };
+
+/// A change to one key, with its digests.
+#[derive(Clone, Debug)]
+pub(crate) struct Edit<'a> {
+    pub(crate) path: Digest,
+    /// The digest of the new value, or `None` if the key is removed.
+    pub(crate) digest: Option<Digest>,
+    key: &'a [u8],
+    value: &'a [u8],
+}
+
+impl<'a> Edit<'a> {
+    /// Returns the edits that set each key to its value, or remove it if the value is `None`.
+    pub(crate) fn all<K: AsRef<[u8]>, V: AsRef<[u8]>>(changes: &'a [(K, Option<V>)]) -> Vec<Self> {
+        let paths = key_paths(changes.iter().map(|(key, _)| key.as_ref()));
+        let values = changes.iter().flat_map(|(_, value)| value);
+        let mut digests = value_digests(values.map(V::as_ref)).into_iter();
+        let edits = changes.iter().zip(paths).map(|((key, value), path)| Self {
+            path,
+            digest: value.as_ref().and_then(|_| digests.next()),
+            key: key.as_ref(),
+            value: value.as_ref().map_or(&[], V::as_ref),
+        });
+        edits.collect()
+    }
+}
+
 /// A Merkle map. Cloning it takes constant time, and the clone is an independent snapshot.
 #[derive(Clone, Debug, Default)]
 pub struct Map {
-    root: Option<Node>,
+    root: Option<Arc<Root>>,
+    size: Size,
+    /// Whether the map stores only the digests of its keys and values.
+    is_digests: bool,
     value_cache: ValueCache,
 }
 
@@ -61,9 +106,18 @@ impl Map {
         Self::default()
     }
 
+    /// Creates an empty map that stores only digests, but has the same root as one with values.
+    /// Each value counts as 32 in [`Map::bytes`], and keys and values read as empty.
+    pub(crate) fn of_digests() -> Self {
+        Self {
+            is_digests: true,
+            ..Self::default()
+        }
+    }
+
     /// Returns the number of keys.
     pub fn len(&self) -> u64 {
-        self.root.as_ref().map_or(0, Node::count)
+        self.size.count
     }
 
     /// Returns whether the map is empty.
@@ -73,66 +127,92 @@ impl Map {
 
     /// Returns the total size of all keys and values.
     pub fn bytes(&self) -> u64 {
-        self.root.as_ref().map_or(0, Node::bytes)
+        self.size.bytes
     }
 
     /// Returns the value of `key`. A short value is copied into a cache that lasts until the map
-    /// changes, so prefer [`Map::value`] if a slice is enough.
+    /// changes or is dropped.
     pub fn get(&self, key: &[u8]) -> Option<&Bytes> {
         let path = key_path(key);
-        Some(match self.value_at(&path, key)? {
-            ValueRef::Slice(value) => self.value_cache.get(&path, value),
-            ValueRef::Shared(value) => value,
+        self.find(&path, |bucket, entry| {
+            self.value_cache.get(&path, || bucket.value(entry))
         })
     }
 
-    /// Returns the value of `key` as a slice, without copying.
+    /// Like [`Map::get`], but returns a slice.
     pub fn value(&self, key: &[u8]) -> Option<&[u8]> {
-        Some(match self.value_at(&key_path(key), key)? {
-            ValueRef::Slice(value) => value,
-            ValueRef::Shared(value) => value,
-        })
+        self.get(key).map(|value| &value[..])
     }
 
-    /// Returns the value of `key`, whose digest `path` the caller has already computed.
-    pub(crate) fn value_at(&self, path: &Digest, key: &[u8]) -> Option<ValueRef<'_>> {
-        self.root.as_ref()?.value(path, key)
+    /// Returns the value of the key whose digest is `path`, without caching it.
+    pub(crate) fn value_at(&self, path: &Digest) -> Option<Bytes> {
+        self.find(path, Bucket::value)
+    }
+
+    /// Returns the length of the value of the key whose digest is `path`.
+    pub(crate) fn value_bytes_at(&self, path: &Digest) -> Option<usize> {
+        self.find(path, |_, entry| entry.value.len())
+    }
+
+    fn find<T>(&self, path: &Digest, read: impl FnOnce(&Bucket, &Entry<'_>) -> T) -> Option<T> {
+        let root = self.root.as_ref()?;
+        let nodes = root.arena.read();
+        let bucket = nodes.descend(root.id, path, |_| ());
+        let entry = bucket.entries().find(|entry| *entry.path == path.0)?;
+        Some(read(bucket, &entry))
+    }
+
+    /// Loads the paths of a few dozen `keys` into the processor's cache, which is much faster than
+    /// waiting for each path when its key is looked up.
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        if let Some(root) = &self.root {
+            let paths = key_paths(keys);
+            root.arena.read().prefetch(root.id, paths.iter());
+        }
     }
 
     /// Sets the value of `key`, and returns the previous value.
     pub fn insert(&mut self, key: Bytes, value: Bytes) -> Option<Bytes> {
-        self.replace(key, Some(value))
+        self.replace(&key, Some(&value))
     }
 
     /// Removes `key`, and returns its value.
     pub fn remove(&mut self, key: &[u8]) -> Option<Bytes> {
-        self.replace(Bytes::copy_from_slice(key), None)
+        self.replace(key, None)
     }
 
-    fn replace(&mut self, key: Bytes, value: Option<Bytes>) -> Option<Bytes> {
-        let path = key_path(&key);
-        let before = self.value_at(&path, &key).map(ValueRef::to_bytes);
-        self.apply(vec![Edit::new(path, key, value)]);
+    fn replace(&mut self, key: &[u8], value: Option<&[u8]>) -> Option<Bytes> {
+        let change = [(key, value)];
+        let edits = Edit::all(&change);
+        let before = self.value_at(&edits[0].path);
+        self.apply(&edits);
         before
     }
 
-    /// Applies `edits` in one pass. If several have the same key, the last one wins.
-    pub(crate) fn apply(&mut self, mut edits: Vec<Edit>) {
-        edits.sort_by_key(|edit| edit.path);
-        edits.dedup_by(|later, kept| {
-            let is_same = later.path == kept.path;
-            if is_same {
-                std::mem::swap(later, kept);
-            }
-            is_same
+    /// Applies `edits`. If several have the same key, the last one wins.
+    pub(crate) fn apply(&mut self, edits: &[Edit<'_>]) {
+        let mut sorted: Vec<(u32, &Edit<'_>)> =
+            edits.iter().map(|it| (prefix(&it.path), it)).collect();
+        sorted.sort_by(|one, other| {
+            (one.0.cmp(&other.0)).then_with(|| one.1.path.cmp(&other.1.path))
         });
-        self.root = merge(self.root.as_ref(), &edits);
+        let same_keys = sorted.chunk_by(|one, next| one.0 == next.0 && one.1.path == next.1.path);
+        let last_edits = same_keys.filter_map(|edits| Some(edits.last()?.1));
+        for edits in Vec::from_iter(last_edits).chunks(EDITS_AT_ONCE) {
+            let root = update(
+                self.root.as_deref(),
+                edits,
+                !self.is_digests,
+                &mut self.size,
+            );
+            self.root = root.map(Arc::new);
+        }
         self.value_cache = ValueCache::default();
     }
 
-    /// Returns the root digest. Only nodes that have changed since the last call are hashed.
+    /// Returns the root digest.
     pub fn root(&self) -> Digest {
-        self.root.as_ref().map_or_else(empty_hash, Node::hash)
+        self.root.as_ref().map_or_else(empty_hash, |root| root.hash)
     }
 
     /// Returns a proof of the value or the absence of `key` under [`Map::root`].
@@ -147,90 +227,45 @@ impl Map {
         let Some(root) = &self.root else {
             return MapProof::nothing(path);
         };
-        let (mut trie, mut steps) = (Trie::new(root), Vec::new());
-        while let Some((bit, [low, high])) = trie.fork() {
-            let (taken, other) = match side(&path, bit) {
-                0 => (low, high),
-                _ => (high, low),
-            };
-            steps.push((bit, other.hash()));
-            trie = taken;
+        let mut steps = Vec::new();
+        let bucket = Bucket::clone(root.arena.read().descend(root.id, &path, |branch| {
+            let other = branch.child_hash(1 - side(&path, branch.bit()));
+            steps.push((branch.bit(), Digest(*other)));
+        }));
+        let all = Vec::from_iter(bucket.entries());
+        let mut entries = &all[..];
+        while let Some((bit, low_count)) = fork(entries) {
+            let (mut taken, mut other) = entries.split_at(low_count);
+            if side(&path, bit) == 1 {
+                (taken, other) = (other, taken);
+            }
+            steps.push((bit, hash_of(other)));
+            entries = taken;
         }
-        let is_digest = trie.is_digest();
-        let (found, held) = trie
-            .take_first()
-            .expect("a subtree without a branch must have one entry");
-        if found == key {
-            return MapProof::present(value.unwrap_or(held), steps);
+        let found = &entries[0];
+        if found.path() == path {
+            return MapProof::present(value.unwrap_or_else(|| bucket.value(found)), steps);
         }
-        MapProof::other(
-            path,
-            key_path(&found),
-            stored_digest(&held, is_digest),
-            steps,
-        )
+        MapProof::other(path, found.path(), Digest(*found.digest), steps)
     }
 
     /// Splits the map into subtrees, in the order of the keys' digests. Each subtree is as large as
     /// possible without exceeding `most` bytes. The size of an entry is its key, its value and
     /// `overhead` extra bytes. An entry that alone exceeds the limit forms its own subtree.
     pub fn pieces(&self, overhead: u64, most: usize) -> Pieces {
-        Pieces {
-            todo: self.root.iter().map(Trie::new).collect(),
-            overhead,
-            most: most as u64,
-        }
+        Pieces::new(self.root.as_ref(), overhead, most as u64)
     }
 
     /// Returns all entries in the order of their keys' digests. Later changes to the map do not
     /// affect the iterator.
     pub fn entries(&self) -> Entries {
-        Entries {
-            todo: self.root.iter().map(Trie::new).collect(),
-        }
+        Entries::new(self.root.as_ref())
     }
-}
 
-/// An iterator over the subtrees of a map, created by [`Map::pieces`].
-#[derive(Clone, Debug)]
-pub struct Pieces {
-    todo: Vec<Trie>,
-    overhead: u64,
-    most: u64,
-}
-
-impl Iterator for Pieces {
-    type Item = Entries;
-    fn next(&mut self) -> Option<Entries> {
-        loop {
-            let trie = self.todo.pop()?;
-            let is_long = trie.weight(self.overhead) > self.most;
-            match trie.fork().filter(|_| is_long) {
-                Some((_, [low, high])) => self.todo.extend([high, low]),
-                None => return Some(Entries { todo: vec![trie] }),
-            }
-        }
-    }
-}
-
-/// An iterator over the entries of a map, in the order of their keys' digests.
-#[derive(Clone, Debug)]
-pub struct Entries {
-    /// The stack of subtrees to visit. The depth of the trie limits it to 257 entries.
-    todo: Vec<Trie>,
-}
-
-impl Iterator for Entries {
-    type Item = (Bytes, Bytes);
-    fn next(&mut self) -> Option<(Bytes, Bytes)> {
-        loop {
-            if let Some(entry) = self.todo.last_mut()?.take_first() {
-                return Some(entry);
-            }
-            let done = self.todo.pop()?;
-            if let Some((_, [low, high])) = done.fork() {
-                self.todo.extend([high, low]);
-            }
-        }
+    /// Like [`Map::entries`], but returns each entry's path and value digest.
+    #[cfg_attr(not(test), allow(dead_code))]
+    pub(crate) fn digests(&self) -> impl Iterator<Item = (Digest, Digest)> + Send + use<> {
+        let mut entries = self.entries();
+        std::iter::from_fn(move || entries.next_digests())
     }
 }

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use consortium_crypto::Digest;
 
 use super::super::read::{ReadError, check_end, cursor_over, unknown};
-use super::node::{
+use super::hash::{
     branch_hash, empty_hash, first_difference, key_path, leaf_hash, side, value_digest,
 };
 use super::{VALUE, VALUE_BYTES_MAX};

@@ -1,13 +1,16 @@
 //! The map agrees with a plain one and its root with a definition; a proof holds for its key and
 //! root alone.
 
+mod layout;
+mod previous;
+
 use std::collections::BTreeMap;
 
 use consortium_crypto::{Domain, Hasher, sha256};
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
-use super::node::{branch_hash, first_difference, leaf_hash};
+use super::hash::{branch_hash, first_difference, leaf_hash};
 use super::*;
 
 type Plain = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -30,7 +33,7 @@ fn numbers(count: u32) -> Plain {
     (0..count).map(entry).collect()
 }
 
-/// The root as the heads of `map` and `node` define it, of entries in path order.
+/// The root as the heads of `map` and `hash` define it, of entries in path order.
 fn naive(entries: &[(Digest, &[u8])]) -> Digest {
     match entries {
         [] => empty_hash(),
@@ -196,16 +199,11 @@ fn assert_is(map: &Map, plain: &Plain) {
     }
 }
 
-/// Numbers of keys in threes: the paths of three begin with the same 32 bits, more than a part
+/// Numbers of keys in threes: the paths of three begin with the same 32 bits, more than a branch
 /// keeps of each. Found by trying.
 const ALIKE: [u32; 9] = [
     309_346, 3_238_311, 8_863_084, 800_001, 5_313_069, 9_470_668, 1_199_783, 3_646_830, 5_744_513,
 ];
-
-fn edit(key: &[u8], value: Option<&[u8]>) -> Edit {
-    let value = value.map(Bytes::copy_from_slice);
-    Edit::new(key_path(key), Bytes::copy_from_slice(key), value)
-}
 
 #[test]
 fn blocks_of_changes_do_what_they_do_to_a_plain_map() {
@@ -225,7 +223,7 @@ fn blocks_of_changes_do_what_they_do_to_a_plain_map() {
                     0 => ALIKE[next(9) as usize],
                     _ => next(200),
                 };
-                // On both sides of what fits into a part, alone and with others.
+                // On both sides of what fits into a bucket, alone and with others.
                 let length = [5, 5, 70, 700, 1015, 3000][next(6) as usize] + next(10) as usize;
                 let value = (next(100) >= removed).then(|| vec![next(256) as u8; length]);
                 let key = format!("key {number}").into_bytes();
@@ -233,9 +231,9 @@ fn blocks_of_changes_do_what_they_do_to_a_plain_map() {
                     Some(value) => plain.insert(key.clone(), value.clone()),
                     None => plain.remove(&key),
                 };
-                edit(&key, value.as_deref())
+                (key, value)
             });
-            map.apply(edits.collect());
+            map.apply(&Edit::all(&Vec::from_iter(edits)));
             assert_is(&map, &plain);
             if block % 7 == 0 {
                 kept.push((map.clone(), plain.clone()));

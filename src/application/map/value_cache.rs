@@ -1,7 +1,7 @@
-//! A cache that lets `Map::get` return `&Bytes` for short values. The map packs several short
-//! values into one allocation, so they have no `Bytes` of their own to borrow.
+//! A cache that lets `Map::get` return `&Bytes`. The map's nodes are behind a lock and pack several
+//! values into one allocation, so they have no `Bytes` that a caller could borrow.
 //!
-//! Each value is copied into the cache on first use. Entries are never changed or removed, so the
+//! Each value enters the cache on first use. Entries are never changed or removed, so the
 //! cache can be filled through a shared reference. Any change to the map discards the whole cache.
 
 use std::sync::OnceLock;
@@ -28,8 +28,8 @@ impl Clone for ValueCache {
 }
 
 impl ValueCache {
-    /// Returns the value cached under the key digest `path`. On a miss, caches a copy of `value`.
-    pub(super) fn get(&self, path: &Digest, value: &[u8]) -> &Bytes {
+    /// Returns the value cached under the key digest `path`. On a miss, it calls `value`.
+    pub(super) fn get(&self, path: &Digest, value: impl Fn() -> Bytes) -> &Bytes {
         let turns = path
             .0
             .iter()
@@ -39,7 +39,7 @@ impl ValueCache {
             let entry = cache.0.get_or_init(|| {
                 Box::new(Entry {
                     path: *path,
-                    value: Bytes::copy_from_slice(value),
+                    value: value(),
                     below: Default::default(),
                 })
             });

@@ -14,7 +14,7 @@ use consortium_blocks::quota::{Division, Resource, UNNAMED, beyond_share};
 use consortium_crypto::{Digest, PublicKey};
 
 use super::super::kv::{self, STATE_BYTES_MAX};
-use super::super::tree::LEAF_BYTES_MAX;
+use super::super::tree::{LEAF_BYTES_MAX, Place};
 use super::super::{Outcome, Signer, Signers};
 use super::counters::Tally;
 use super::draft::{Draft, ROWS_BYTES_MAX};
@@ -266,12 +266,26 @@ impl<'a, 'b> Meter<'a, 'b> {
         row: &[u8],
         is_written: bool,
     ) -> Result<(), Outcome> {
+        if self.budget.is_none() {
+            return Ok(());
+        }
+        let (place, buffered) = (draft.state.tree.place_of(row), draft.buffered_bytes(row));
+        self.touch_at(draft.applications, place, buffered, is_written)
+    }
+
+    /// Like [`Meter::touch`], for a row whose leaf and buffered size have been looked up.
+    pub(super) fn touch_at(
+        &mut self,
+        applications: u64,
+        place: Place,
+        buffered: Option<u64>,
+        is_written: bool,
+    ) -> Result<(), Outcome> {
         let Some(budget) = &self.budget else {
             return Ok(());
         };
-        let place = draft.state.tree.place_of(row);
-        let page = (draft.applications, place.hash);
-        let read = match draft.buffered_bytes(row) {
+        let page = (applications, place.hash);
+        let read = match buffered {
             Some(bytes) if bytes > LEAF_BYTES_MAX as u64 => bytes,
             None if place.is_long_row => place.bytes,
             Some(_) | None => 0,

@@ -15,8 +15,8 @@ use bytes::Bytes;
 
 use super::super::Change;
 use super::super::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
-use super::super::map::{Edit, Map, key_path};
-use super::super::tree::{Cache, Tree};
+use super::super::map::{Edit, Map};
+use super::super::tree::{Cache, Place, Tree};
 use super::counters::{Counters, version_charge};
 use super::rows::{self, CHARGE, DUE, ENTRY, ERASED, Head, Version};
 use super::space::{Keep, Space};
@@ -50,16 +50,15 @@ impl State {
     /// Creates the state from a B+ tree and the Merkle map of the tree's current values.
     pub(super) fn new(map: Map, tree: Tree) -> Self {
         let mut state = Self { map, tree };
-        state.bind(Vec::new());
+        state.map.apply(&Edit::all(&[state.binding()]));
         state
     }
 
-    /// Applies `edits` to the Merkle map, and stores the B+ tree's root hash in the map under the
-    /// empty key. No operation can write the empty key.
-    fn bind(&mut self, mut edits: Vec<Edit>) {
+    /// Returns the change that stores the B+ tree's root hash in the map under the empty key. No
+    /// operation can write the empty key.
+    fn binding(&self) -> Change {
         let root = Bytes::copy_from_slice(&self.tree.root().0);
-        edits.push(Edit::new(key_path(&[]), Bytes::new(), Some(root)));
-        self.map.apply(edits);
+        (Bytes::new(), Some(root))
     }
 }
 
@@ -72,7 +71,8 @@ pub(super) struct Draft {
     /// How often the buffered rows have been applied. Each time rewrites the pages that they touch.
     pub(super) applications: u64,
     rows: BTreeMap<Bytes, Option<Bytes>>,
-    edits: Vec<Edit>,
+    /// The changes to the map, in order.
+    edits: Vec<Change>,
     /// The total size of all buffered row writes, including those that were overwritten.
     waiting: u64,
     /// The changes that the local database has not received yet, in the order in which they were
@@ -112,6 +112,33 @@ impl Draft {
         Some(Head::from_body(&body).expect("a stored entry must decode"))
     }
 
+    /// Like [`Draft::head`], but first passes the row's leaf and its buffered size to `pay`, which
+    /// can refuse the read. The leaf then stays in memory for the change that usually follows.
+    pub(super) fn paid_head<E>(
+        &mut self,
+        key: &[u8],
+        pay: impl FnOnce(Place, Option<u64>) -> Result<(), E>,
+    ) -> Result<Option<Head>, E> {
+        let row = rows::row(ENTRY, key);
+        let (found, buffered) = (self.state.tree.find(&row), self.rows.get(&row));
+        pay(found.place(), buffered.map(body_bytes))?;
+        let body = buffered.cloned();
+        let body = body.unwrap_or_else(|| found.load(&mut self.cache));
+        Ok(body.map(|body| Head::from_body(&body).expect("a stored entry must decode")))
+    }
+
+    /// Loads the way to the newest versions of a few dozen `keys` into the processor's cache.
+    pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        let (mut rows, mut ends) = (Vec::new(), vec![0]);
+        for key in keys {
+            rows.push(ENTRY);
+            rows.extend_from_slice(key);
+            ends.push(rows.len());
+        }
+        let rows = ends.windows(2).map(|ends| &rows[ends[0]..ends[1]]);
+        self.state.tree.prefetch(rows);
+    }
+
     pub(super) fn set_head(&mut self, key: &[u8], head: &Head) {
         self.set(rows::row(ENTRY, key), Some(head.to_body()));
     }
@@ -126,8 +153,8 @@ impl Draft {
         head: Option<Head>,
         next: Version,
     ) {
-        let edit = Edit::of_digest(Bytes::copy_from_slice(key), next.value.as_deref());
-        self.edits.push(edit);
+        self.edits
+            .push((Bytes::copy_from_slice(key), next.value.clone()));
         self.counters.add_newest(key, &next);
         let now_us = next.time_us;
         let number = self.next_number(key, space, head.as_ref());
@@ -188,8 +215,7 @@ impl Draft {
             self.drop_oldest(key, &mut head);
         }
         if head.version.value.is_some() {
-            self.edits
-                .push(Edit::of_digest(Bytes::copy_from_slice(key), None));
+            self.edits.push((Bytes::copy_from_slice(key), None));
         }
         self.counters.remove_newest(key, &head.version);
         self.set(rows::row(ENTRY, key), None);
@@ -236,8 +262,7 @@ impl Draft {
 
     /// Returns the size of the buffered body of `row`, if a change to it is buffered.
     pub(super) fn buffered_bytes(&self, row: &[u8]) -> Option<u64> {
-        let body = self.rows.get(row)?;
-        Some(body.as_ref().map_or(0, Bytes::len) as u64)
+        self.rows.get(row).map(body_bytes)
     }
 
     /// Returns the work of reading or changing `row` on its own.
@@ -253,7 +278,7 @@ impl Draft {
             if work > most || !key.starts_with(prefix) {
                 break;
             }
-            work += ROW_WORK + body.as_ref().map_or(0, Bytes::len) as u64;
+            work += ROW_WORK + body_bytes(body);
         }
         work
     }
@@ -384,7 +409,10 @@ impl Draft {
         let tree = &mut self.state.tree;
         tree.apply(&rows, &mut self.cache, &mut self.changes);
         self.changes.extend(rows);
-        self.state.bind(mem::take(&mut self.edits));
+        let mut values = mem::take(&mut self.edits);
+        values.push(self.state.binding());
+        let edits = Edit::all(&values);
+        self.state.map.apply(&edits);
         self.waiting = 0;
         self.applications += 1;
     }
@@ -397,6 +425,10 @@ impl Draft {
         changes.dedup_by(|(earlier, _), (last, _)| earlier == last);
         changes
     }
+}
+
+fn body_bytes(body: &Option<Bytes>) -> u64 {
+    body.as_ref().map_or(0, Bytes::len) as u64
 }
 
 /// Returns how many of a key's oldest versions its next change drops.

@@ -23,7 +23,7 @@ use super::operation::{Code, Condition, Operation, Transaction};
 use super::removals::Removals;
 use super::reserved::{self, Effect, is_reserved};
 use super::rights::{Spaces, refused};
-use super::rows::{self, ENTRY, Head, Version};
+use super::rows::{self, Head, Version};
 
 /// The context in which one operation executes.
 pub(super) struct Step<'a, 'b> {
@@ -222,9 +222,10 @@ impl Step<'_, '_> {
 
     /// Returns the newest version of `key`, after counting the work of reading or changing it.
     fn head(&mut self, key: &[u8], is_written: bool) -> Result<Option<Head>, Outcome> {
-        self.meter
-            .touch(self.draft, &rows::row(ENTRY, key), is_written)?;
-        Ok(self.draft.head(key))
+        let (meter, applications) = (&mut self.meter, self.draft.applications);
+        self.draft.paid_head(key, |place, buffered| {
+            meter.touch_at(applications, place, buffered, is_written)
+        })
     }
 
     /// Checks that the signer may write the value `new` to `key`. Returns the key's newest version.

@@ -99,6 +99,9 @@ const EXPIRY_WORK: u64 = 16 << 20;
 const EXPIRY_WORK_PER_OPERATION: u64 = 8 << 10;
 const EXPIRY_WORK_MAX: u64 = 64 << 20;
 
+/// The number of operations whose rows are fetched together before they execute.
+const PREFETCHED_OPERATIONS: usize = 32;
+
 /// The `records` application.
 #[derive(Debug)]
 pub struct Records {
@@ -121,7 +124,7 @@ impl Default for Records {
 impl Records {
     /// Creates an empty state at height 0.
     pub fn new() -> Self {
-        let state = State::new(Map::new(), Tree::default());
+        let state = State::new(Map::of_digests(), Tree::default());
         Self {
             height: 0,
             draft: Draft::new(state, Cache::default(), Counters::default()),
@@ -254,6 +257,10 @@ impl Application for Records {
         } = self;
         let mut returned = BTreeMap::new();
         let results = block.operations.iter().enumerate().map(|(index, bytes)| {
+            if index.is_multiple_of(PREFETCHED_OPERATIONS) {
+                let next = block.operations[index..].iter().take(PREFETCHED_OPERATIONS);
+                draft.prefetch(next.filter_map(|it| kv::Operation::from_bytes(it).ok()?.key()));
+            }
             let signer = signers.of(index);
             let step = Step {
                 draft,

@@ -42,7 +42,8 @@ pub(super) fn prove(state: &State, query: &[u8]) -> Result<Vec<u8>, FormError> {
     // malformed rows from a faulty earlier ledger. In that case, return the proof anyway and let
     // the verifier reject it.
     answer(&walk, &Query::from_bytes(query)?).ok();
-    let way = state.map.prove(&[]).to_bytes();
+    let root = Bytes::copy_from_slice(&state.tree.root().0);
+    let way = state.map.prove_with(&[], Some(root)).to_bytes();
     let mut out = vec![VERSION];
     out.extend_from_slice(query_digest(query).as_bytes());
     PART.write(query, &mut out)?;

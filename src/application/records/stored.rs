@@ -11,10 +11,10 @@ use std::io;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::super::map::{Edit, KEY, Map};
+use super::super::map::{self, Edit, KEY};
 use super::super::read::{Cursor, ReadError, check_end, cursor_over};
 use super::super::tree::{BODY, Cache, Loader, read_row, write_row};
-use super::super::{Chunks, RestoreError, TableEntries};
+use super::super::{Change, Chunks, RestoreError, TableEntries};
 use super::counters::Counters;
 use super::draft::State;
 use super::form::unknown;
@@ -25,8 +25,8 @@ use super::space::Space;
 
 const VERSION: u8 = 1;
 
-/// How many keys are buffered before they are inserted into the map together.
-const BUFFERED_ENTRIES_MAX: usize = if cfg!(test) { 100 } else { 1 << 16 };
+/// How many keys and values are hashed together.
+const BUFFERED_ENTRIES_MAX: usize = 64;
 
 /// The state, with everything that is derived from its rows.
 pub(super) struct Loaded {
@@ -107,8 +107,11 @@ struct StateBuilder<'a> {
     /// loading can start over if the input turns out to be unsorted. This is cheap, because there
     /// are far fewer boundaries than rows.
     fences: Vec<Bytes>,
-    map: Map,
-    edits: Vec<Edit>,
+    map: map::Builder,
+    /// The size of the keys and digests in the map.
+    map_bytes: u64,
+    /// The keys and values that have not been hashed yet.
+    values: Vec<Change>,
     spaces: Spaces,
     counters: Counters,
     removals: Removals,
@@ -125,8 +128,9 @@ impl<'a> StateBuilder<'a> {
         Self {
             loader: Loader::new(cache),
             fences: Vec::new(),
-            map: Map::new(),
-            edits: Vec::new(),
+            map: map::Builder::default(),
+            map_bytes: 0,
+            values: Vec::new(),
             spaces: Spaces::default(),
             counters: Counters::default(),
             removals: Removals::default(),
@@ -151,10 +155,10 @@ impl<'a> StateBuilder<'a> {
                     self.forgotten
                         .insert(Bytes::copy_from_slice(name), head.forgotten);
                 }
-                let value = head.version.value;
-                let edit =
-                    |value: Bytes| Edit::of_digest(Bytes::copy_from_slice(name), Some(&value));
-                self.edits.extend(value.map(edit));
+                if head.version.value.is_some() {
+                    self.map_bytes += name.len() as u64 + 32;
+                    self.values.push((key.slice(1..), head.version.value));
+                }
             }
             [SPACE, prefix @ ..] => {
                 let space = Space::from_body(prefix, &body);
@@ -184,12 +188,20 @@ impl<'a> StateBuilder<'a> {
             key_of_fence if Loader::is_fence(key_of_fence) => self.fences.push(key.clone()),
             _ => {}
         }
-        if self.edits.len() == BUFFERED_ENTRIES_MAX {
-            self.map.apply(std::mem::take(&mut self.edits));
+        if self.values.len() == BUFFERED_ENTRIES_MAX {
+            self.hash_values();
         }
         (self.last, self.count) = (key.clone(), self.count + 1);
         self.loader.add(key, body);
         Ok(())
+    }
+
+    fn hash_values(&mut self) {
+        for edit in Edit::all(&self.values) {
+            let digest = edit.digest.expect("only keys with a value are buffered");
+            self.map.push(edit.path, digest);
+        }
+        self.values.clear();
     }
 
     /// Returns all entries that have been added.
@@ -201,9 +213,9 @@ impl<'a> StateBuilder<'a> {
     }
 
     fn finish(mut self) -> Loaded {
-        self.map.apply(self.edits);
+        self.hash_values();
         Loaded {
-            state: State::new(self.map, self.loader.finish()),
+            state: State::new(self.map.finish(self.map_bytes), self.loader.finish()),
             spaces: self.spaces,
             counters: self.counters,
             removals: self.removals,

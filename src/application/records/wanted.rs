@@ -14,7 +14,7 @@ use bytes::Bytes;
 use consortium_crypto::{Digest, PublicKey};
 
 use super::super::read::cursor_over;
-use super::super::tree::{Tree, Walk, read_row, write_row};
+use super::super::tree::{Tree, read_row, write_row};
 use super::super::{Change, Reader, kv};
 use super::forgettable::digest_in;
 use super::operation::{Condition, Operation};
@@ -35,15 +35,14 @@ pub(super) fn answer(tree: &Tree, request: &[u8]) -> Option<Vec<u8>> {
     };
     let prefix = from.get(..u16::from_le_bytes([*low, *high]).into())?;
     let (mut left, mut out) = (*count, Vec::new());
-    let scanned = Walk::of_tree(tree, usize::MAX).scan(from, |key, body| {
-        if left == 0 || !key.starts_with(prefix) {
-            return Ok(false);
-        }
-        write_row(&key, &body, &mut out);
-        left -= 1;
-        Ok(left > 0)
-    });
-    scanned.ok().map(|()| out)
+    if left > 0 {
+        tree.scan_from(from, prefix, |key, body| {
+            write_row(&key, &body, &mut out);
+            left -= 1;
+            left > 0
+        });
+    }
+    Some(out)
 }
 
 /// Reads up to `count` rows, starting at the key `from`. It stops at the first key that differs

@@ -1,5 +1,5 @@
-//! Keeps the most recently written leaves in memory, and moves older ones to the member's on-disk
-//! [`Store`].
+//! Keeps the leaves that were written or needed most recently in memory, and moves older ones to
+//! the member's on-disk [`Store`].
 //!
 //! A leaf that is replaced soon is therefore never written to disk. If there is no store or it is
 //! full, all leaves stay in memory. Readers of the tree see no difference.
@@ -8,12 +8,18 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
 use super::super::Store;
-use super::node::{Leaf, Node};
+use super::leaf::Leaf;
 use super::page::Page;
 
 /// The approximate total size of the leaves that stay in memory. Tests use a small size, so that
 /// their few leaves are evicted too.
-const MEMORY_BYTES: usize = if cfg!(test) { 16 << 10 } else { 16 << 20 };
+const MEMORY_BYTES: usize = if cfg!(test) { 16 << 10 } else { 128 << 20 };
+/// Dropped leaves are subtracted from the total each time that this many bytes have been admitted.
+const SWEEP_BYTES: usize = MEMORY_BYTES / 8;
+/// The size of the leaves that are evicted together.
+const EVICTED_BYTES: usize = MEMORY_BYTES / 512;
+/// The memory that a leaf and its place in the queue take in addition to its rows.
+const LEAF_OVERHEAD_BYTES: usize = 160;
 
 /// Tracks the in-memory leaves of a tree and its clones.
 #[derive(Debug, Default)]
@@ -21,8 +27,12 @@ pub(crate) struct Cache {
     store: Option<Arc<dyn Store>>,
     /// The leaves with their sizes, oldest first. Some may already have been dropped.
     leaves: VecDeque<(Weak<Leaf>, usize)>,
-    /// The size of the leaves created since the last eviction pass.
-    made: usize,
+    /// The total of the sizes in `leaves`.
+    held: usize,
+    /// The size of the leaves admitted since the last sweep.
+    admitted: usize,
+    /// Whether the store has failed since the last sweep.
+    has_failed: bool,
 }
 
 impl Cache {
@@ -34,31 +44,57 @@ impl Cache {
         }
     }
 
-    /// Creates a leaf node for `page`, and evicts older leaves if necessary.
-    pub(super) fn leaf(&mut self, page: Page) -> Node {
-        let bytes = page.bytes().len();
-        let leaf = Leaf::new(page);
-        if self.store.is_some() {
-            self.leaves.push_back((Arc::downgrade(&leaf), bytes));
-            self.made += bytes;
-            if self.made > MEMORY_BYTES / 8 {
-                self.make_room();
-            }
+    /// Returns the page of a leaf that is probably about to change, and keeps it in memory so that
+    /// the change does not read it again. An oversized page is not kept.
+    pub(super) fn load(&mut self, leaf: &Arc<Leaf>) -> Page {
+        if let Some(page) = leaf.in_memory().clone() {
+            return page;
         }
-        Node::Leaf(leaf)
+        let page = leaf.page();
+        if leaf.long_key().is_none() {
+            *leaf.in_memory() = Some(page.clone());
+            self.admit(leaf);
+        }
+        page
     }
 
-    fn make_room(&mut self) {
+    /// Tracks a leaf whose page has come into memory, and evicts older leaves if necessary.
+    pub(super) fn admit(&mut self, leaf: &Arc<Leaf>) {
+        if self.store.is_none() {
+            return;
+        }
+        let bytes = leaf.bytes as usize + LEAF_OVERHEAD_BYTES;
+        self.leaves.push_back((Arc::downgrade(leaf), bytes));
+        self.held += bytes;
+        self.admitted += bytes;
+        if self.admitted > SWEEP_BYTES {
+            self.leaves.retain(|(leaf, _)| leaf.strong_count() > 0);
+            self.held = self.leaves.iter().map(|(_, bytes)| bytes).sum();
+            (self.admitted, self.has_failed) = (0, false);
+        }
+        if self.held > MEMORY_BYTES && !self.has_failed {
+            self.evict();
+        }
+    }
+
+    fn evict(&mut self) {
         let Some(store) = &self.store else { return };
-        self.made = 0;
-        self.leaves.retain(|(leaf, _)| leaf.strong_count() > 0);
-        let mut held: usize = self.leaves.iter().map(|(_, bytes)| bytes).sum();
-        while let Some((leaf, bytes)) = self.leaves.front().filter(|_| held > MEMORY_BYTES) {
-            if let Some(Err(error)) = leaf.upgrade().map(|leaf| leaf.move_to(&**store)) {
-                tracing::warn!(%error, held, "cannot move records to disk, so they stay in memory");
-                return;
+        while let Some((leaf, bytes)) = self.leaves.front()
+            && self.held > MEMORY_BYTES - EVICTED_BYTES
+        {
+            if let Some(leaf) = leaf.upgrade() {
+                if let Err(error) = leaf.store(&**store) {
+                    tracing::warn!(
+                        %error,
+                        held = self.held,
+                        "cannot move records to disk, so they stay in memory"
+                    );
+                    self.has_failed = true;
+                    return;
+                }
+                leaf.unload();
             }
-            held -= bytes;
+            self.held -= bytes;
             self.leaves.pop_front();
         }
     }

@@ -1,20 +1,25 @@
 //! Applies a sorted batch of edits to the ordered tree, splitting and merging pages as needed.
 //!
 //! The page boundaries determine the root digest, so all members must compute the same ones, and
-//! this algorithm and its constants must not change.
+//! the rules for splitting and merging must not change. Rows stay encoded throughout: the unchanged
+//! rows between two edits are copied as one run.
 //!
 //! Invariants:
 //! - Untouched subtrees are shared with the old tree.
 //! - A leaf has at most [`LEAF_BYTES_MAX`] bytes of rows, or a single row.
 //! - An inner page has at most [`CHILDREN_MAX`] children, and an inner root has at least two.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use super::super::Change;
+use super::bounds::{Bounds, shared_bytes};
 use super::cache::Cache;
 use super::fence;
-use super::node::{Child, Node};
-use super::page::{Page, Row, row_bytes};
+use super::node::{Inner, Node};
+use super::page::{Page, row_bytes, rows_in, write_row};
+use super::unhashed::Unhashed;
 
 /// The maximum size of a leaf's rows. Together with the kind byte, they fill a 4 KiB page.
 pub(crate) const LEAF_BYTES_MAX: usize = 4095;
@@ -25,133 +30,198 @@ pub(super) const CHILDREN_MAX: usize = 16;
 const LEAF_BYTES_JOINED: u64 = 2048;
 const CHILDREN_JOINED: usize = 8;
 
-/// The context of a batch: the cache for new leaves, and the list of added and removed page
-/// boundaries (fences).
-pub(super) struct Editor<'a> {
-    pub(super) cache: &'a mut Cache,
-    pub(super) fences: &'a mut Vec<Change>,
+/// Returns the root after applying `edits`, and appends the changed page boundaries to `fences`.
+pub(super) fn apply(
+    root: &Node,
+    edits: &[Change],
+    cache: &mut Cache,
+    fences: &mut Vec<Change>,
+) -> Node {
+    let mut editor = Editor {
+        unhashed: Unhashed::new(cache),
+        fences,
+        stack: Vec::new(),
+        rows: Vec::new(),
+    };
+    editor.edit(&[], root, edits);
+    while editor.stack.len() > 1 {
+        editor.cut_children(0);
+    }
+    editor.unhashed.finish();
+    let mut root = editor.stack.remove(0).node;
+    while let [only] = root.below() {
+        root = only.clone();
+    }
+    root
 }
 
-impl Editor<'_> {
-    /// Returns the new root after applying `edits`.
-    pub(super) fn root(&mut self, root: &Node, edits: &[Change]) -> Node {
-        let (low, node) = (Bytes::new(), root.clone());
-        let mut level = Vec::new();
-        self.edit(Child { low, node }, edits, &mut level);
-        while level.len() > 1 {
-            self.cut_children(&std::mem::take(&mut level), &mut level);
-        }
-        let mut root = level.remove(0).node;
-        while let [only] = root.below() {
-            root = only.clone();
-        }
-        root
-    }
+/// A node of the new tree with its lower bound, which is usually borrowed from the old tree.
+struct Placed<'a> {
+    low: Cow<'a, [u8]>,
+    node: Node,
+}
 
-    /// Applies `edits` to `child`, and appends the resulting nodes of the same level to `out`.
-    fn edit(&mut self, child: Child, mut edits: &[Change], out: &mut Vec<Child>) {
-        if edits.is_empty() {
-            return out.push(child);
-        }
-        if child.node.level() == 0 {
-            let page = child.node.whole_page();
-            return self.cut_rows(child.low, &edited(&page, edits), out);
-        }
-        let mut edited = Vec::with_capacity(CHILDREN_MAX + 2);
-        let mut children = child.node.children().into_iter().peekable();
-        while let Some(child) = children.next() {
-            let count = match children.peek() {
-                Some(next) => edits.partition_point(|(key, _)| *key < next.low),
-                None => edits.len(),
-            };
-            let its;
-            (its, edits) = edits.split_at(count);
-            self.edit(child, its, &mut edited);
-        }
-        let joined = self.join(edited);
-        self.cut_children(&joined, out);
-    }
+struct Editor<'a, 'b> {
+    unhashed: Unhashed<'b>,
+    fences: &'b mut Vec<Change>,
+    /// The nodes that have no parent yet, in key order. Those of the lowest level are on top.
+    stack: Vec<Placed<'a>>,
+    /// Temporary space for the encoded rows of one edited leaf.
+    rows: Vec<u8>,
+}
 
-    /// Splits `rows` into leaves of about equal size. The first leaf's key range starts at `low`.
-    fn cut_rows(&mut self, mut low: Bytes, mut rows: &[Row<'_>], out: &mut Vec<Child>) {
-        let mut left: usize = rows.iter().copied().map(row_bytes).sum();
-        loop {
-            let share = left.div_ceil(left.div_ceil(LEAF_BYTES_MAX).max(1));
-            let (mut count, mut bytes) = (0, 0);
-            while let Some(more) = rows.get(count).copied().map(row_bytes)
-                && (count == 0 || bytes < share && bytes + more <= LEAF_BYTES_MAX)
-            {
-                (count, bytes) = (count + 1, bytes + more);
+impl<'a> Editor<'a, '_> {
+    /// Applies `edits` to `node`, and pushes the resulting nodes of the same level.
+    fn edit(&mut self, low: &'a [u8], node: &'a Node, mut edits: &[Change]) {
+        let Node::Inner(inner) = node else {
+            merge_rows(node.whole_page().row_bytes(), edits, &mut self.rows);
+            return self.cut_rows(low.into());
+        };
+        inner.prefetch_children();
+        let (start, mut is_split, mut next) = (self.stack.len(), false, 0);
+        while let Some((key, _)) = edits.first() {
+            let index = inner.bounds.child_of(key);
+            self.keep(inner, next..index);
+            next = index + 1;
+            let mut count = edits.len();
+            if count > 1 && next < inner.below.len() {
+                let high = inner.bounds.get(next);
+                count = 1 + edits[1..].partition_point(|(key, _)| &key[..] < high);
             }
-            let taken;
-            (taken, rows) = rows.split_at(count);
-            let node = self.cache.leaf(Page::leaf(taken.iter().copied()));
-            out.push(Child { low, node });
-            let (Some((last, _)), Some((next, _))) = (taken.last(), rows.first()) else {
+            let before = self.stack.len();
+            self.edit(
+                inner.bounds.get(index),
+                &inner.below[index],
+                &edits[..count],
+            );
+            is_split |= self.stack.len() > before + 1;
+            edits = &edits[count..];
+        }
+        self.keep(inner, next..inner.below.len());
+        self.join(start);
+        let count = self.stack.len() - start;
+        if is_split || count != inner.below.len() || count > CHILDREN_MAX {
+            return self.cut_children(start);
+        }
+        let below = self.stack.drain(start..).map(|child| child.node);
+        let node = Inner::unhashed(inner.bounds.clone(), below.collect());
+        let (low, node) = (inner.bounds.get(0).into(), self.unhashed.inner(node));
+        self.stack.push(Placed { low, node });
+    }
+
+    /// Pushes children of `inner` that no edit reaches.
+    fn keep(&mut self, inner: &'a Inner, indexes: std::ops::Range<usize>) {
+        self.stack.extend(indexes.map(|index| Placed {
+            low: inner.bounds.get(index).into(),
+            node: inner.below[index].clone(),
+        }));
+    }
+
+    /// Splits `self.rows` into leaves of about equal size. The first one starts at `low`.
+    fn cut_rows(&mut self, mut low: Cow<'a, [u8]>) {
+        let mut rest = &self.rows[..];
+        loop {
+            let (bytes, separator) = first_leaf(rest);
+            let node = self.unhashed.leaf(Page::of_rows(&[&rest[..bytes]]));
+            self.stack.push(Placed { low, node });
+            let Some(separator) = separator else {
                 return;
             };
-            left -= bytes;
-            // Choose the shortest separator key such that `last < separator <= next`.
-            let shared = last.iter().zip(*next).take_while(|(a, b)| a == b).count();
-            low = Bytes::copy_from_slice(&next[..=shared]);
-            self.fences.push((fence(0, &low), Some(Bytes::new())));
+            self.fences.push((fence(0, separator), Some(Bytes::new())));
+            (low, rest) = (separator.to_vec().into(), &rest[bytes..]);
         }
     }
 
-    /// Groups `children` into inner nodes of about equal size.
-    fn cut_children(&mut self, children: &[Child], out: &mut Vec<Child>) {
-        let share = children
-            .len()
-            .div_ceil(children.len().div_ceil(CHILDREN_MAX));
-        for (index, children) in children.chunks(share).enumerate() {
-            let (low, node) = (children[0].low.clone(), Node::parent_of(children));
-            if index > 0 {
+    /// Replaces the nodes from `start` on the stack with parents of about equal size.
+    fn cut_children(&mut self, start: usize) {
+        let mut children = self.stack.split_off(start).into_iter();
+        let count = children.len();
+        let share = count.div_ceil(count.div_ceil(CHILDREN_MAX));
+        while let Some(first) = children.as_slice().first() {
+            let low = first.low.clone();
+            let lows = children.as_slice().iter().take(share);
+            let bounds = Bounds::new(lows.map(|child| &child.low[..]));
+            let below = children.by_ref().take(share).map(|child| child.node);
+            let node = self
+                .unhashed
+                .inner(Inner::unhashed(bounds, below.collect()));
+            if self.stack.len() > start {
                 let key = fence(node.level(), &low);
                 self.fences.push((key, Some(Bytes::new())));
             }
-            out.push(Child { low, node });
+            self.stack.push(Placed { low, node });
         }
     }
 
-    /// Merges small or empty neighbours in `children`, from left to right.
-    fn join(&mut self, children: Vec<Child>) -> Vec<Child> {
-        let mut joined: Vec<Child> = Vec::with_capacity(children.len());
-        for child in children {
-            let left = joined.last_mut();
-            let Some(left) = left.filter(|left| fit_one(&left.node, &child.node)) else {
-                joined.push(child);
-                continue;
-            };
-            let (level, both) = (child.node.level(), [&left.node, &child.node]);
-            left.node = if level == 0 {
-                let [one, other] = both.map(Node::whole_page);
-                self.cache.leaf(Page::leaf(one.rows().chain(other.rows())))
+    /// Merges small or empty neighbours among the nodes from `start`, from left to right.
+    fn join(&mut self, start: usize) {
+        let mut left = start;
+        for right in start + 1..self.stack.len() {
+            let both = [&self.stack[left].node, &self.stack[right].node];
+            if fit_one(both) {
+                let key = fence(both[0].level(), &self.stack[right].low);
+                self.fences.push((key, None));
+                self.stack[left].node = joined(both, &mut self.unhashed);
             } else {
-                Node::parent_of(&both.map(Node::children).concat())
-            };
-            self.fences.push((fence(level, &child.low), None));
+                left += 1;
+                if left < right {
+                    self.stack.swap(left, right);
+                }
+            }
         }
-        joined
+        self.stack.truncate(left + 1);
     }
 }
 
-fn fit_one(left: &Node, right: &Node) -> bool {
+fn fit_one([left, right]: [&Node; 2]) -> bool {
+    if let Node::Inner(_) = left {
+        return left.below().len() + right.below().len() <= CHILDREN_JOINED;
+    }
     let (one, other) = (left.bytes(), right.bytes());
-    match left.level() {
-        0 => one + other <= LEAF_BYTES_JOINED || one == 0 || other == 0,
-        _ => left.below().len() + right.below().len() <= CHILDREN_JOINED,
-    }
+    one + other <= LEAF_BYTES_JOINED || one == 0 || other == 0
 }
 
-/// Returns the rows of `page` after applying `edits`.
-fn edited<'a>(page: &'a Page, edits: &'a [Change]) -> Vec<Row<'a>> {
-    let mut rows = Vec::with_capacity(32 + edits.len());
-    let mut old = page.rows().peekable();
-    for (key, body) in edits {
-        rows.extend(std::iter::from_fn(|| old.next_if(|row| row.0 < &key[..])));
-        old.next_if(|row| row.0 == &key[..]);
-        rows.extend(body.as_ref().map(|body| (&key[..], &body[..])));
+fn joined(both: [&Node; 2], unhashed: &mut Unhashed<'_>) -> Node {
+    if both[0].level() == 0 {
+        let [one, other] = both.map(Node::whole_page);
+        return unhashed.leaf(Page::of_rows(&[one.row_bytes(), other.row_bytes()]));
     }
-    rows.extend(old);
-    rows
+    let children = both.map(Node::children).concat();
+    let bounds = Bounds::new(children.iter().map(|child| &child.low[..]));
+    let below = children.into_iter().map(|child| child.node);
+    unhashed.inner(Inner::unhashed(bounds, below.collect()))
+}
+
+/// Returns the size of the first leaf that the encoded `rows` are split into. If more leaves
+/// follow, also returns the shortest key that separates the next one from it.
+fn first_leaf(rows: &[u8]) -> (usize, Option<&[u8]>) {
+    if rows.len() > LEAF_BYTES_MAX {
+        let share = rows.len().div_ceil(rows.len().div_ceil(LEAF_BYTES_MAX));
+        let (mut bytes, mut last) = (0, &[][..]);
+        for row in rows_in(rows) {
+            if bytes > 0 && (bytes >= share || bytes + row_bytes(row) > LEAF_BYTES_MAX) {
+                return (bytes, Some(&row.0[..=shared_bytes(last, row.0)]));
+            }
+            (bytes, last) = (bytes + row_bytes(row), row.0);
+        }
+    }
+    (rows.len(), None)
+}
+
+/// Fills `out` with the encoded rows `old` after applying `edits`.
+fn merge_rows(old: &[u8], edits: &[Change], out: &mut Vec<u8>) {
+    out.clear();
+    let (mut rows, mut start) = (rows_in(old).peekable(), 0);
+    for (key, body) in edits {
+        let mut end = start;
+        while let Some(row) = rows.next_if(|row| row.0 < &key[..]) {
+            end += row_bytes(row);
+        }
+        out.extend_from_slice(&old[start..end]);
+        start = end + rows.next_if(|row| row.0 == &key[..]).map_or(0, row_bytes);
+        if let Some(body) = body {
+            write_row(key, body, out);
+        }
+    }
+    out.extend_from_slice(&old[start..]);
 }

@@ -11,15 +11,21 @@
 //! - A clone takes constant time, and later edits do not affect it.
 //! - No choice of keys can make a page oversized or the tree unbalanced.
 
+mod bounds;
 mod cache;
 mod edit;
+mod leaf;
 mod load;
 mod node;
 mod page;
+mod unhashed;
 mod walk;
 
 #[cfg(test)]
 pub(crate) mod tests;
+
+use std::hint::black_box;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
@@ -27,10 +33,11 @@ use consortium_crypto::Digest;
 pub(crate) use self::cache::Cache;
 pub(crate) use self::edit::LEAF_BYTES_MAX;
 pub(crate) use self::load::Loader;
-use self::node::{Child, Node};
+use self::node::{Child, Leaf, Node};
 pub(crate) use self::page::{BODY, Page, read_row, write_row};
 pub(crate) use self::walk::{Missing, Walk};
 use super::Change;
+use super::prefetch::prefetch;
 
 /// The first byte of a key that records a page boundary (a fence).
 const FENCE: u8 = b'!';
@@ -51,6 +58,36 @@ pub(crate) struct Place {
     pub(crate) is_long_row: bool,
 }
 
+/// The result of looking for a key, before its leaf is read.
+pub(crate) struct Found<'a> {
+    leaf: &'a Arc<Leaf>,
+    key: &'a [u8],
+}
+
+impl Found<'_> {
+    /// Describes the leaf without reading it.
+    pub(crate) fn place(&self) -> Place {
+        let hash = self.leaf.hash.get();
+        Place {
+            hash: *hash.expect("a leaf in a tree must have been hashed"),
+            bytes: self.leaf.bytes.into(),
+            is_long: self.leaf.long_key().is_some(),
+            is_long_row: self.leaf.long_key() == Some(self.key),
+        }
+    }
+
+    /// Returns the row's body, and keeps its leaf in `cache` for the change that usually follows.
+    pub(crate) fn load(&self, cache: &mut Cache) -> Option<Bytes> {
+        self.may_exist()
+            .then(|| cache.load(self.leaf))?
+            .get(self.key)
+    }
+
+    fn may_exist(&self) -> bool {
+        self.leaf.long_key().is_none_or(|only| only == self.key)
+    }
+}
+
 /// A sorted, authenticated collection of rows. A clone is an independent snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct Tree {
@@ -59,7 +96,7 @@ pub(crate) struct Tree {
 
 impl Default for Tree {
     fn default() -> Self {
-        let root = Cache::default().leaf(Page::leaf([]));
+        let root = Node::Leaf(Leaf::new(Page::of_rows(&[])));
         Self { root }
     }
 }
@@ -77,31 +114,65 @@ impl Tree {
 
     /// Returns the body of the row with this `key`.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
-        let leaf = self.leaf(key);
-        if leaf.long_key().is_some_and(|other| other != key) {
-            return None;
+        let found = self.find(key);
+        found.may_exist().then(|| found.leaf.page())?.get(key)
+    }
+
+    /// Finds the leaf in which `key` belongs, without reading it.
+    pub(crate) fn find<'a>(&'a self, key: &'a [u8]) -> Found<'a> {
+        let mut node = &self.root;
+        loop {
+            match node {
+                Node::Inner(inner) => node = &inner.below[inner.bounds.child_of(key)],
+                Node::Leaf(leaf) => return Found { leaf, key },
+                Node::Missing => unreachable!("a member's own tree must have no missing page"),
+            }
         }
-        let found = walk::get(leaf, key, Node::page);
-        found.expect("a member's own tree must have no missing page")
+    }
+
+    /// Loads the nodes that lead to a few dozen `keys` into the processor's cache. The lookups
+    /// advance in step, so that their cache misses overlap. This never reads the disk.
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+        let mut walks = Vec::from_iter(keys.map(|key| (&self.root, key)));
+        for _ in 0..self.root.level() {
+            for (node, _) in &walks {
+                if let Node::Inner(inner) = node {
+                    prefetch(inner.bounds.bytes());
+                    inner.below.iter().step_by(3).for_each(|child| {
+                        black_box(matches!(child, Node::Missing));
+                    });
+                }
+            }
+            for (node, key) in &mut walks {
+                if let Node::Inner(inner) = node {
+                    *node = &inner.below[inner.bounds.child_of(key)];
+                }
+            }
+        }
+        for (node, _) in &walks {
+            black_box(node.long_key().is_some());
+        }
+        for (node, _) in walks {
+            if let Node::Leaf(leaf) = node
+                && leaf.long_key().is_none()
+                && let Some(page) = &*leaf.in_memory()
+            {
+                prefetch(page.bytes());
+            }
+        }
     }
 
     /// Estimates the cost of reading a long value, without reading the disk. A row that is too long
     /// for a normal leaf gets an oversized leaf of its own. Returns the size of the leaf in which
     /// `key` belongs if that leaf is oversized, and 0 otherwise.
     pub(crate) fn long_row_bytes(&self, key: &[u8]) -> usize {
-        let bytes = self.leaf(key).bytes() as usize;
+        let bytes = self.find(key).leaf.bytes as usize;
         if bytes > LEAF_BYTES_MAX { bytes } else { 0 }
     }
 
     /// Describes the leaf in which `key` belongs, without reading it.
     pub(crate) fn place_of(&self, key: &[u8]) -> Place {
-        let leaf = self.leaf(key);
-        Place {
-            hash: leaf.hash(),
-            bytes: leaf.bytes(),
-            is_long: leaf.long_key().is_some(),
-            is_long_row: leaf.long_key() == Some(key),
-        }
+        self.find(key).place()
     }
 
     /// Returns the size of the leaves that a scan of `prefix` opens, without reading them. It stops
@@ -110,14 +181,6 @@ impl Tree {
         let mut bytes = 0;
         add_scan_bytes(&self.root, prefix, most, &mut bytes);
         bytes
-    }
-
-    fn leaf(&self, key: &[u8]) -> &Node {
-        let mut node = &self.root;
-        while node.level() > 0 {
-            node = &node.below()[node.whole_page().child_of(key)];
-        }
-        node
     }
 
     /// Passes the rows under a key prefix to a closure, in order, until the closure returns false.
@@ -132,9 +195,8 @@ impl Tree {
         prefix: &[u8],
         mut each: impl FnMut(Bytes, Bytes) -> bool,
     ) {
-        let mut each = |key: Bytes, body| Ok(key.starts_with(prefix) && each(key, body));
-        let scanned = walk::scan(&self.root, from.max(prefix), &Node::page, &mut each);
-        scanned.expect("a member's own tree must have no missing page");
+        let mut each = |key: Bytes, body| key.starts_with(prefix) && each(key, body);
+        scan(&self.root, from.max(prefix), &mut each);
     }
 
     /// Applies `edits`, which must be strictly sorted by key. Appends the added and removed page
@@ -144,7 +206,7 @@ impl Tree {
             edits.is_sorted_by(|(one, _), (next, _)| one < next),
             "edits must be sorted by key"
         );
-        self.root = edit::Editor { cache, fences }.root(&self.root, edits);
+        self.root = edit::apply(&self.root, edits, cache, fences);
     }
 
     /// Returns the page boundaries and then the rows, in key order, as a [`Loader`] expects them.
@@ -199,18 +261,29 @@ impl Tree {
     }
 }
 
+/// Scans the rows from `from` below `node`, and returns false if `each` has stopped the scan.
+fn scan(node: &Node, from: &[u8], each: &mut dyn FnMut(Bytes, Bytes) -> bool) -> bool {
+    if let Node::Inner(inner) = node {
+        let children = &inner.below[inner.bounds.child_of(from)..];
+        return children.iter().all(|child| scan(child, from, each));
+    }
+    let page = node.whole_page();
+    let mut rows = page.rows().skip_while(|(key, _)| *key < from);
+    rows.all(|(key, body)| each(page.slice_ref(key), page.slice_ref(body)))
+}
+
 /// Adds the leaves below `node` that a scan of `prefix` opens to `bytes`, including the one at
 /// which the scan ends. Returns whether the count continues after this node.
 fn add_scan_bytes(node: &Node, prefix: &[u8], most: u64, bytes: &mut u64) -> bool {
-    if node.level() == 0 {
+    let Node::Inner(inner) = node else {
         *bytes += 1 + node.bytes();
         return *bytes <= most;
-    }
-    let page = node.whole_page();
-    let children = page.rows().zip(node.below()).skip(page.child_of(prefix));
-    children.enumerate().all(|(index, ((low, _), child))| {
-        let is_beyond = index > 0 && !low.starts_with(prefix);
-        add_scan_bytes(child, prefix, if is_beyond { 0 } else { most }, bytes)
+    };
+    let first = inner.bounds.child_of(prefix);
+    (first..inner.below.len()).all(|index| {
+        let is_beyond = index > first && !inner.bounds.get(index).starts_with(prefix);
+        let most = if is_beyond { 0 } else { most };
+        add_scan_bytes(&inner.below[index], prefix, most, bytes)
     })
 }
 

@@ -1,16 +1,18 @@
 //! The nodes of the ordered tree. Inner nodes are always in memory, and leaves can be moved to the
 //! member's disk.
 //!
-//! A node's contents never change.
+//! An inner node does not store its page, which is encoded from the children's bounds and hashes
+//! when it is hashed or put into a proof. A node's contents never change.
 
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::hint::black_box;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
 
-use super::super::{Store, Stored};
-use super::edit::LEAF_BYTES_MAX;
-use super::page::Page;
+use super::bounds::Bounds;
+pub(super) use super::leaf::Leaf;
+use super::page::{Page, write_inner};
 use super::walk::Missing;
 
 /// An immutable, reference-counted subtree.
@@ -29,134 +31,90 @@ pub(super) struct Child {
     pub(super) node: Node,
 }
 
+/// The fields that rewriting the parent reads come first, next to the reference count.
 #[derive(Debug)]
-pub(super) struct Leaf {
-    hash: Digest,
-    /// The total size of its rows.
-    bytes: usize,
-    /// The key of its only row, if the leaf is oversized. Looking for another key needs no read.
-    long_key: Option<Box<[u8]>>,
-    place: RwLock<Location>,
-}
-
-#[derive(Debug)]
-enum Location {
-    Memory(Page),
-    Store(Box<dyn Stored>),
-}
-
-/// An oversized page on disk, whose readers share one buffer. As long as the buffer from one read
-/// is still in use, later reads return that buffer. A long value is therefore in memory only once,
-/// however many results contain it.
-#[derive(Debug)]
-struct SharedReads {
-    stored: Box<dyn Stored>,
-    in_use: Mutex<Weak<Bytes>>,
-}
-
-/// Lets [`Bytes`] own an `Arc`. This is needed because `Bytes` has no weak references of its own.
-struct InUse(Arc<Bytes>);
-
-impl AsRef<[u8]> for InUse {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-impl Stored for SharedReads {
-    fn read(&self) -> std::io::Result<Bytes> {
-        let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
-        let bytes = match in_use.upgrade() {
-            Some(bytes) => bytes,
-            None => Arc::new(self.stored.read()?),
-        };
-        *in_use = Arc::downgrade(&bytes);
-        Ok(Bytes::from_owner(InUse(bytes)))
-    }
-}
-
-#[derive(Debug)]
+#[repr(C)]
 pub(super) struct Inner {
-    hash: Digest,
     /// The total size of the rows below.
     bytes: u64,
-    level: u8,
-    page: Page,
-    /// The children, one for each row of the page.
-    below: Box<[Node]>,
+    /// The children, one for each of the bounds.
+    pub(super) below: Box<[Node]>,
+    /// The page's hash, which `Unhashed` sets before the node is part of a tree.
+    pub(super) hash: OnceLock<Digest>,
+    pub(super) level: u8,
+    pub(super) bounds: Bounds,
+    /// The page as a proof contains it. Such a node has no bounds, and is read through this page.
+    proved: Option<Box<Page>>,
 }
 
-impl Leaf {
-    pub(super) fn new(page: Page) -> Arc<Self> {
-        let bytes = page.row_bytes().len();
-        let long_row = page.rows().next().filter(|_| bytes > LEAF_BYTES_MAX);
-        Arc::new(Self {
-            hash: page.hash(),
-            bytes,
-            long_key: long_row.map(|(key, _)| key.into()),
-            place: RwLock::new(Location::Memory(page)),
-        })
-    }
-
-    /// Moves the leaf's page to `store`. If that fails, the page stays in memory.
-    pub(super) fn move_to(&self, store: &dyn Store) -> std::io::Result<()> {
-        let mut stored = store.put(self.page().bytes())?;
-        if self.bytes > LEAF_BYTES_MAX {
-            let in_use = Mutex::default();
-            stored = Box::new(SharedReads { stored, in_use });
+impl Inner {
+    /// Creates a node whose hash the caller will set.
+    pub(super) fn unhashed(bounds: Bounds, below: Box<[Node]>) -> Self {
+        Self {
+            bytes: below.iter().map(Node::bytes).sum(),
+            hash: OnceLock::new(),
+            level: below.first().map_or(0, Node::level).saturating_add(1),
+            below,
+            bounds,
+            proved: None,
         }
-        *self.place.write().unwrap_or_else(PoisonError::into_inner) = Location::Store(stored);
-        Ok(())
     }
 
-    /// Returns the leaf's page. Panics if the store cannot read it, because a member cannot
-    /// continue without its state. A restart rebuilds the state from the local database.
+    /// Appends the node's page to `out`. Its children must have been hashed.
+    pub(super) fn write_page(&self, out: &mut Vec<u8>) {
+        let children = self.below.iter().enumerate();
+        let rows = children.map(|(index, child)| (self.bounds.get(index), child.hash()));
+        write_inner(rows, out);
+    }
+
     fn page(&self) -> Page {
-        match &*self.place.read().unwrap_or_else(PoisonError::into_inner) {
-            Location::Memory(page) => page.clone(),
-            Location::Store(stored) => {
-                let bytes = stored
-                    .read()
-                    .expect("a page of records must be readable from disk");
-                Page::from_bytes(bytes).expect("a page that was read from disk must decode")
-            }
+        match &self.proved {
+            Some(page) => Page::clone(page),
+            None => Page::written(|out| self.write_page(out)),
         }
+    }
+
+    /// Loads the children's sizes and hashes into the processor's cache, with overlapping misses.
+    pub(super) fn prefetch_children(&self) {
+        let first_and_last = |child: &Node| child.bytes() ^ u64::from(child.hash().0[31]);
+        black_box(self.below.iter().map(first_and_last).fold(0, |a, b| a ^ b));
     }
 }
 
 impl Node {
     /// Creates the parent of `children`, which must not be empty.
     pub(super) fn parent_of(children: &[Child]) -> Self {
-        let hashes: Vec<Digest> = children.iter().map(|child| child.node.hash()).collect();
-        let rows = children.iter().zip(&hashes);
-        let page = Page::inner(rows.map(|(child, hash)| (&child.low[..], &hash.0[..])));
+        let bounds = Bounds::new(children.iter().map(|child| &child.low[..]));
         let below = children.iter().map(|child| child.node.clone());
-        Self::inner(page, below.collect())
+        let mut inner = Inner::unhashed(bounds, below.collect());
+        inner.hash = inner.page().hash().into();
+        Self::Inner(Arc::new(inner))
     }
 
-    /// Creates an inner node from its page and its children.
-    pub(super) fn inner(page: Page, below: Box<[Node]>) -> Self {
+    /// Creates an inner node from a page in a proof and its children.
+    pub(super) fn proved(page: Page, below: Box<[Node]>) -> Self {
         Self::Inner(Arc::new(Inner {
-            hash: page.hash(),
-            bytes: below.iter().map(Node::bytes).sum(),
-            level: below.first().map_or(0, Node::level).saturating_add(1),
-            page,
-            below,
+            hash: page.hash().into(),
+            proved: Some(Box::new(page)),
+            ..Inner::unhashed(Bounds::new(std::iter::empty()), below)
         }))
     }
 
+    #[inline]
     pub(super) fn hash(&self) -> Digest {
-        match self {
-            Self::Leaf(leaf) => leaf.hash,
-            Self::Inner(inner) => inner.hash,
-            Self::Missing => Digest::ZERO,
-        }
+        let hash = match self {
+            Self::Leaf(leaf) => leaf.hash.get(),
+            Self::Inner(inner) => inner.hash.get(),
+            Self::Missing => Some(&Digest::ZERO),
+        };
+        *hash.expect("a node must be hashed before its parent")
     }
 
     /// Returns the total size of the rows in the subtree.
+    #[inline]
     pub(super) fn bytes(&self) -> u64 {
         match self {
-            Self::Leaf(leaf) => leaf.bytes as u64,
+            Self::Leaf(leaf) => leaf.bytes.into(),
             Self::Inner(inner) => inner.bytes,
             Self::Missing => 0,
         }
@@ -165,12 +123,13 @@ impl Node {
     /// Returns the key of the only row of an oversized leaf.
     pub(super) fn long_key(&self) -> Option<&[u8]> {
         match self {
-            Self::Leaf(leaf) => leaf.long_key.as_deref(),
+            Self::Leaf(leaf) => leaf.long_key(),
             Self::Inner(_) | Self::Missing => None,
         }
     }
 
     /// Returns the height above the leaves, which are level 0.
+    #[inline]
     pub(super) fn level(&self) -> u8 {
         match self {
             Self::Inner(inner) => inner.level,
@@ -179,6 +138,7 @@ impl Node {
     }
 
     /// Returns the children. A leaf has none.
+    #[inline]
     pub(super) fn below(&self) -> &[Node] {
         match self {
             Self::Inner(inner) => &inner.below,
@@ -186,23 +146,24 @@ impl Node {
         }
     }
 
-    /// Returns the children with their lower bounds.
+    /// Returns the children of a node in a member's own tree, with their lower bounds.
     pub(super) fn children(&self) -> Vec<Child> {
         let Self::Inner(inner) = self else {
             return Vec::new();
         };
-        let child = |((low, _), node): (_, &Node)| Child {
-            low: inner.page.slice_ref(low),
+        let bounds = Bytes::copy_from_slice(inner.bounds.bytes());
+        let child = |(index, node): (usize, &Node)| Child {
+            low: bounds.slice(inner.bounds.range(index)),
             node: node.clone(),
         };
-        inner.page.rows().zip(&inner.below).map(child).collect()
+        inner.below.iter().enumerate().map(child).collect()
     }
 
     /// Returns the node's page, reading it from the store if necessary.
     pub(super) fn page(&self) -> Result<Page, Missing> {
         match self {
             Self::Leaf(leaf) => Ok(leaf.page()),
-            Self::Inner(inner) => Ok(inner.page.clone()),
+            Self::Inner(inner) => Ok(inner.page()),
             Self::Missing => Err(Missing),
         }
     }

@@ -31,18 +31,18 @@ pub(super) type Row<'a> = (&'a [u8], &'a [u8]);
 pub(crate) struct Page(Bytes);
 
 impl Page {
-    pub(super) fn leaf<'a>(rows: impl IntoIterator<Item = Row<'a>, IntoIter: Clone>) -> Self {
-        Self::of(LEAF, rows.into_iter())
+    /// Creates a leaf from runs of encoded rows.
+    pub(super) fn of_rows(runs: &[&[u8]]) -> Self {
+        let mut bytes = Vec::with_capacity(1 + runs.iter().map(|run| run.len()).sum::<usize>());
+        bytes.push(LEAF);
+        runs.iter().for_each(|run| bytes.extend_from_slice(run));
+        Self(bytes.into())
     }
 
-    pub(super) fn inner<'a>(rows: impl Iterator<Item = Row<'a>> + Clone) -> Self {
-        Self::of(INNER, rows)
-    }
-
-    fn of<'a>(kind: u8, rows: impl Iterator<Item = Row<'a>> + Clone) -> Self {
-        let mut bytes = Vec::with_capacity(1 + rows.clone().map(row_bytes).sum::<usize>());
-        bytes.push(kind);
-        rows.for_each(|(key, body)| write_row(key, body, &mut bytes));
+    /// Returns the page that `write` encodes.
+    pub(super) fn written(write: impl FnOnce(&mut Vec<u8>)) -> Self {
+        let mut bytes = Vec::with_capacity(1024);
+        write(&mut bytes);
         Self(bytes.into())
     }
 
@@ -77,13 +77,13 @@ impl Page {
     }
 
     pub(super) fn rows(&self) -> impl Iterator<Item = Row<'_>> + Clone {
-        let mut rest = self.row_bytes();
-        std::iter::from_fn(move || {
-            let mut cursor = cursor_over(rest);
-            let row = read_row(&mut cursor).ok()?;
-            rest = cursor.rest();
-            Some(row)
-        })
+        rows_in(self.row_bytes())
+    }
+
+    /// Returns the body of the row with this `key`.
+    pub(super) fn get(&self, key: &[u8]) -> Option<Bytes> {
+        let (_, body) = self.rows().find(|row| row.0 == key)?;
+        Some(self.slice_ref(body))
     }
 
     /// Converts a slice of this page to [`Bytes`] without copying.
@@ -98,19 +98,44 @@ impl Page {
     }
 }
 
+/// Appends an inner page with these lower bounds and hashes of children.
+pub(super) fn write_inner<'a>(rows: impl Iterator<Item = (&'a [u8], Digest)>, out: &mut Vec<u8>) {
+    out.push(INNER);
+    rows.for_each(|(low, hash)| write_row(low, &hash.0, out));
+}
+
+/// Returns the rows in `bytes`, which must have been checked or written by this member.
+#[inline]
+pub(super) fn rows_in(mut bytes: &[u8]) -> impl Iterator<Item = Row<'_>> + Clone {
+    std::iter::from_fn(move || {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let (key, rest) = rest.split_at_checked(u16::from_le_bytes(*length).into())?;
+        let (length, rest) = rest.split_first_chunk()?;
+        let (body, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        bytes = rest;
+        Some((key, body))
+    })
+}
+
 /// Returns the encoded size of a row.
+#[inline]
 pub(super) fn row_bytes(row: Row<'_>) -> usize {
     let (key, body) = row;
     2 + key.len() + 4 + body.len()
 }
 
 /// Appends an encoded row to `out`.
+#[inline]
 pub(crate) fn write_row(key: &[u8], body: &[u8], out: &mut Vec<u8>) {
     let length = u16::try_from(key.len()).expect("the length of a row's key must fit in u16");
     out.extend_from_slice(&length.to_le_bytes());
     out.extend_from_slice(key);
-    let written = BODY.write(body, out);
-    written.expect("a row's body must be within the size limit");
+    assert!(
+        body.len() <= BODY.max,
+        "a row's body must be within the size limit"
+    );
+    out.extend_from_slice(&(body.len() as u32).to_le_bytes());
+    out.extend_from_slice(body);
 }
 
 /// Decodes the next row.

@@ -1,5 +1,7 @@
 //! The ordered tree beside a plain map: in memory, in a store, stored and loaded again.
 
+mod previous;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
@@ -10,6 +12,7 @@ use rand::{RngExt, SeedableRng};
 
 use super::super::read::{check_end, cursor_over};
 use super::super::{Store, Stored};
+use super::bounds::Bounds;
 use super::edit::{CHILDREN_MAX, LEAF_BYTES_MAX};
 use super::*;
 use crate::tests::apply_changes;
@@ -19,10 +22,12 @@ use crate::tests::apply_changes;
 pub(crate) struct Counted {
     pub(crate) bytes: Arc<AtomicUsize>,
     is_full: AtomicBool,
+    reads: Arc<AtomicUsize>,
+    writes: AtomicUsize,
 }
 
 #[derive(Debug)]
-struct Held(Bytes, Arc<AtomicUsize>);
+struct Held(Bytes, Arc<AtomicUsize>, Arc<AtomicUsize>);
 
 impl Store for Counted {
     fn put(&self, bytes: &[u8]) -> io::Result<Box<dyn Stored>> {
@@ -30,13 +35,16 @@ impl Store for Counted {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.bytes.fetch_add(bytes.len(), Ordering::Relaxed);
-        let held = Held(Bytes::copy_from_slice(bytes), Arc::clone(&self.bytes));
+        self.writes.fetch_add(1, Ordering::Relaxed);
+        let (total, reads) = (Arc::clone(&self.bytes), Arc::clone(&self.reads));
+        let held = Held(Bytes::copy_from_slice(bytes), total, reads);
         Ok(Box::new(held))
     }
 }
 
 impl Stored for Held {
     fn read(&self) -> io::Result<Bytes> {
+        self.2.fetch_add(1, Ordering::Relaxed);
         // A disk returns a new copy each time.
         Ok(Bytes::copy_from_slice(&self.0))
     }
@@ -213,4 +221,106 @@ fn a_scan_of_a_proof_stops_at_any_page_that_is_left_out() {
         assert_eq!(scanned, Err(Missing));
         assert!(want.starts_with(&keys));
     }
+}
+
+/// Returns a key over a small alphabet, so that keys often share prefixes or end in zeros.
+fn any_short_key(rng: &mut ChaCha8Rng, length_max: usize) -> Vec<u8> {
+    let length = rng.random_range(0..=length_max);
+    let byte = |_| [0, 0, 0, 0, 1, 255][rng.random_range(0..6)];
+    (0..length).map(byte).collect()
+}
+
+#[test]
+fn pages_and_their_boundaries_are_those_of_the_previous_editor() {
+    for seed in 0..4 {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let (mut tree, mut oracle) = (Tree::default(), Tree::default().root);
+        let mut cache = Cache::new(Arc::new(Counted::default()));
+        let mut keys: Vec<Bytes> = Vec::new();
+        for round in 0..80 {
+            let mut edits = BTreeMap::new();
+            let puts_max = if round < 40 { 300 } else { 10 };
+            for _ in 0..rng.random_range(1..puts_max) {
+                let key = Bytes::from([&b"k"[..], &any_short_key(&mut rng, 20)].concat());
+                let length = [0, 100, 600, 1000, 2040, 4070, 5000][rng.random_range(0..7)];
+                let body = vec![round; length + rng.random_range(0..20)];
+                edits.insert(key, Some(body.into()));
+            }
+            // Remove most keys of one range, so that nodes are joined on every level.
+            let range = keys.iter().skip(rng.random_range(0..=keys.len()));
+            let range = range.take(if round < 40 { 20 } else { 400 });
+            let removed = range.filter(|_| rng.random_bool(0.9));
+            edits.extend(removed.map(|key| (key.clone(), None)));
+            keys.extend(edits.keys().cloned());
+            keys.retain(|key| edits.get(key) != Some(&None));
+            keys.sort();
+            keys.dedup();
+
+            let (edits, mut fences, mut expected) = (Vec::from_iter(edits), vec![], vec![]);
+            tree.apply(&edits, &mut cache, &mut fences);
+            let mut editor = previous::Editor {
+                fences: &mut expected,
+            };
+            oracle = editor.root(&oracle, &edits);
+            assert_eq!(tree.root(), oracle.hash(), "seed {seed}, round {round}");
+            assert_eq!(fences, expected, "seed {seed}, round {round}");
+            tree.prefetch(edits.iter().map(|(key, _)| &key[..]));
+            for (key, body) in edits.iter().step_by(7) {
+                assert_eq!(&tree.get(key), body, "seed {seed}, round {round}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_search_of_packed_bounds_finds_the_last_bound_that_is_not_above_the_key() {
+    for seed in 0..300 {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let shared = any_short_key(&mut rng, 10);
+        let mut any_key = |shared: &[u8]| [shared, &any_short_key(&mut rng, 12)].concat();
+        let mut lows = Vec::from_iter((0..=seed % 17).map(|_| any_key(&shared)));
+        lows.sort();
+        lows.dedup();
+        let bounds = Bounds::new(lows.iter().map(Vec::as_slice));
+        let others = (0..40).map(|count| any_key(&shared[..shared.len().min(count)]));
+        for key in others.chain(lows.clone()) {
+            let expected = lows[1..].partition_point(|low| *low <= key);
+            assert_eq!(bounds.child_of(&key), expected, "seed {seed}");
+            assert_eq!(bounds.get(expected), lows[expected], "seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn a_leaf_is_read_once_for_a_change_and_is_never_written_twice() {
+    let store = Arc::new(Counted::default());
+    let mut subject = Subject {
+        cache: Cache::new(store.clone()),
+        ..Subject::default()
+    };
+    subject.apply((0..500).map(|number| set(number, 500)));
+    let body = subject.tree.find(&key(7)).load(&mut subject.cache);
+    assert_eq!(body, set(7, 500).1);
+    subject.apply([set(7, 499)]);
+    assert_eq!(store.reads.load(Ordering::Relaxed), 1);
+
+    let mut writes = Vec::new();
+    for _ in 0..2 {
+        for key in (0..500).map(key) {
+            assert!(subject.tree.find(&key).load(&mut subject.cache).is_some());
+        }
+        writes.push(store.writes.load(Ordering::Relaxed));
+    }
+    assert_eq!(writes[0], writes[1]);
+}
+
+#[test]
+fn a_leaf_can_be_made_from_its_stored_page_without_a_read() {
+    let (store, page) = (Counted::default(), Page::of_rows(&[b"\x01\0k\0\0\0\0"]));
+    let handle = store.put(page.bytes()).expect("the store has room");
+    let root = Node::Leaf(Leaf::stored(page.hash(), 7, None, handle));
+    let tree = Tree { root };
+    assert_eq!((tree.root(), tree.bytes()), (page.hash(), 7));
+    assert_eq!(store.reads.load(Ordering::Relaxed), 0);
+    assert_eq!(tree.get(b"k"), Some(Bytes::new()));
 }

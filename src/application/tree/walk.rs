@@ -109,10 +109,10 @@ fn link(hash: &[u8], pages: &mut BTreeMap<Digest, Page>, levels: u8) -> Node {
     }
     let below = page.rows().map(|(_, hash)| link(hash, pages, levels - 1));
     let below = below.collect();
-    Node::inner(page, below)
+    Node::proved(page, below)
 }
 
-pub(super) fn get(
+fn get(
     mut node: &Node,
     key: &[u8],
     open: impl Fn(&Node) -> Result<Page, Missing>,
@@ -120,15 +120,14 @@ pub(super) fn get(
     loop {
         let page = open(node)?;
         if page.is_leaf() {
-            let row = page.rows().find(|row| row.0 == key);
-            return Ok(row.map(|(_, body)| page.slice_ref(body)));
+            return Ok(page.get(key));
         }
         node = node.below().get(page.child_of(key)).ok_or(Missing)?;
     }
 }
 
 /// Scans the subtree, and returns false if the callback `each` has stopped the scan.
-pub(super) fn scan(
+fn scan(
     node: &Node,
     from: &[u8],
     open: &dyn Fn(&Node) -> Result<Page, Missing>,

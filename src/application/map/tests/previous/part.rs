@@ -11,7 +11,8 @@ use std::sync::Arc;
 
 use consortium_crypto::Digest;
 
-use super::node::{Edit, branch_hash, first_difference, key_path, leaf_hash, side, stored_digest};
+use super::node::{Edit, stored_digest};
+use crate::map::hash::{branch_hash, first_difference, key_path, leaf_hash, prefix, side};
 
 /// The maximum number of entries that are packed into one allocation. With a higher limit, each
 /// change copies more bytes. With a lower one, the trie needs more branch nodes.
@@ -61,12 +62,6 @@ pub(super) struct Entry<'a> {
     fork: Option<&'a [u8; 32]>,
     /// Whether the stored hashes of the branch points above this entry may be out of date.
     is_changed: bool,
-}
-
-/// Returns the first 32 bits of a path, which are nearly always enough to compare neighbours.
-pub(super) fn prefix(path: &Digest) -> u32 {
-    let [a, b, c, d, ..] = path.0;
-    u32::from_be_bytes([a, b, c, d])
 }
 
 /// Returns whether `count` entries with keys and values of total size `bytes` fit in one part.
@@ -224,14 +219,6 @@ impl Part {
     /// Returns all entries in path order.
     pub(super) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
         (0..self.len()).map(|index| self.entry(index))
-    }
-
-    /// Returns the value of `key`, whose digest is `path`.
-    pub(super) fn value(&self, path: &Digest, key: &[u8]) -> Option<&[u8]> {
-        let prefix = prefix(path);
-        let candidates = (0..self.len()).filter(|index| self.prefix(*index) == prefix);
-        let mut candidates = candidates.map(|index| self.entry(index));
-        Some(candidates.find(|entry| entry.key == key)?.value)
     }
 
     /// Finds where the entries at `indexes` divide into a left and a right subtree.

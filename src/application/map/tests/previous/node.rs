@@ -1,106 +1,32 @@
-//! The trie's nodes, their hashes, and the batch update that builds a new trie from an old one.
-//!
-//! Every hash is BLAKE3 under `Domain::Map`, over a tag byte and the following input:
-//!
-//! | Tag | Hash of | Input |
-//! |---|---|---|
-//! | `00` | the empty map | nothing |
-//! | `01` | a leaf | the path and the value's digest |
-//! | `02` | a branch | the bit index and the hashes of the low and high children |
-//! | `03` | a value | the value |
-//! | `04` | a key, giving its path | the key |
-//!
-//! Invariants:
-//! - A branch has two children, whose paths agree before its bit and differ in that bit.
-//! - A subtree that fits in one part is stored as one.
+//! The nodes of the previous map, and the batch update that builds a new trie from an old one.
 
-use std::ops::{Deref, Range};
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_crypto::Digest;
 
-use super::part::{Entry, Part, fits, prefix};
-
-fn hash(kind: u8, bytes: &[u8]) -> Digest {
-    let mut hasher = Hasher::new(Domain::Map);
-    hasher.update(&[kind]).update(bytes);
-    hasher.finish()
-}
-
-pub(super) fn empty_hash() -> Digest {
-    hash(0, &[])
-}
-
-// Returns the hash of a leaf. Hashing leaves and branches is most of the work of computing a root,
-// so each is hashed from a single buffer for speed.
-pub(super) fn leaf_hash(path: &Digest, value: &Digest) -> Digest {
-    let mut bytes = [0; 65];
-    bytes[0] = 1;
-    bytes[1..33].copy_from_slice(path.as_bytes());
-    bytes[33..].copy_from_slice(value.as_bytes());
-    Digest::of(Domain::Map, &bytes)
-}
-
-pub(super) fn branch_hash(bit: u8, [low, high]: [&Digest; 2]) -> Digest {
-    let mut bytes = [0; 66];
-    bytes[..2].copy_from_slice(&[2, bit]);
-    bytes[2..34].copy_from_slice(low.as_bytes());
-    bytes[34..].copy_from_slice(high.as_bytes());
-    Digest::of(Domain::Map, &bytes)
-}
-
-/// Returns the digest of a value, as it appears in a leaf's hash.
-pub fn value_digest(value: &[u8]) -> Digest {
-    hash(3, value)
-}
-
-/// Returns the path of a key, which is its digest.
-pub(crate) fn key_path(key: &[u8]) -> Digest {
-    hash(4, key)
-}
-
-/// Returns one bit of the key digest `path`. Bit 0 is the most significant bit of the first byte.
-pub(super) fn side(path: &Digest, bit: u8) -> usize {
-    (path.0[usize::from(bit / 8)] >> (7 - bit % 8) & 1).into()
-}
-
-/// Returns the index of the first bit in which two paths differ.
-pub(super) fn first_difference(one: &Digest, other: &Digest) -> Option<u8> {
-    let byte = one.0.iter().zip(&other.0).position(|(a, b)| a != b)?;
-    let bit = (one.0[byte] ^ other.0[byte]).leading_zeros();
-    Some(u8::try_from(byte as u32 * 8 + bit).expect("a bit index in a digest must be below 256"))
-}
+use super::part::{Entry, Part, fits};
+use crate::map::hash::{branch_hash, first_difference, leaf_hash, prefix, side, value_digest};
 
 /// A change to one key. A `value` of `None` removes it.
 #[derive(Clone, Debug)]
-pub(crate) struct Edit {
-    pub(crate) path: Digest,
-    pub(crate) key: Bytes,
-    pub(crate) value: Option<Bytes>,
+pub(super) struct Edit {
+    pub(super) path: Digest,
+    pub(super) key: Bytes,
+    pub(super) value: Option<Bytes>,
     /// Whether `value` is only the [`value_digest`] of a value that is stored elsewhere.
-    pub(crate) is_digest: bool,
+    pub(super) is_digest: bool,
 }
 
 impl Edit {
     /// Creates an edit that sets or removes `key`, whose digest is `path`.
-    pub(crate) fn new(path: Digest, key: Bytes, value: Option<Bytes>) -> Self {
+    pub(super) fn new(path: Digest, key: Bytes, value: Option<Bytes>) -> Self {
         Self {
             path,
             key,
             value,
             is_digest: false,
-        }
-    }
-
-    /// Like [`Edit::new`], but the map stores only the digest of `value`. The root is the same
-    /// either way.
-    pub(crate) fn of_digest(key: Bytes, value: Option<&[u8]>) -> Self {
-        Self {
-            path: key_path(&key),
-            key,
-            value: value.map(|value| Bytes::copy_from_slice(&value_digest(value).0)),
-            is_digest: true,
         }
     }
 }
@@ -180,20 +106,6 @@ impl Node {
         }
     }
 
-    /// Returns the value of `key`, whose digest is `path`.
-    pub(super) fn value(&self, path: &Digest, key: &[u8]) -> Option<ValueRef<'_>> {
-        let mut node = self;
-        loop {
-            match node {
-                Node::Branch(branch) => node = &branch.children[side(path, branch.bit)],
-                Node::Part(part) => return part.value(path, key).map(ValueRef::Slice),
-                Node::Leaf(leaf) => {
-                    return (leaf.path == *path).then_some(ValueRef::Shared(&leaf.value));
-                }
-            }
-        }
-    }
-
     /// Returns the key digest (path) of an arbitrary entry in the subtree.
     fn any_path(&self) -> Digest {
         let mut node = self;
@@ -218,35 +130,6 @@ impl Node {
                 (bit < branch.bit).then_some(bit)
             }
             Node::Part(_) | Node::Leaf(_) => first_difference(path, &self.any_path()),
-        }
-    }
-}
-
-/// A borrowed value.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum ValueRef<'a> {
-    /// A slice of an allocation in which several entries are packed.
-    Slice(&'a [u8]),
-    /// A separate allocation, which can be shared without copying.
-    Shared(&'a Bytes),
-}
-
-impl ValueRef<'_> {
-    /// Returns the value as [`Bytes`], copying it if it cannot be shared.
-    pub(crate) fn to_bytes(self) -> Bytes {
-        match self {
-            Self::Slice(value) => Bytes::copy_from_slice(value),
-            Self::Shared(value) => value.clone(),
-        }
-    }
-}
-
-impl Deref for ValueRef<'_> {
-    type Target = [u8];
-    fn deref(&self) -> &[u8] {
-        match self {
-            Self::Slice(value) => value,
-            Self::Shared(value) => value,
         }
     }
 }

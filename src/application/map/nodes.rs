@@ -1,0 +1,243 @@
+//! The arrays that hold the nodes of a map and of all its clones.
+//!
+//! A node is named by its index and never changes. Its reference count is in a separate, dense
+//! array, so that sharing a subtree with a new version does not fetch that subtree. A slot is
+//! reused once no version reaches it, so a snapshot that is held for long keeps only its own nodes.
+//!
+//! One lock guards the arrays. A reader holds it for one path, and a writer holds it exclusively
+//! only to store nodes that it has already hashed. Dropping a version does not take that lock.
+//!
+//! Invariants:
+//! - A node's count is the number of branches, [`Root`]s and queued releases that name it.
+//! - No thread takes the lock twice, because a waiting writer would block the second attempt.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::hint::black_box;
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use consortium_crypto::Digest;
+
+use super::bucket::Bucket;
+use super::hash::{BRANCH_BYTES, side};
+use crate::prefetch::prefetch;
+
+/// The bit of an [`Id`] that distinguishes buckets from branches.
+const BUCKET: u32 = 1 << 31;
+
+/// The index of a branch or a bucket.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Id(u32);
+
+/// An inner node, whose two subtrees first differ in [`Branch::bit`].
+#[derive(Clone, Copy, Debug)]
+#[repr(C)]
+pub(super) struct Branch {
+    pub(super) children: [Id; 2],
+    /// The first 32 bits of a path that agrees with all paths below in the bits before `bit`.
+    pub(super) prefix: u32,
+    /// The input of the branch's hash, which contains its bit and the hashes of its children.
+    pub(super) input: [u8; BRANCH_BYTES],
+}
+
+impl Branch {
+    pub(super) fn bit(&self) -> u8 {
+        self.input[1]
+    }
+
+    pub(super) fn child_hash(&self, side: usize) -> &[u8; 32] {
+        &self.input[2..].as_chunks().0[side]
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Node<'a> {
+    Branch(&'a Branch),
+    Bucket(&'a Bucket),
+}
+
+struct Slots<T> {
+    items: Vec<T>,
+    counts: Vec<u32>,
+    free: Vec<u32>,
+}
+
+impl<T> Default for Slots<T> {
+    fn default() -> Self {
+        Self {
+            items: Vec::new(),
+            counts: Vec::new(),
+            free: Vec::new(),
+        }
+    }
+}
+
+impl<T> Slots<T> {
+    fn add(&mut self, item: T) -> u32 {
+        if let Some(index) = self.free.pop() {
+            self.items[index as usize] = item;
+            self.counts[index as usize] = 1;
+            return index;
+        }
+        let index = self.items.len();
+        assert!(index < BUCKET as usize, "a map must have under 2^31 nodes");
+        self.items.push(item);
+        self.counts.push(1);
+        index as u32
+    }
+
+    /// Removes one reference to a slot, and returns its item if the slot has become free.
+    fn release(&mut self, index: u32) -> Option<&mut T> {
+        let count = &mut self.counts[index as usize];
+        *count -= 1;
+        if *count > 0 {
+            return None;
+        }
+        self.free.push(index);
+        Some(&mut self.items[index as usize])
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Nodes {
+    branches: Slots<Branch>,
+    buckets: Slots<Option<Bucket>>,
+    /// References that have ended but are still counted. They are processed in order of arrival, so
+    /// that consecutive steps do not wait for each other's memory accesses.
+    releases: VecDeque<Id>,
+}
+
+impl Nodes {
+    pub(super) fn get(&self, id: Id) -> Node<'_> {
+        if id.0 & BUCKET == 0 {
+            return Node::Branch(&self.branches.items[id.0 as usize]);
+        }
+        let bucket = self.buckets.items[(id.0 ^ BUCKET) as usize].as_ref();
+        Node::Bucket(bucket.expect("a reachable bucket must not have been freed"))
+    }
+
+    /// Returns the bucket to which `path` leads from `id`, and passes each branch to `visit`.
+    pub(super) fn descend(
+        &self,
+        mut id: Id,
+        path: &Digest,
+        mut visit: impl FnMut(&Branch),
+    ) -> &Bucket {
+        loop {
+            match self.get(id) {
+                Node::Bucket(bucket) => return bucket,
+                Node::Branch(branch) => {
+                    visit(branch);
+                    id = branch.children[side(path, branch.bit())];
+                }
+            }
+        }
+    }
+
+    /// Loads the nodes on `paths` into the processor's cache. The paths advance in step, so that
+    /// their cache misses overlap.
+    pub(super) fn prefetch<'a>(&self, root: Id, paths: impl Iterator<Item = &'a Digest>) {
+        let mut walks: Vec<(Id, &Digest)> = paths.map(|path| (root, path)).collect();
+        let (mut is_moving, mut sum) = (true, 0);
+        while std::mem::take(&mut is_moving) {
+            for (id, path) in walks.iter_mut().filter(|(id, _)| id.0 & BUCKET == 0) {
+                let branch = &self.branches.items[id.0 as usize];
+                sum ^= branch.input[BRANCH_BYTES - 1];
+                *id = branch.children[side(path, branch.bit())];
+                is_moving = true;
+            }
+        }
+        black_box(sum);
+        for (id, _) in walks {
+            if let Node::Bucket(bucket) = self.get(id) {
+                prefetch(bucket.short_bytes());
+            }
+        }
+    }
+
+    /// Stores a branch, which takes over one reference to each of its children.
+    pub(super) fn add_branch(&mut self, branch: Branch) -> Id {
+        Id(self.branches.add(branch))
+    }
+
+    pub(super) fn add_bucket(&mut self, bucket: Bucket) -> Id {
+        Id(self.buckets.add(Some(bucket)) | BUCKET)
+    }
+
+    /// Adds a reference to a node.
+    pub(super) fn share(&mut self, id: Id) -> Id {
+        if id.0 & BUCKET == 0 {
+            self.branches.counts[id.0 as usize] += 1;
+        } else {
+            self.buckets.counts[(id.0 ^ BUCKET) as usize] += 1;
+        }
+        id
+    }
+
+    /// Processes up to `steps` releases. The limit spreads the work of dropping an old snapshot.
+    pub(super) fn collect(&mut self, steps: usize) {
+        for _ in 0..steps {
+            let Some(id) = self.releases.pop_front() else {
+                return;
+            };
+            if id.0 & BUCKET != 0 {
+                if let Some(bucket) = self.buckets.release(id.0 ^ BUCKET) {
+                    *bucket = None;
+                }
+            } else if let Some(branch) = self.branches.release(id.0) {
+                self.releases.push_back(branch.children[0]);
+                self.releases.push_back(branch.children[1]);
+            }
+        }
+    }
+
+    /// Returns the number of slots that are in use, and the number of all slots.
+    #[cfg(test)]
+    pub(super) fn slots(&self) -> (usize, usize) {
+        let all = self.branches.items.len() + self.buckets.items.len();
+        let free = self.branches.free.len() + self.buckets.free.len();
+        (all - free, all)
+    }
+}
+
+/// The nodes that a map shares with its clones.
+#[derive(Default)]
+pub(super) struct Arena {
+    nodes: RwLock<Nodes>,
+    /// The top nodes of the versions that have been dropped since the last change.
+    dropped: Mutex<Vec<Id>>,
+}
+
+impl Arena {
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, Nodes> {
+        self.nodes.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn write(&self) -> RwLockWriteGuard<'_, Nodes> {
+        let mut nodes = self.nodes.write().unwrap_or_else(PoisonError::into_inner);
+        let mut dropped = self.dropped.lock().unwrap_or_else(PoisonError::into_inner);
+        nodes.releases.extend(dropped.drain(..));
+        nodes
+    }
+}
+
+/// One version of a map that is not empty. It owns a reference to its top node.
+pub(super) struct Root {
+    pub(super) arena: Arc<Arena>,
+    pub(super) id: Id,
+    pub(super) hash: Digest,
+}
+
+impl Drop for Root {
+    fn drop(&mut self) {
+        let dropped = self.arena.dropped.lock();
+        let mut dropped = dropped.unwrap_or_else(PoisonError::into_inner);
+        dropped.push(self.id);
+    }
+}
+
+impl fmt::Debug for Root {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.hash.fmt(f)
+    }
+}

@@ -1,0 +1,166 @@
+//! The map's memory layout changes no root, proof or piece, and frees what no version needs.
+
+use std::sync::mpsc::sync_channel;
+
+use rand::rngs::ChaCha8Rng;
+use rand::seq::SliceRandom;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+use crate::Change;
+
+fn key(number: u32) -> Bytes {
+    format!("key {number}").into()
+}
+
+fn any_key(rng: &mut ChaCha8Rng) -> Bytes {
+    match rng.random_range(0..60) {
+        index @ 0..9 => key(ALIKE[index]),
+        _ => key(rng.random_range(0..400)),
+    }
+}
+
+fn any_changes(rng: &mut ChaCha8Rng, removal_rate: f64) -> Vec<Change> {
+    let change = |_| {
+        let length = [0, 32, 60, 245, 250, 1100][rng.random_range(0..6)];
+        let value = Bytes::from(vec![rng.random(); length]);
+        let is_removal = rng.random_bool(removal_rate);
+        (any_key(rng), (!is_removal).then_some(value))
+    };
+    (0..80).map(change).collect()
+}
+
+fn set_all(map: &mut Map, numbers: impl Iterator<Item = u32>, value: Option<u32>) {
+    let changes = numbers.map(|number| (key(number), value.map(u32::to_le_bytes)));
+    map.apply(&Edit::all(&Vec::from_iter(changes)));
+}
+
+/// Returns the number of slots in use after all releases, and the number of all slots.
+fn slots(map: &Map) -> (usize, usize) {
+    let mut nodes = map.root.as_ref().expect("not empty").arena.write();
+    nodes.collect(usize::MAX);
+    nodes.slots()
+}
+
+#[test]
+fn roots_proofs_and_pieces_are_those_of_the_previous_layout_in_every_clone() {
+    for seed in 0..4 {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed);
+        let mut versions = vec![(Map::new(), Map::of_digests(), previous::Map::default())];
+        for round in 0..50 {
+            // Continue from any of the retained versions, so that their histories fork.
+            let from = rng.random_range(0..versions.len());
+            let (mut map, mut digests, mut oracle) = versions[from].clone();
+            let changes = any_changes(&mut rng, if round < 25 { 0.1 } else { 0.9 });
+            map.apply(&Edit::all(&changes));
+            digests.apply(&Edit::all(&changes));
+            oracle.apply(&changes);
+            assert_eq!(map.root(), oracle.root(), "seed {seed}");
+            assert_eq!(digests.root(), oracle.root(), "seed {seed}");
+            versions.push((map, digests, oracle));
+            if versions.len() > 3 {
+                versions.remove(rng.random_range(0..3));
+            }
+
+            let (map, digests, oracle) = &versions[0];
+            for key in (0..10).map(|_| any_key(&mut rng)) {
+                let (proof, value) = (oracle.prove(&key), map.get(&key).cloned());
+                assert_eq!(map.prove(&key), proof, "seed {seed}");
+                assert_eq!(digests.prove_with(&key, value), proof, "seed {seed}");
+            }
+            let most = rng.random_range(0..5000);
+            let pieces = map.pieces(8, most).map(Vec::from_iter);
+            assert!(pieces.eq(oracle.pieces(8, most as u64)), "seed {seed}");
+            let bytes = map.entries().map(|(key, _)| key.len() as u64 + 32).sum();
+            assert_eq!((digests.len(), digests.bytes()), (map.len(), bytes));
+        }
+    }
+}
+
+#[test]
+fn a_builder_gives_the_same_map_for_sorted_and_unsorted_paths() {
+    let mut map = Map::new();
+    set_all(&mut map, (0..3000).chain(ALIKE), Some(1));
+    let mut entries = Vec::from_iter(map.digests());
+    for sorted_count in [entries.len(), 1500, 0] {
+        entries[sorted_count..].shuffle(&mut ChaCha8Rng::seed_from_u64(1));
+        let mut builder = Builder::default();
+        for (path, digest) in &entries {
+            builder.push(*path, *digest);
+        }
+        let built = builder.finish(7);
+        assert_eq!(built.root(), map.root());
+        assert_eq!((built.len(), built.bytes()), (map.len(), 7));
+    }
+}
+
+#[test]
+fn paths_that_share_every_possible_prefix_need_two_nodes_each() {
+    // Nobody can find keys with these paths, which give the deepest trie that exists.
+    let path = |bit: usize| {
+        let mut path = Digest::ZERO;
+        path.0[bit / 8] = 0x80 >> (bit % 8);
+        path
+    };
+    let mut paths: Vec<Digest> = (0..256).map(path).chain([Digest::ZERO]).collect();
+    paths.shuffle(&mut ChaCha8Rng::seed_from_u64(1));
+    let mut builder = Builder::default();
+    for path in &paths {
+        builder.push(*path, value_digest(b"value"));
+    }
+    let map = builder.finish(0);
+    paths.sort();
+    let entries = paths.iter().map(|path| (*path, &b"value"[..]));
+    assert_eq!(map.root(), naive(&Vec::from_iter(entries)));
+    assert!(slots(&map).0 <= 2 * paths.len());
+}
+
+#[test]
+fn an_old_snapshot_keeps_only_its_own_nodes_and_frees_them_when_it_is_dropped() {
+    let mut map = Map::new();
+    set_all(&mut map, 0..500, Some(0));
+    let (snapshot, (one_version, _)) = (map.clone(), slots(&map));
+    for round in 1..30 {
+        set_all(&mut map, 0..500, Some(round));
+    }
+    let (used, all) = slots(&map);
+    assert_eq!(used, 2 * one_version);
+    assert!(all < 3 * one_version, "{all} slots for {one_version} nodes");
+    assert_eq!(snapshot.value(b"key 7"), Some(&[0; 4][..]));
+    drop(snapshot);
+    assert_eq!(slots(&map).0, one_version);
+    set_all(&mut map, 1..500, None);
+    assert_eq!(slots(&map).0, 1);
+}
+
+#[test]
+fn a_long_value_is_not_copied_when_its_neighbours_change() {
+    let mut map = Map::new();
+    map.insert("long".into(), vec![1; 1000].into());
+    let before = map.get(b"long").cloned().expect("present");
+    set_all(&mut map, 0..100, Some(1));
+    set_all(&mut map, 0..100, None);
+    let after = map.get(b"long").expect("present");
+    assert_eq!(after.as_ptr(), before.as_ptr());
+}
+
+#[test]
+fn another_thread_reads_and_drops_old_versions_while_the_map_changes() {
+    let (sender, versions) = sync_channel::<(u32, Map)>(2);
+    let reader = std::thread::spawn(move || {
+        let check = |(round, map): &(u32, Map)| {
+            for (key, value) in map.entries() {
+                assert_eq!(value, round.to_le_bytes()[..]);
+                assert_eq!(map.prove(&key).verify(&map.root(), &key), Ok(Some(&value)));
+            }
+        };
+        versions.iter().inspect(check).count()
+    });
+    let mut map = Map::new();
+    for round in 0..40 {
+        set_all(&mut map, 0..60, Some(round));
+        sender.send((round, map.clone())).expect("the reader runs");
+    }
+    drop(sender);
+    assert_eq!(reader.join().expect("all versions are intact"), 40);
+}

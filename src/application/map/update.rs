@@ -1,0 +1,404 @@
+//! Builds a new version of the trie from an old one and a sorted group of edits.
+//!
+//! An update first merges the edits into the old trie, and notes the new nodes and the hashes that
+//! they need. It then computes those hashes level by level, because the hashes of one level are
+//! independent and can share vector lanes. Only then does it lock out readers to store the nodes.
+//!
+//! Invariants:
+//! - A branch has two children, whose paths agree before its bit and differ in that bit.
+//! - Recursion follows increasing bit indexes, so it is at most 256 levels deep for any keys.
+
+use std::mem;
+use std::sync::Arc;
+
+use consortium_crypto::{Digest, Domain};
+
+use super::Edit;
+use super::bucket::{Bucket, Entry, fits, fork};
+use super::hash::{BRANCH, BRANCH_BYTES, LEAF, LEAF_BYTES, first_difference, prefix, side};
+use super::nodes::{Branch, Id, Node, Nodes, Root};
+
+/// The releases that an update processes for each node that it creates. Freeing a node takes at
+/// most two, so old versions are freed faster than new ones appear.
+const RELEASES_PER_NODE: usize = 4;
+/// The releases that an update processes in addition. This covers the nodes that removals free.
+const RELEASES_MIN: usize = 1024;
+
+/// The number of entries in a map, and the total size of their keys and values.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Size {
+    pub(super) count: u64,
+    pub(super) bytes: u64,
+}
+
+/// Returns the version that results from `edits`, which must be strictly sorted by path.
+pub(super) fn update(
+    old: Option<&Root>,
+    edits: &[&Edit<'_>],
+    has_values: bool,
+    size: &mut Size,
+) -> Option<Root> {
+    let arena = old.map_or_else(Arc::default, |old| Arc::clone(&old.arena));
+    let nodes = arena.read();
+    if let Some(old) = old {
+        nodes.prefetch(old.id, edits.iter().map(|edit| &edit.path));
+    }
+    let mut update = Update {
+        nodes: &nodes,
+        has_values,
+        size,
+        created: Vec::with_capacity(16 * edits.len()),
+        hashes: Hashes {
+            jobs: Vec::with_capacity(32 * edits.len()),
+            levels: Vec::new(),
+        },
+        entries: Vec::new(),
+        buffer: Vec::new(),
+    };
+    let top = update.merge(old.map(|old| Old(old.id, &old.hash.0)), edits)?;
+    let (created, mut hashes) = (update.created, update.hashes);
+    let hash = match top.hash {
+        Hash::Known(hash) => Digest(*hash),
+        Hash::Pending(_) => hashes.compute(),
+    };
+    let top = top.link;
+    drop(nodes);
+
+    let mut nodes = arena.write();
+    nodes.collect(RELEASES_MIN + RELEASES_PER_NODE * created.len());
+    let mut ids = Vec::with_capacity(created.len());
+    for node in created {
+        let id = match node {
+            Created::Bucket(bucket) => nodes.add_bucket(bucket),
+            Created::Branch { sides, prefix, job } => {
+                let branch = Branch {
+                    children: sides.map(|link| link.resolve(&mut nodes, &ids)),
+                    prefix,
+                    input: hashes.jobs[job as usize].input,
+                };
+                nodes.add_branch(branch)
+            }
+        };
+        ids.push(id);
+    }
+    let id = top.resolve(&mut nodes, &ids);
+    drop(nodes);
+    Some(Root { arena, id, hash })
+}
+
+/// A subtree of the old version, with its hash.
+#[derive(Clone, Copy)]
+struct Old<'a>(Id, &'a [u8; 32]);
+
+/// A subtree of the new version.
+#[derive(Clone, Copy)]
+struct Subtree<'a> {
+    link: Link,
+    hash: Hash<'a>,
+}
+
+impl<'a> From<Old<'a>> for Subtree<'a> {
+    fn from(Old(id, hash): Old<'a>) -> Self {
+        let (link, hash) = (Link::Old(id), Hash::Known(hash));
+        Self { link, hash }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Link {
+    Old(Id),
+    /// An index into [`Update::created`].
+    Created(u32),
+}
+
+impl Link {
+    /// Returns a counted reference to the node. `ids` are those of the nodes stored so far.
+    fn resolve(self, nodes: &mut Nodes, ids: &[Id]) -> Id {
+        match self {
+            Self::Old(id) => nodes.share(id),
+            Self::Created(index) => ids[index as usize],
+        }
+    }
+}
+
+enum Created {
+    Bucket(Bucket),
+    Branch {
+        sides: [Link; 2],
+        prefix: u32,
+        job: u32,
+    },
+}
+
+struct Update<'a> {
+    nodes: &'a Nodes,
+    has_values: bool,
+    size: &'a mut Size,
+    /// The new nodes, each after its children.
+    created: Vec<Created>,
+    hashes: Hashes,
+    // Temporary space for rewriting a bucket.
+    entries: Vec<Entry<'a>>,
+    buffer: Vec<u8>,
+}
+
+impl<'a> Update<'a> {
+    fn merge(&mut self, old: Option<Old<'a>>, edits: &[&'a Edit<'a>]) -> Option<Subtree<'a>> {
+        let (Some(first), Some(last)) = (edits.first(), edits.last()) else {
+            return old.map(Subtree::from);
+        };
+        let Some(old) = old else {
+            return self.rewrite(&[], None, edits);
+        };
+        let branch = match self.nodes.get(old.0) {
+            Node::Bucket(bucket) => return self.rewrite(&[bucket], Some(old), edits),
+            Node::Branch(branch) => branch,
+        };
+        // The edits are sorted, so if any path leaves the subtree's common prefix, the first or the
+        // last one does so earliest.
+        let leaving = [first, last].map(|edit| self.leaves_at(old.0, branch, &edit.path));
+        let (bit, sides) = match leaving.into_iter().flatten().min() {
+            Some(bit) if side(&self.any_path(old.0), bit) == 0 => (bit, [Some(old), None]),
+            Some(bit) => (bit, [None, Some(old)]),
+            None => {
+                if let Some(buckets) = self.joinable(branch, edits) {
+                    return self.rewrite(&buckets, None, edits);
+                }
+                let child = |side: usize| Some(Old(branch.children[side], branch.child_hash(side)));
+                (branch.bit(), [child(0), child(1)])
+            }
+        };
+        let (low, high) = edits.split_at(edits.partition_point(|edit| side(&edit.path, bit) == 0));
+        match [
+            self.merge_side(sides[0], low),
+            self.merge_side(sides[1], high),
+        ] {
+            [Some(low), Some(high)] => Some(self.branch(bit, prefix(&first.path), [low, high])),
+            [only, None] | [None, only] => only,
+        }
+    }
+
+    /// Like [`Update::merge`], but saves the call for the many sides that no edit reaches.
+    #[inline(always)]
+    fn merge_side(&mut self, old: Option<Old<'a>>, edits: &[&'a Edit<'a>]) -> Option<Subtree<'a>> {
+        if edits.is_empty() {
+            old.map(Subtree::from)
+        } else {
+            self.merge(old, edits)
+        }
+    }
+
+    /// Returns the first bit in which `path` differs from the common prefix of a branch's paths.
+    fn leaves_at(&self, id: Id, branch: &Branch, path: &Digest) -> Option<u8> {
+        let bit = match (branch.prefix ^ prefix(path)).leading_zeros() {
+            32 if branch.bit() > 32 => first_difference(path, &self.any_path(id))?,
+            bit => bit as u8,
+        };
+        (bit < branch.bit()).then_some(bit)
+    }
+
+    fn any_path(&self, id: Id) -> Digest {
+        let mut entries = self.nodes.descend(id, &Digest::ZERO, |_| ()).entries();
+        entries.next().expect("a bucket must not be empty").path()
+    }
+
+    /// Returns the children of `branch` if they are small buckets and `edits` start with a removal.
+    /// Joining them keeps the buckets from getting ever smaller as keys come and go.
+    fn joinable(&self, branch: &Branch, edits: &[&Edit<'_>]) -> Option<[&'a Bucket; 2]> {
+        if edits[0].digest.is_some() {
+            return None;
+        }
+        let [Node::Bucket(low), Node::Bucket(high)] = branch.children.map(|id| self.nodes.get(id))
+        else {
+            return None;
+        };
+        let is_long = || low.entries().chain(high.entries()).any(|it| it.is_long());
+        (low.can_join(high) && !is_long()).then_some([low, high])
+    }
+
+    /// Builds the subtree for the entries of `buckets` after `edits`. `old` names the bucket if
+    /// there is only one.
+    fn rewrite(
+        &mut self,
+        buckets: &[&'a Bucket],
+        old: Option<Old<'a>>,
+        edits: &[&'a Edit<'a>],
+    ) -> Option<Subtree<'a>> {
+        let mut entries = mem::take(&mut self.entries);
+        entries.clear();
+        let mut edits = edits.iter().peekable();
+        let mut lone = None;
+        for bucket in buckets {
+            for entry in bucket.entries() {
+                let path = entry.path();
+                let is_before = |edit: &&&Edit<'_>| {
+                    (prefix(&edit.path).cmp(&prefix(&path)))
+                        .then_with(|| edit.path.cmp(&path))
+                        .is_lt()
+                };
+                while let Some(edit) = edits.next_if(is_before) {
+                    entries.extend(self.add(edit));
+                }
+                if let Some(edit) = edits.next_if(|edit| edit.path == path) {
+                    self.size.count -= 1;
+                    self.size.bytes -= self.entry_bytes(edit.key, entry.value);
+                    entries.extend(self.add(edit));
+                } else {
+                    lone = old.filter(|_| bucket.len() == 1).zip(Some(entry.path));
+                    entries.push(entry);
+                }
+            }
+        }
+        edits.for_each(|edit| entries.extend(self.add(edit)));
+        let subtree = (!entries.is_empty()).then(|| self.build(&entries, lone));
+        self.entries = entries;
+        subtree
+    }
+
+    /// Counts and returns the entry that `edit` sets, unless it is a removal.
+    fn add(&mut self, edit: &'a Edit<'a>) -> Option<Entry<'a>> {
+        let digest = &edit.digest.as_ref()?.0;
+        self.size.count += 1;
+        self.size.bytes += self.entry_bytes(edit.key, edit.value);
+        let (key, value) = if self.has_values {
+            (edit.key, edit.value)
+        } else {
+            (&[][..], &[][..])
+        };
+        Some(Entry {
+            path: &edit.path.0,
+            digest,
+            key,
+            value,
+        })
+    }
+
+    fn entry_bytes(&self, key: &[u8], value: &[u8]) -> u64 {
+        (key.len() + if self.has_values { value.len() } else { 32 }) as u64
+    }
+
+    /// Builds the subtree for `entries`. `lone` is an old bucket and the path of its only entry,
+    /// which is unchanged. That bucket is kept if possible, so that a long value is not copied.
+    fn build(&mut self, entries: &[Entry<'a>], lone: Option<(Old<'a>, &[u8; 32])>) -> Subtree<'a> {
+        if let ([entry], Some((old, path))) = (entries, lone)
+            && entry.path == path
+        {
+            return old.into();
+        }
+        if fits(entries) {
+            let hash = self.hashes.of_entries(entries);
+            let bucket = Bucket::new(entries, self.has_values, &mut self.buffer);
+            return self.create(Created::Bucket(bucket), hash);
+        }
+        let (bit, low_count) = fork(entries).expect("a single entry must fit in a bucket");
+        let (low, high) = entries.split_at(low_count);
+        let sides = [self.build(low, lone), self.build(high, lone)];
+        self.branch(bit, prefix(&entries[0].path()), sides)
+    }
+
+    #[inline]
+    fn branch(&mut self, bit: u8, prefix: u32, [low, high]: [Subtree<'a>; 2]) -> Subtree<'a> {
+        let job = self.hashes.of_branch(bit, [low.hash, high.hash]);
+        let sides = [low.link, high.link];
+        self.create(Created::Branch { sides, prefix, job }, job)
+    }
+
+    #[inline]
+    fn create(&mut self, node: Created, job: u32) -> Subtree<'a> {
+        let link = Link::Created(self.created.len() as u32);
+        self.created.push(node);
+        let hash = Hash::Pending(job);
+        Subtree { link, hash }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Hash<'a> {
+    Known(&'a [u8; 32]),
+    /// An index into [`Hashes::jobs`].
+    Pending(u32),
+}
+
+/// A hash that has to be computed.
+struct Job {
+    input: [u8; BRANCH_BYTES],
+    /// 0 for a leaf. A branch is one level above the highest job that it waits for.
+    level: u16,
+    /// The job whose input receives the hash, and the side on which it does.
+    parent: u32,
+    side: u8,
+}
+
+/// The hashes that the new nodes need.
+struct Hashes {
+    jobs: Vec<Job>,
+    /// The indexes of the jobs on each level.
+    levels: Vec<Vec<u32>>,
+}
+
+impl Hashes {
+    /// Adds the jobs for the subtree that consists of `entries`, and returns the top one.
+    fn of_entries(&mut self, entries: &[Entry<'_>]) -> u32 {
+        let Some((bit, low_count)) = fork(entries) else {
+            let mut input = [LEAF; BRANCH_BYTES];
+            input[1..33].copy_from_slice(entries[0].path);
+            input[33..LEAF_BYTES].copy_from_slice(entries[0].digest);
+            return self.add(input, 0);
+        };
+        let (low, high) = entries.split_at(low_count);
+        let sides = [self.of_entries(low), self.of_entries(high)];
+        self.of_branch(bit, sides.map(Hash::Pending))
+    }
+
+    #[inline]
+    fn of_branch(&mut self, bit: u8, sides: [Hash<'_>; 2]) -> u32 {
+        let (mut input, mut level) = ([0; BRANCH_BYTES], 1);
+        input[..2].copy_from_slice(&[BRANCH, bit]);
+        let parent = self.jobs.len() as u32;
+        for (side, hash) in sides.into_iter().enumerate() {
+            match hash {
+                Hash::Known(hash) => input[2..].as_chunks_mut().0[side] = *hash,
+                Hash::Pending(job) => {
+                    let job = &mut self.jobs[job as usize];
+                    (job.parent, job.side) = (parent, side as u8);
+                    level = level.max(job.level + 1);
+                }
+            }
+        }
+        self.add(input, level)
+    }
+
+    #[inline]
+    fn add(&mut self, input: [u8; BRANCH_BYTES], level: u16) -> u32 {
+        let index = self.jobs.len() as u32;
+        self.jobs.push(Job {
+            input,
+            level,
+            parent: u32::MAX,
+            side: 0,
+        });
+        if self.levels.len() <= level.into() {
+            self.levels.resize_with(usize::from(level) + 1, Vec::new);
+        }
+        self.levels[usize::from(level)].push(index);
+        index
+    }
+
+    /// Computes all hashes, and returns that of the only job without a parent.
+    fn compute(&mut self) -> Digest {
+        let mut top = Digest::ZERO;
+        for (level, indexes) in self.levels.iter().enumerate() {
+            let length = if level == 0 { LEAF_BYTES } else { BRANCH_BYTES };
+            let input = |index: &u32| &self.jobs[*index as usize].input[..length];
+            let inputs: Vec<&[u8]> = indexes.iter().map(input).collect();
+            for (index, hash) in indexes.iter().zip(Digest::of_many(Domain::Map, &inputs)) {
+                let Job { parent, side, .. } = self.jobs[*index as usize];
+                match self.jobs.get_mut(parent as usize) {
+                    Some(parent) => parent.input[2..].as_chunks_mut().0[usize::from(side)] = hash.0,
+                    None => top = hash,
+                }
+            }
+        }
+        top
+    }
+}

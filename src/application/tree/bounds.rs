@@ -1,0 +1,111 @@
+//! The lower bounds of an inner node's children, in a form that is quick to search.
+//!
+//! Neighbouring bounds usually share a long prefix. A search compares that prefix once, and then
+//! compares the next eight bytes of each bound as a number, called its *head*.
+
+use std::cmp::Ordering;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The size of the header: the number of bounds and the length of the shared prefix (u32 each).
+const HEADER_BYTES: usize = 8;
+/// The size of a bound's slot: its head (u64) and the offset of its end (u32).
+const SLOT_BYTES: usize = 12;
+
+/// The header, a slot for each bound, and the bounds. Versions of a node share them until one of
+/// its children is split or joined.
+#[derive(Clone, Debug)]
+pub(super) struct Bounds(Arc<[u8]>);
+
+impl Bounds {
+    /// Packs `lows`, which must be ascending. The first one is never searched, so the shared prefix
+    /// is that of the others.
+    pub(super) fn new<'a>(lows: impl ExactSizeIterator<Item = &'a [u8]> + Clone) -> Self {
+        let number = |number: usize| {
+            let number = u32::try_from(number).expect("a page must be under 4 GiB");
+            number.to_le_bytes()
+        };
+        let (second, last) = (lows.clone().nth(1), lows.clone().last());
+        let shared = second
+            .zip(last)
+            .map_or(0, |(low, high)| shared_bytes(low, high));
+        let mut end = HEADER_BYTES + lows.len() * SLOT_BYTES;
+        let mut bytes = Vec::with_capacity(end + lows.clone().map(<[u8]>::len).sum::<usize>());
+        bytes.extend_from_slice([number(lows.len()), number(shared)].as_flattened());
+        for low in lows.clone() {
+            end += low.len();
+            bytes.extend_from_slice(&head(low.get(shared..).unwrap_or_default()).to_le_bytes());
+            bytes.extend_from_slice(&number(end));
+        }
+        lows.for_each(|low| bytes.extend_from_slice(low));
+        Self(bytes.into())
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn number(&self, offset: usize) -> usize {
+        let bytes = self.0[offset..].first_chunk();
+        u32::from_le_bytes(*bytes.expect("a number must lie within the bounds")) as usize
+    }
+
+    fn len(&self) -> usize {
+        self.number(0)
+    }
+
+    /// Returns the lower bound of the child at `index`.
+    #[inline]
+    pub(super) fn get(&self, index: usize) -> &[u8] {
+        &self.0[self.range(index)]
+    }
+
+    /// Returns the position of a child's lower bound in [`Bounds::bytes`].
+    #[inline]
+    pub(super) fn range(&self, index: usize) -> Range<usize> {
+        let end_of = |index: usize| self.number(HEADER_BYTES + index * SLOT_BYTES + 8);
+        let start = match index {
+            0 => HEADER_BYTES + self.len() * SLOT_BYTES,
+            _ => end_of(index - 1),
+        };
+        start..end_of(index)
+    }
+
+    /// Returns the index of the child whose range contains `key`.
+    pub(super) fn child_of(&self, key: &[u8]) -> usize {
+        let (count, shared) = (self.len(), self.number(4));
+        if count < 2 {
+            return 0;
+        }
+        match key[..shared.min(key.len())].cmp(&self.get(1)[..shared]) {
+            Ordering::Less => return 0,
+            Ordering::Greater => return count - 1,
+            Ordering::Equal => {}
+        }
+        let wanted = head(&key[shared..]);
+        let slots = &self.0[HEADER_BYTES..].as_chunks::<SLOT_BYTES>().0[1..count];
+        let head_in = |&[head @ .., _, _, _, _]: &[u8; SLOT_BYTES]| u64::from_le_bytes(head);
+        let mut index = slots.iter().filter(|slot| head_in(slot) < wanted).count();
+        while slots.get(index).map(head_in) == Some(wanted) && self.get(index + 1) <= key {
+            index += 1;
+        }
+        index
+    }
+}
+
+/// Returns the length of the common prefix of two keys.
+pub(super) fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(a, b)| a == b).count()
+}
+
+/// Returns the first eight of `bytes`, padded with zeros. Greater bytes never have a smaller head.
+#[inline]
+fn head(bytes: &[u8]) -> u64 {
+    if let Some(first) = bytes.first_chunk() {
+        return u64::from_be_bytes(*first);
+    }
+    let shifted = bytes.iter().enumerate();
+    shifted.fold(0, |head, (index, byte)| {
+        head | u64::from(*byte) << (56 - 8 * index)
+    })
+}

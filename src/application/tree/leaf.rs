@@ -1,0 +1,155 @@
+//! A leaf of the ordered tree, whose page can be in memory, on the member's disk, or in both.
+//!
+//! Invariants:
+//! - A leaf's contents never change, and it is written to the store at most once.
+//! - A page leaves memory only after it has been stored.
+
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+
+use bytes::Bytes;
+use consortium_crypto::Digest;
+
+use super::super::{Store, Stored};
+use super::edit::LEAF_BYTES_MAX;
+use super::page::Page;
+
+/// The fields that rewriting the parent reads come first, next to the reference count.
+#[derive(Debug)]
+#[repr(C)]
+pub(super) struct Leaf {
+    /// The total size of its rows.
+    pub(super) bytes: u32,
+    /// The page's hash, which `Unhashed` sets before the leaf is part of a tree.
+    pub(super) hash: OnceLock<Digest>,
+    long: Option<Box<Long>>,
+    page: Mutex<Option<Page>>,
+    stored: OnceLock<Box<dyn Stored>>,
+}
+
+/// What only an oversized leaf has.
+#[derive(Debug)]
+struct Long {
+    /// The key of its only row. Looking for another key needs no read.
+    key: Box<[u8]>,
+    /// The buffer of an earlier read, which later reads share while it is in use. A long value is
+    /// therefore in memory only once, however many results contain it.
+    in_use: Mutex<Weak<Bytes>>,
+}
+
+/// Lets [`Bytes`] own an `Arc`. This is needed because `Bytes` has no weak references of its own.
+struct InUse(Arc<Bytes>);
+
+impl AsRef<[u8]> for InUse {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Leaf {
+    /// Creates a leaf in memory.
+    pub(super) fn new(page: Page) -> Arc<Self> {
+        let hash = page.hash();
+        let leaf = Self::unhashed(page);
+        leaf.hash.get_or_init(|| hash);
+        leaf
+    }
+
+    /// Creates a leaf whose hash the caller will set.
+    pub(super) fn unhashed(page: Page) -> Arc<Self> {
+        let bytes = page.row_bytes().len();
+        let long_row = (bytes > LEAF_BYTES_MAX).then(|| page.rows().next());
+        let long_key = long_row.flatten().map(|(key, _)| key.into());
+        Arc::new(Self {
+            page: Mutex::new(Some(page)),
+            ..Self::without_page(bytes, long_key)
+        })
+    }
+
+    /// Creates a leaf for a page that is already in the store, without reading it.
+    #[cfg_attr(not(test), allow(dead_code))]
+    pub(super) fn stored(
+        hash: Digest,
+        bytes: usize,
+        long_key: Option<Box<[u8]>>,
+        handle: Box<dyn Stored>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            hash: hash.into(),
+            stored: handle.into(),
+            ..Self::without_page(bytes, long_key)
+        })
+    }
+
+    fn without_page(bytes: usize, long_key: Option<Box<[u8]>>) -> Self {
+        let in_use = Mutex::default();
+        Self {
+            bytes: u32::try_from(bytes).expect("a page must be under 4 GiB"),
+            hash: OnceLock::new(),
+            long: long_key.map(|key| Box::new(Long { key, in_use })),
+            page: Mutex::new(None),
+            stored: OnceLock::new(),
+        }
+    }
+
+    /// Returns the key of the only row, if the leaf is oversized.
+    pub(super) fn long_key(&self) -> Option<&[u8]> {
+        self.long.as_ref().map(|long| &long.key[..])
+    }
+
+    /// Returns the handle of the stored page, if it has been stored.
+    pub(super) fn handle(&self) -> Option<&dyn Stored> {
+        self.stored.get().map(|handle| &**handle)
+    }
+
+    /// Records where the page is stored. If another thread was first, its handle is kept.
+    pub(super) fn set_handle(&self, handle: Box<dyn Stored>) -> &dyn Stored {
+        &**self.stored.get_or_init(|| handle)
+    }
+
+    /// Writes the page to `store`, unless it has been written before.
+    pub(super) fn store(&self, store: &dyn Store) -> io::Result<&dyn Stored> {
+        match self.handle() {
+            Some(handle) => Ok(handle),
+            None => Ok(self.set_handle(store.put(self.page().bytes())?)),
+        }
+    }
+
+    /// Returns the page if it is in memory.
+    pub(super) fn in_memory(&self) -> MutexGuard<'_, Option<Page>> {
+        self.page.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Removes the page from memory if it has been stored.
+    pub(super) fn unload(&self) {
+        if self.handle().is_some() {
+            *self.in_memory() = None;
+        }
+    }
+
+    /// Returns the leaf's page. Panics if the store cannot read it, because a member cannot
+    /// continue without its state.
+    pub(super) fn page(&self) -> Page {
+        if let Some(page) = self.in_memory().clone() {
+            return page;
+        }
+        let bytes = self.read();
+        let bytes = bytes.expect("a page of records must be readable from disk");
+        Page::from_bytes(bytes).expect("a page that was read from disk must decode")
+    }
+
+    fn read(&self) -> io::Result<Bytes> {
+        let handle = self.handle();
+        let handle = handle.expect("a page that is not in memory must be stored");
+        let Some(long) = &self.long else {
+            return handle.read();
+        };
+        let mut in_use = long.in_use.lock().unwrap_or_else(PoisonError::into_inner);
+        let bytes = match in_use.upgrade() {
+            Some(bytes) => bytes,
+            None => Arc::new(handle.read()?),
+        };
+        *in_use = Arc::downgrade(&bytes);
+        Ok(Bytes::from_owner(InUse(bytes)))
+    }
+}
