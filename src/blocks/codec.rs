@@ -45,6 +45,17 @@ pub fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     bincode::serde::encode_to_vec(value, config).expect("encoding our own types should never fail")
 }
 
+/// Like [`encode`], for a large value that is expected to take `size_bytes`. The buffer is
+/// allocated once, instead of being copied as it grows.
+#[doc(hidden)]
+pub fn encode_sized<T: Serialize>(value: &T, size_bytes: usize) -> Vec<u8> {
+    let config = bincode::config::standard().with_fixed_int_encoding();
+    let mut bytes = Vec::with_capacity(size_bytes);
+    let written = bincode::serde::encode_into_std_write(value, &mut bytes, config);
+    written.expect("encoding our own types should never fail");
+    bytes
+}
+
 /// Decodes a value from `bytes`, which must not be longer than `most`. The value may borrow from
 /// `bytes`.
 pub fn decode<'a, T: Serialize + Deserialize<'a>>(
@@ -87,12 +98,13 @@ struct ComparingWriter<'a> {
 
 impl Writer for ComparingWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
-        match self.rest.strip_prefix(bytes) {
-            Some(rest) => {
+        match self.rest.split_at_checked(bytes.len()) {
+            // A field that borrows from the input is the very same memory.
+            Some((next, rest)) if std::ptr::eq(next, bytes) || next == bytes => {
                 self.rest = rest;
                 Ok(())
             }
-            None => Err(EncodeError::UnexpectedEnd),
+            Some(_) | None => Err(EncodeError::UnexpectedEnd),
         }
     }
 }

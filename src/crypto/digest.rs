@@ -214,8 +214,8 @@ impl FromStr for Digest {
 /// Encodes `bytes` as hex into `room`, which must be twice as long. This avoids an allocation for
 /// each of the many digests in an API response.
 pub(super) fn hex_in<'a>(bytes: &[u8], room: &'a mut [u8]) -> &'a str {
-    hex::encode_to_slice(bytes, room).expect("the hex buffer must be twice as long as the input");
-    std::str::from_utf8(room).expect("hex digits must be valid UTF-8")
+    let text = const_hex::encode_to_str(bytes, room);
+    text.expect("the hex buffer must be twice as long as the input")
 }
 
 impl fmt::Display for Digest {

@@ -21,7 +21,7 @@ pub use digest::{Digest, Domain, Hasher, ParseDigestError, sha256};
 pub use keys::{PublicKey, SecretKey, Signature};
 pub use sign::{SIGN_VERSION, SignBytes, Tag};
 #[doc(hidden)]
-pub use tally::hashed_bytes;
+pub use tally::{hashed_bytes, hashed_bytes_in_thread};
 pub use unpacked::UnpackedKeys;
 pub use verified::{Check, Verified, Verifier};
 

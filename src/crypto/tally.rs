@@ -13,12 +13,14 @@ static HASHED: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static UNTOLD: Cell<u64> = const { Cell::new(0) };
+    static TOLD: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Records that this thread has hashed `bytes` more bytes.
 pub(super) fn add(bytes: u64) {
     UNTOLD.set(UNTOLD.get() + bytes);
     if UNTOLD.get() >= STEP_BYTES {
+        TOLD.set(TOLD.get() + UNTOLD.get());
         HASHED.fetch_add(UNTOLD.take(), Ordering::Relaxed);
     }
 }
@@ -27,4 +29,10 @@ pub(super) fn add(bytes: u64) {
 #[doc(hidden)]
 pub fn hashed_bytes() -> u64 {
     HASHED.load(Ordering::Relaxed)
+}
+
+/// Returns the exact number of bytes that the calling thread has hashed.
+#[doc(hidden)]
+pub fn hashed_bytes_in_thread() -> u64 {
+    TOLD.get() + UNTOLD.get()
 }
