@@ -171,9 +171,6 @@ pub struct Applied {
     /// The Merkle tree nodes that were completed by appending this block's receipts. They are
     /// passed on so that the store need not compute them again.
     pub nodes: Arc<Vec<Digest>>,
-    /// The transactions that this block removed from the duplicate detection table because they
-    /// expired. Each is identified by its client and sequence number.
-    pub forgotten: Vec<(PublicKey, u64)>,
     /// The effect of a control block, such as a reconfiguration, or `None` for an ordinary block.
     pub effect: Option<Effect>,
     /// The state of the view change after this block, if it is a control block that took effect.

@@ -20,6 +20,11 @@ impl<K, V> Default for Lookup<K, V> {
 }
 
 impl<K: Eq + Hash, V> Lookup<K, V> {
+    /// Creates a map with room for `count` entries.
+    pub(crate) fn with_capacity(count: usize) -> Self {
+        Self(HashMap::with_capacity_and_hasher(count, Fixed))
+    }
+
     /// Returns the value of `key`.
     pub fn get(&self, key: &K) -> Option<&V> {
         self.0.get(key)
@@ -97,6 +102,11 @@ impl<P: Copy + Eq> Finder<P> {
     }
 }
 
+/// Returns the hash that these tables use for `key`.
+pub(crate) fn hash_of(key: impl Hash) -> u64 {
+    Fixed.hash_one(key)
+}
+
 /// Selects the shard, using bits of the hash that the tables do not use themselves.
 fn table(hash: u64) -> usize {
     (hash >> 48) as usize % TABLES
@@ -131,6 +141,7 @@ struct Sip {
 }
 
 impl Sip {
+    #[inline]
     fn round(&mut self) {
         let [mut a, mut b, mut c, mut d] = self.state;
         a = a.wrapping_add(b);
@@ -146,6 +157,7 @@ impl Sip {
         self.state = [a, b, c, d];
     }
 
+    #[inline]
     fn word(&mut self, word: u64) {
         self.state[3] ^= word;
         self.round();
@@ -154,15 +166,20 @@ impl Sip {
 }
 
 impl Hasher for Sip {
+    #[inline]
     fn write(&mut self, bytes: &[u8]) {
-        for piece in bytes.chunks(8) {
-            let mut word = [0; 8];
-            word[..piece.len()].copy_from_slice(piece);
-            self.word(u64::from_le_bytes(word));
+        let (words, rest) = bytes.as_chunks();
+        for word in words {
+            self.word(u64::from_le_bytes(*word));
+        }
+        if !rest.is_empty() {
+            let bytes = rest.iter().rev();
+            self.word(bytes.fold(0, |word, byte| word << 8 | u64::from(*byte)));
         }
         self.length = self.length.wrapping_add(bytes.len() as u64);
     }
 
+    #[inline]
     fn finish(&self) -> u64 {
         let mut last = Sip {
             state: self.state,

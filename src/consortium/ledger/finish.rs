@@ -76,8 +76,7 @@ impl Ledger {
             self.voters = Arc::new(self.register.voters_names());
             self.shares = Arc::new(self.register.shares());
         }
-        let mut forgotten = self
-            .memory
+        self.memory
             .forget_below(if mutants::is(Mutant::SequenceForgotten) {
                 Height(u64::MAX)
             } else {
@@ -90,7 +89,6 @@ impl Ledger {
             self.memory.extend(name, *expiry);
         }
         self.charge_memory(&before, &block.judgement.reserved, block.height);
-        forgotten.retain(|name| self.memory.get(name).is_none());
         let answers = self.answers(&block.judgement, executed);
         assert!(
             self.memory.len() <= remembered_most(&self.parameters, &self.register),
@@ -107,7 +105,6 @@ impl Ledger {
             answers,
             receipts,
             nodes: Arc::new(nodes),
-            forgotten,
             register: (before != self.register).then(|| Arc::clone(&self.register)),
         })
     }
@@ -115,6 +112,9 @@ impl Ledger {
     /// Executes the operations that the ledger handles itself, such as membership changes. Returns
     /// their outcomes and the application's outcomes (`foreign`) as one list in block order.
     fn merge(&mut self, block: &UnderWay, foreign: Vec<Outcome>) -> Vec<Outcome> {
+        if block.own.places.is_empty() {
+            return foreign;
+        }
         let bounds = self.parameters.bounds();
         let mut foreign = foreign.into_iter();
         let mut own = block.own.places.iter().peekable();
@@ -191,9 +191,13 @@ impl Ledger {
                 outcome,
                 outcome_digest,
             };
-            self.memory.remember(&fresh.name, &executed);
             receipts.push(receipt);
             all.push(executed);
+        }
+        let mut rest = all.iter();
+        for group in (block.judgement.fresh).chunk_by(|one, next| one.index < next.index) {
+            let names = group.iter().map(|fresh| &fresh.name);
+            self.memory.remember_group(names.zip(&mut rest));
         }
         (receipts, all)
     }
@@ -213,7 +217,10 @@ impl Ledger {
                 Verdict::Executed(next.expect("each executed transaction must have an outcome"))
             }
             Fate::Repeats => Verdict::Repeated(recall(name)),
-            Fate::Refused(verdict) => verdict.clone(),
+            Fate::Conflict => Verdict::Conflict,
+            Fate::Expired => Verdict::Expired,
+            Fate::Busy => Verdict::Busy,
+            Fate::NotListed => Verdict::NotListed,
         };
         let names = judgement.fates.iter().map(|(name, _)| *name);
         let verdicts = judgement.fates.iter().map(verdict);

@@ -2,17 +2,20 @@
 //! at most once.
 //!
 //! A resubmitted transaction is looked up by its client and sequence number (its [`Name`]). An
-//! entry is removed after its expiry height. The table can be large, so entries are packed into a
-//! slab. A hash index finds them by name, and a linked list for each height finds those that expire
-//! there.
+//! entry is removed after its expiry height. The table can be large, so the transactions of a
+//! signed group are packed into one *run*, which is stored and removed as a whole. A hash index
+//! finds a transaction by name, and a linked list for each height finds the runs that expire there.
 //!
 //! Invariants:
-//! - The count for each height equals the number of entries that currently expire at that height.
-//! - No result depends on the order in which entries were inserted.
+//! - The count for each height equals the number of transactions that currently expire there.
+//! - A transaction leaves at most one gap in a run, and the gap is removed before the transaction.
+//! - No result depends on the order in which transactions were inserted, or on how they are
+//!   divided into runs.
 
+mod by_name;
 mod by_place;
-mod entry;
 mod lent;
+mod run;
 mod shared;
 mod slab;
 
@@ -20,41 +23,82 @@ mod slab;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::{mem, vec};
+use std::vec;
 
 use consortium_committee::Height;
-use consortium_crypto::PublicKey;
+use consortium_crypto::{Digest, PublicKey};
 
+use self::by_name::{At, ByName, Key};
 #[doc(hidden)]
 pub use self::by_place::ByPlace;
-use self::entry::Common;
-pub(super) use self::entry::Entry;
 use self::lent::Lent;
+use self::run::{Common, Run};
 use self::slab::{Number, Slab};
 use super::Name;
 use crate::contract::Executed;
-use crate::lookup::Finder;
 
-/// The executed transactions that are remembered to detect duplicates. They take about 90 bytes
-/// each.
+const LISTED: &str =
+    "the index of transactions by expiry height must have an entry for this height";
+
+/// The executed transactions that are remembered to detect duplicates. Each takes about 65 bytes if
+/// it was signed in a group, and about 100 bytes if it was signed alone.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
-    entries: Slab<Entry>,
-    by_name: Finder<Number>,
+    runs: Slab<Run>,
+    /// The run that the next transaction may continue.
+    open: Option<Number>,
+    len: usize,
+    by_name: ByName,
     by_expiry: BTreeMap<Height, Ending>,
     common: Common,
     lent: Lent,
 }
 
-/// The entries that expire at one height.
+/// The transactions that expire at one height.
 #[derive(Clone, Copy, Debug, Default)]
 struct Ending {
-    /// The number of entries that currently have this expiry.
+    /// The number of transactions that currently have this expiry.
     count: usize,
-    /// The head of a list that is linked through [`Entry::next`]. When an entry's expiry is
-    /// extended, the entry stays in this list until the old expiry height has passed. Moving it at
-    /// once would require searching the list.
+    /// The head of a list that is linked through [`Run::next`]. When a run's expiry is extended,
+    /// the run stays in this list until the old expiry height has passed. Moving it at once would
+    /// require searching the list.
     first: Option<Number>,
+}
+
+/// A remembered transaction that was found by its name.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Entry {
+    /// The digest of its operation.
+    pub(super) operation: Digest,
+    /// The last height at which it is remembered.
+    pub(super) expiry: Height,
+    at: At,
+}
+
+/// The remembered transactions of one client, whose key is looked up only once.
+#[derive(Clone, Copy)]
+pub(super) struct ClientMemory<'a> {
+    memory: &'a Memory,
+    client: Option<Number>,
+}
+
+impl ClientMemory<'_> {
+    /// Returns the client's transaction with this sequence number.
+    pub(super) fn get(&self, sequence: u64) -> Option<Entry> {
+        let Memory { runs, by_name, .. } = self.memory;
+        let at = by_name.find((self.client?, sequence), |at| key_at(runs, at))?;
+        let run = &runs[at.run];
+        Some(Entry {
+            operation: run.items()[usize::from(at.offset)].operation,
+            expiry: run.expiry,
+            at,
+        })
+    }
+}
+
+fn key_at(runs: &Slab<Run>, at: At) -> Key {
+    let run = &runs[at.run];
+    (run.client, run.items()[usize::from(at.offset)].sequence)
 }
 
 impl Memory {
@@ -63,13 +107,13 @@ impl Memory {
     pub fn put(&mut self, name: &Name, executed: &Executed) {
         match self.get(name) {
             Some(_) => self.extend(name, executed.expiry),
-            None => self.remember(name, executed),
+            None => self.remember(name, executed, 0),
         }
     }
 
     /// Returns the number of remembered transactions.
     pub fn len(&self) -> usize {
-        self.entries.len()
+        self.len
     }
 
     /// Returns whether no transaction is remembered.
@@ -84,8 +128,16 @@ impl Memory {
     }
 
     /// Returns the entry for this client and sequence number.
-    pub(super) fn get(&self, name: &Name) -> Option<&Entry> {
-        self.number(name).map(|number| &self.entries[number])
+    pub(super) fn get(&self, name: &Name) -> Option<Entry> {
+        self.client(&name.0).get(name.1)
+    }
+
+    /// Returns a handle for looking up several transactions of one client.
+    pub(super) fn client(&self, client: &PublicKey) -> ClientMemory<'_> {
+        ClientMemory {
+            memory: self,
+            client: self.common.client(client),
+        }
     }
 
     /// Returns the number of a client's entries, and the highest of their expiry heights.
@@ -94,20 +146,20 @@ impl Memory {
     }
 
     /// Unpacks an entry.
-    pub(super) fn executed(&self, entry: &Entry) -> Executed {
-        self.common.executed(entry)
+    pub(super) fn executed(&self, entry: Entry) -> Executed {
+        self.executed_at(entry.at)
     }
 
     /// Returns all entries, ordered by expiry, client and sequence number.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Name, Executed)> {
-        let entries = self.by_expiry().into_iter().map(|at| &self.entries[at]);
-        entries.map(|entry| (self.common.name(entry), self.executed(entry)))
+        let all = self.by_expiry().into_iter();
+        all.map(|at| (self.name_at(at), self.executed_at(at)))
     }
 
     /// Returns a reference to the unpacked entry for this client and sequence number. The unpacked
     /// copy is cached until the table changes.
     pub(super) fn lend(&self, name: &Name) -> Option<&Executed> {
-        self.number(name).map(|number| self.lend_at(number).1)
+        self.get(name).map(|entry| self.lend_at(entry.at).1)
     }
 
     /// Like [`Memory::iter`], but returns references to cached copies, as [`Memory::lend`] does.
@@ -115,105 +167,149 @@ impl Memory {
         self.by_expiry().into_iter().map(|at| self.lend_at(at))
     }
 
+    /// Adds the executed transactions of one signed group, none of which may be present yet.
+    pub(super) fn remember_group<'a>(
+        &mut self,
+        mut group: impl ExactSizeIterator<Item = (&'a Name, &'a Executed)>,
+    ) {
+        self.close();
+        while let Some((name, executed)) = group.next() {
+            self.remember(name, executed, group.len());
+        }
+    }
+
     /// Adds a transaction, whose client and sequence number (`name`) must not be present yet.
-    pub(super) fn remember(&mut self, name: &Name, executed: &Executed) {
-        assert!(
-            self.number(name).is_none(),
-            "a transaction that is recorded as executed must not execute again"
-        );
+    /// `following` is the number of transactions that are expected to continue its run.
+    fn remember(&mut self, name: &Name, executed: &Executed, following: usize) {
         self.lent.clear();
-        let number = self.entries.put(self.common.entry(name, executed));
-        self.by_name.insert(number, |at| self.entries[at].key());
-        let ending = self.by_expiry.entry(executed.expiry).or_default();
-        ending.count += 1;
-        self.entries[number].next = ending.first.replace(number);
+        let appended = self.open.and_then(|run| {
+            let offset = (self.common).append(&mut self.runs[run], name, executed, following)?;
+            Some(At { run, offset })
+        });
+        let at = appended.unwrap_or_else(|| {
+            self.close();
+            let run = self.common.start(name, executed);
+            let at = self.list(run);
+            self.open = Some(at.run);
+            at
+        });
+        self.by_name.insert(at, |at| key_at(&self.runs, at));
+        let ending = self.by_expiry.get_mut(&executed.expiry);
+        ending.expect(LISTED).count += 1;
+        self.len += 1;
+    }
+
+    /// Stores a run and links it into the list for its expiry. Returns its first position.
+    fn list(&mut self, run: Run) -> At {
+        let ending = self.by_expiry.entry(run.expiry).or_default();
+        let run = self.runs.put(run);
+        self.runs[run].next = ending.first.replace(run);
+        At { run, offset: 0 }
+    }
+
+    /// Makes the next transaction start a new run.
+    fn close(&mut self) {
+        if let Some(run) = self.open.take() {
+            self.runs[run].close();
+        }
     }
 
     /// Raises the expiry height of a transaction, which must be present. A lower height is ignored.
     pub(super) fn extend(&mut self, name: &Name, expiry: Height) {
-        let number = self.number(name);
-        let entry = &mut self.entries
-            [number.expect("a transaction must be stored before its expiry is extended")];
+        let entry = self.get(name);
+        let entry = entry.expect("a transaction must be stored before its expiry is extended");
         if expiry <= entry.expiry {
             return;
         }
         self.lent.clear();
-        let before = mem::replace(&mut entry.expiry, expiry);
-        self.common.note_expiry(entry);
+        self.close();
+        let mut at = entry.at;
+        if self.runs[at.run].items().len() == 1 {
+            self.runs[at.run].expiry = expiry;
+        } else {
+            // The other transactions of the run keep their expiry.
+            self.by_name.remove(key_at(&self.runs, at), at);
+            let mut alone = self.runs[at.run].take(at.offset);
+            alone.expiry = expiry;
+            at = self.list(alone);
+            self.by_name.insert(at, |at| key_at(&self.runs, at));
+        }
+        self.common.note_expiry(&self.runs[at.run]);
         self.by_expiry.entry(expiry).or_default().count += 1;
-        let ending = self.by_expiry.get_mut(&before);
-        let ending = ending.expect(
-            "the index of transactions by expiry height must have an entry for this height",
-        );
+        let ending = self.by_expiry.get_mut(&entry.expiry).expect(LISTED);
         ending.count -= 1;
         if ending.count == 0 && ending.first.is_none() {
-            self.by_expiry.remove(&before);
+            self.by_expiry.remove(&entry.expiry);
         }
     }
 
-    /// Removes the entries whose expiry is below `height`. Returns their clients and sequence
-    /// numbers, ordered by expiry, client and sequence number.
-    pub(super) fn forget_below(&mut self, height: Height) -> Vec<Name> {
+    /// Removes the entries whose expiry is below `height`.
+    pub(super) fn forget_below(&mut self, height: Height) {
         self.lent.clear();
-        let mut forgotten = Vec::new();
+        self.close();
         while let Some(ended) = self.by_expiry.first_entry()
             && *ended.key() < height
         {
             let (expiry, ending) = ended.remove_entry();
-            let (start, mut next) = (forgotten.len(), ending.first);
+            let (len_before, mut next) = (self.len, ending.first);
             while let Some(number) = next {
-                let entry = &mut self.entries[number];
-                next = entry.next;
-                if entry.expiry == expiry {
-                    forgotten.push(self.forget(number));
+                let run = &mut self.runs[number];
+                next = run.next;
+                if run.expiry == expiry {
+                    self.forget(number);
                 } else {
-                    let later = self.by_expiry.get_mut(&entry.expiry);
-                    let later = later.expect(
-                        "the index of transactions by expiry height must have an entry for this \
-                         height",
-                    );
-                    entry.next = later.first.replace(number);
+                    let later = self.by_expiry.get_mut(&run.expiry).expect(LISTED);
+                    run.next = later.first.replace(number);
                 }
             }
             assert_eq!(
-                forgotten.len() - start,
+                len_before - self.len,
                 ending.count,
-                "the index of transactions by expiry height must have an entry for this height"
+                "the count for an expiry height must equal the number of its transactions"
             );
-            forgotten[start..].sort_unstable();
         }
-        forgotten
     }
 
-    fn forget(&mut self, number: Number) -> Name {
-        let entry = self.entries.take(number);
-        let name = self.common.name(&entry);
-        self.by_name.remove(number, entry.key());
-        self.common.release(&entry);
-        name
+    fn forget(&mut self, run: Number) {
+        let removed = self.runs.take(run);
+        for (offset, item) in removed.present() {
+            let key = (removed.client, item.sequence);
+            self.by_name.remove(key, At { run, offset });
+            self.len -= 1;
+        }
+        self.common.release(&removed);
     }
 
-    fn number(&self, name: &Name) -> Option<Number> {
-        let key = self.common.key(name)?;
-        self.by_name.find(key, |at| self.entries[at].key())
+    fn name_at(&self, at: At) -> Name {
+        self.common.name(&self.runs[at.run], at.offset)
     }
 
-    fn lend_at(&self, number: Number) -> (Name, &Executed) {
-        let entry = &self.entries[number];
-        let make = || self.executed(entry);
-        let lent = self.lent.get(number, self.entries.pages(), make);
-        (self.common.name(entry), lent)
+    fn executed_at(&self, at: At) -> Executed {
+        self.common.executed(&self.runs[at.run], at.offset)
     }
 
-    fn by_expiry(&self) -> Vec<Number> {
-        self.sorted_by_key(|entry| (entry.expiry, self.common.name(entry)))
+    fn lend_at(&self, at: At) -> (Name, &Executed) {
+        let make = || self.executed_at(at);
+        (self.name_at(at), self.lent.get(at, &self.runs, make))
     }
 
-    fn sorted_by_key<K: Ord>(&self, key: impl Fn(&Entry) -> K) -> Vec<Number> {
-        let mut numbers = Vec::with_capacity(self.len());
-        numbers.extend(self.entries.numbers());
-        numbers.sort_unstable_by_key(|number| key(&self.entries[*number]));
-        numbers
+    /// Returns the position of every transaction, in no particular order.
+    fn positions(&self) -> impl Iterator<Item = At> {
+        self.runs.numbers().flat_map(|run| {
+            let present = self.runs[run].present();
+            present.map(move |(offset, _)| At { run, offset })
+        })
+    }
+
+    fn by_expiry(&self) -> Vec<At> {
+        self.sorted_by_key(|at| (self.runs[at.run].expiry, self.name_at(at)))
+    }
+
+    fn sorted_by_key<K: Ord>(&self, key: impl Fn(At) -> K) -> Vec<At> {
+        let mut positions = Vec::with_capacity(self.len());
+        positions.extend(self.positions());
+        positions.sort_unstable_by_key(|at| key(*at));
+        positions
     }
 }
 
@@ -223,8 +319,8 @@ impl<'a> IntoIterator for &'a Memory {
     type Item = (Name, &'a Executed);
     type IntoIter = vec::IntoIter<Self::Item>;
     fn into_iter(self) -> Self::IntoIter {
-        let numbers = self.sorted_by_key(|entry| self.common.name(entry));
-        let lent = numbers.into_iter().map(|number| self.lend_at(number));
+        let positions = self.sorted_by_key(|at| self.name_at(at));
+        let lent = positions.into_iter().map(|at| self.lend_at(at));
         lent.collect::<Vec<_>>().into_iter()
     }
 }
@@ -249,7 +345,7 @@ impl<I: IntoIterator<Item = (Name, Executed)>> Entries for I {
             if !belongs(&executed) || memory.len() >= most || memory.get(&name).is_some() {
                 return Err(name);
             }
-            memory.remember(&name, &executed);
+            memory.remember(&name, &executed, 0);
         }
         Ok(memory)
     }
@@ -257,10 +353,9 @@ impl<I: IntoIterator<Item = (Name, Executed)>> Entries for I {
 
 impl Entries for Memory {
     fn into_memory(self, most: usize, belongs: impl Fn(&Executed) -> bool) -> Result<Memory, Name> {
-        for (count, number) in self.entries.numbers().enumerate() {
-            let entry = &self.entries[number];
-            if count >= most || !belongs(&self.executed(entry)) {
-                return Err(self.common.name(entry));
+        for (count, at) in self.positions().enumerate() {
+            if count >= most || !belongs(&self.executed_at(at)) {
+                return Err(self.name_at(at));
             }
         }
         Ok(self)

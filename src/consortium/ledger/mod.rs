@@ -395,8 +395,8 @@ impl Ledger {
 
 impl Applied {
     /// Returns the entries that this block added to or updated in the duplicate detection table. A
-    /// store must first delete the expired entries (the field `forgotten`), and then write these. A
-    /// repeated transaction can appear more than once, with the same value.
+    /// store must first delete the entries whose expiry is below this block, and then write these.
+    /// A repeated transaction can appear more than once, with the same value.
     pub fn entries(&self) -> impl Iterator<Item = (Name, Executed)> {
         self.answers.iter().filter_map(|answer| {
             let name = (answer.client, answer.sequence);

@@ -61,7 +61,7 @@ impl Ledger {
         // A different operation with the same sequence number is a conflict only if the earlier
         // entry expires after the current height. Otherwise the entry is deleted before the next
         // block, and the new operation could execute.
-        let settles = |before: &Entry, transaction: &Transaction| {
+        let settles = |before: Entry, transaction: &Transaction| {
             let is_taken = || before.expiry > height && before.operation != transaction.digest();
             transaction.expiry <= before.expiry || is_taken()
         };

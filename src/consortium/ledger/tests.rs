@@ -1,5 +1,6 @@
 //! The ledger agrees with a naive one that keeps everything in lists.
 
+mod groups;
 mod own;
 mod shares;
 mod signers;
@@ -200,20 +201,20 @@ fn a_name_is_remembered_at_its_expiry_and_forgotten_by_the_block_after() {
     advance(&mut ledger, 2);
     let at_expiry = apply(&mut ledger, vec![group(1, &[(7, 3, "a")])]);
     assert_eq!(kinds(&at_expiry), ["repeated"]);
-    assert!(at_expiry.forgotten.is_empty());
+    assert!(ledger.executed(&client(1), 7).is_some());
     let after = apply(&mut ledger, vec![group(1, &[(7, 3, "a")])]);
     assert_eq!(kinds(&after), ["expired"]);
-    assert_eq!(after.forgotten, [(client(1), 7)]);
+    assert_eq!(ledger.executed(&client(1), 7), None);
     assert_eq!(ledger.remembered(), 0);
 }
 
 #[test]
-fn a_name_that_ends_and_executes_anew_in_one_block_is_not_named_as_forgotten() {
+fn a_name_that_ends_and_executes_anew_in_one_block_is_remembered() {
     let mut ledger = ledger();
     apply(&mut ledger, vec![group(1, &[(7, 1, "a")])]);
     let anew = apply(&mut ledger, vec![group(1, &[(7, 5, "b")])]);
     assert_eq!(kinds(&anew), ["executed"]);
-    assert!(anew.forgotten.is_empty());
+    assert_eq!(ledger.answer(&client(1), 7), Some(told(&anew.answers[0])));
     assert_eq!(ledger.remembered(), 1);
 }
 
@@ -229,7 +230,8 @@ fn a_repeat_with_a_later_expiry_is_remembered_until_then() {
     advance(&mut ledger, 5);
     let last = apply(&mut ledger, vec![group(1, &[(7, 6, "a")])]);
     assert_eq!(kinds(&last), ["repeated"]);
-    assert_eq!(apply(&mut ledger, Vec::new()).forgotten, [(client(1), 7)]);
+    apply(&mut ledger, Vec::new());
+    assert_eq!(ledger.executed(&client(1), 7), None);
 }
 
 #[test]
@@ -695,9 +697,7 @@ proptest! {
         for block in blocks {
             let groups = groups(ledger.height().0 + 1, &block);
             let applied = apply(&mut ledger, groups);
-            for name in &applied.forgotten {
-                prop_assert!(rows.remove(name).is_some());
-            }
+            rows.retain(|_, row: &mut Executed| row.expiry >= ledger.height());
             rows.extend(applied.entries());
             for receipt in &applied.receipts {
                 prop_assert_eq!(receipt.sequence, sequence);

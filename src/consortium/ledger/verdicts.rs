@@ -9,24 +9,29 @@ use std::sync::Arc;
 use bytes::Bytes;
 use consortium_blocks::{Group, Transaction};
 use consortium_committee::Height;
-use consortium_crypto::Digest;
+use consortium_crypto::{Digest, Domain, PublicKey};
 use consortium_machine::mutants::{self, Mutant};
 
-use super::super::contract::Verdict;
 use super::super::lookup::Lookup;
-use super::memory::Entry;
+use super::memory::ClientMemory;
 use super::memory_shares::MemoryRoom;
 use super::{Ledger, Name};
 
 /// The decision for one transaction.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     /// The transaction executes, and is the next entry of [`Judgement::fresh`].
     Executes,
     /// The same transaction is remembered, or executes earlier in this block.
     Repeats,
-    /// The transaction is rejected with this verdict.
-    Refused(Verdict),
+    /// The client has used this sequence number for a different operation.
+    Conflict,
+    /// The expiry height has passed or is too far ahead.
+    Expired,
+    /// There is no room to remember the transaction.
+    Busy,
+    /// The client may not submit this operation.
+    NotListed,
 }
 
 /// A transaction that executes in this block.
@@ -94,17 +99,27 @@ pub(super) fn judge(ledger: &Ledger, height: Height, groups: Vec<Group>) -> Judg
         height,
         most: height.plus(ledger.parameters.expiry_blocks_max.into()),
         held: ledger.memory.len_from(height),
-        places: Lookup::default(),
-        judgement: Judgement::default(),
+        clients: Lookup::with_capacity(groups.len()),
+        places: Lookup::with_capacity(count),
+        judgement: Judgement {
+            fates: Vec::with_capacity(count),
+            fresh: Vec::with_capacity(count),
+            ..Judgement::default()
+        },
     };
+    let transactions = groups.iter().flat_map(|group| &group.transactions);
+    let mut operations = Vec::with_capacity(count);
+    operations.extend(transactions.map(|transaction| &transaction.operation[..]));
+    let mut digests = Digest::of_many(Domain::Operation, &operations).into_iter();
     for group in groups {
-        for (index, transaction) in (0u32..).zip(group.transactions) {
+        let source = bench.source(&group);
+        let is_client = ledger.register.is_client(&group.client);
+        for ((index, transaction), digest) in (0u32..).zip(group.transactions).zip(&mut digests) {
             let name = (group.client, transaction.sequence);
-            let may = ledger.may_submit(&group.client, &transaction.operation);
-            let fate = if may {
-                bench.fate(name, &group.digest, index, transaction)
+            let fate = if is_client || ledger.may_submit(&group.client, &transaction.operation) {
+                bench.fate(&source, index, transaction, digest)
             } else {
-                Fate::Refused(Verdict::NotListed)
+                Fate::NotListed
             };
             bench.judgement.fates.push((name, fate));
         }
@@ -122,41 +137,75 @@ struct Bench<'a> {
     held: usize,
     /// The room that each account has. Below format 3, only `held` limits the transactions.
     room: Option<MemoryRoom<'a>>,
-    /// The index in [`Judgement::fresh`] of each transaction that executes in this block.
-    places: Lookup<Name, usize>,
+    /// A number for each client in this block, which is quicker to hash than its key.
+    clients: Lookup<PublicKey, usize>,
+    /// The index in [`Judgement::fresh`] of each transaction that executes in this block, by its
+    /// client's number and its sequence number.
+    places: Lookup<(usize, u64), usize>,
     judgement: Judgement,
 }
 
-impl Bench<'_> {
-    fn fate(&mut self, name: Name, group: &Digest, index: u32, transaction: Transaction) -> Fate {
+/// What the transactions of one signed group have in common.
+struct Source<'a> {
+    client: PublicKey,
+    /// The client's number in [`Bench::clients`].
+    number: usize,
+    group: Digest,
+    memory: ClientMemory<'a>,
+}
+
+impl<'a> Bench<'a> {
+    fn source(&mut self, group: &Group) -> Source<'a> {
+        let known = self.clients.get(&group.client).copied();
+        let number = known.unwrap_or(self.clients.len());
+        self.clients.insert(group.client, number);
+        Source {
+            client: group.client,
+            number,
+            group: group.digest,
+            memory: self.ledger.memory.client(&group.client),
+        }
+    }
+
+    /// Decides the fate of the transaction at `index` in its group. `digest` is the digest of its
+    /// operation.
+    fn fate(
+        &mut self,
+        source: &Source<'_>,
+        index: u32,
+        transaction: Transaction,
+        digest: Digest,
+    ) -> Fate {
+        let name = (source.client, transaction.sequence);
+        let short_name = (source.number, transaction.sequence);
         let expiry = transaction.expiry;
         let is_late = expiry < self.height && !mutants::is(Mutant::ExpiryIgnored);
         if is_late || expiry > self.most {
-            return Fate::Refused(Verdict::Expired);
+            return Fate::Expired;
         }
         let used = self.ledger.inherited.get(&name);
         if used.is_some_and(|last| *last >= self.height) {
-            return Fate::Refused(Verdict::Expired);
+            return Fate::Expired;
         }
-        let digest = transaction.digest();
-        if let Some(place) = self.places.get(&name) {
+        if let Some(place) = self.places.get(&short_name) {
             let first = &mut self.judgement.fresh[*place];
             if first.digest != digest {
-                return Fate::Refused(Verdict::Conflict);
+                return Fate::Conflict;
             }
             first.expiry = first.expiry.max(expiry);
             return Fate::Repeats;
         }
-        if let Some(before) = self.remembered(&name) {
+        let remembered = source.memory.get(transaction.sequence);
+        if let Some(before) = remembered.filter(|entry| entry.expiry >= self.height) {
             if before.operation != digest {
-                return Fate::Refused(Verdict::Conflict);
+                return Fate::Conflict;
             }
             // This duplicate expires later than the original, so remember the transaction until the
             // later height. Otherwise the ledger would forget the first execution while the
             // duplicate is still valid, and could execute the transaction again.
             if expiry > before.expiry {
                 if self.room.as_mut().is_some_and(|room| !room.extend(&name.0)) {
-                    return Fate::Refused(Verdict::Busy);
+                    return Fate::Busy;
                 }
                 self.judgement.extended.push((name, expiry));
             }
@@ -167,24 +216,18 @@ impl Bench<'_> {
             None => self.held < self.ledger.parameters.remembered_max as usize,
         };
         if !has_room {
-            return Fate::Refused(Verdict::Busy);
+            return Fate::Busy;
         }
         self.held += 1;
-        self.places.insert(name, self.judgement.fresh.len());
+        self.places.insert(short_name, self.judgement.fresh.len());
         self.judgement.fresh.push(Fresh {
             name,
-            group: *group,
+            group: source.group,
             index,
             digest,
             expiry,
             operation: transaction.operation,
         });
         Fate::Executes
-    }
-
-    /// Returns the entry for this client and sequence number, unless it expires before this block.
-    fn remembered(&self, name: &Name) -> Option<&Entry> {
-        let entry = self.ledger.memory.get(name);
-        entry.filter(|entry| entry.expiry >= self.height)
     }
 }

@@ -5,28 +5,34 @@
 
 use std::sync::OnceLock;
 
-use super::slab::{Number, PAGE};
+use super::by_name::At;
+use super::run::Run;
+use super::slab::{PAGE, Slab};
 use crate::contract::Executed;
 
-/// A lazily allocated array of write-once cells.
-type Cells<T> = OnceLock<Box<[OnceLock<T>]>>;
+/// An array of write-once cells.
+type Cells<T> = Box<[OnceLock<T>]>;
 
-/// The unpacked copies, indexed by slab page and slot.
+/// The unpacked copies of one run's transactions.
+type Copies = Cells<Box<Executed>>;
+
+/// The unpacked copies, indexed by slab page, slot and offset in the run.
 #[derive(Debug, Default)]
-pub(super) struct Lent(Cells<Box<[OnceLock<Box<Executed>>]>>);
+pub(super) struct Lent(OnceLock<Cells<Cells<Copies>>>);
 
 impl Lent {
-    /// Returns the copy of the entry `number`, calling `make` if it is not cached. `pages` is the
-    /// slab's page count.
+    /// Returns the copy of the transaction at a position in `runs`, calling `make` if it is not
+    /// cached.
     pub(super) fn get(
         &self,
-        number: Number,
-        pages: usize,
+        at: At,
+        runs: &Slab<Run>,
         make: impl FnOnce() -> Executed,
     ) -> &Executed {
-        let (page, place) = number.split();
-        let copies = cell(&self.0, pages, page);
-        cell(copies, PAGE, place).get_or_init(|| Box::new(make()))
+        let (page, slot) = at.run.split();
+        let run = cell(cell(&self.0, runs.pages(), page), PAGE, slot);
+        let copy = cell(run, runs[at.run].items().len(), at.offset.into());
+        copy.get_or_init(|| Box::new(make()))
     }
 
     /// Drops all copies.
@@ -42,6 +48,6 @@ impl Clone for Lent {
     }
 }
 
-fn cell<T>(cells: &Cells<T>, count: usize, at: usize) -> &OnceLock<T> {
+fn cell<T>(cells: &OnceLock<Cells<T>>, count: usize, at: usize) -> &OnceLock<T> {
     &cells.get_or_init(|| (0..count).map(|_| OnceLock::new()).collect())[at]
 }

@@ -49,14 +49,19 @@ impl<T> Shared<T> {
         Q: Eq + Hash + ToOwned<Owned = T> + ?Sized,
     {
         if let Some(number) = self.find(thing) {
-            let count = &mut self.things[number].1;
-            let more = count.checked_add(1);
-            *count = more.expect("a reference count must stay below 2^32");
+            self.hold_again(number);
             return number;
         }
         let number = self.things.put((thing.to_owned(), NonZeroU32::MIN));
         self.numbers.insert(number, |at| self.things[at].0.borrow());
         number
+    }
+
+    /// Increments the reference count of the value with this number.
+    pub(super) fn hold_again(&mut self, number: Number) {
+        let count = &mut self.things[number].1;
+        let more = count.checked_add(1);
+        *count = more.expect("a reference count must stay below 2^32");
     }
 
     /// Decrements a value's reference count, and removes the value at zero.

@@ -41,7 +41,6 @@ pub(super) struct Slab<T> {
     pages: Vec<Page<T>>,
     /// The pages that have a free slot.
     open: BTreeSet<usize>,
-    len: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -64,7 +63,6 @@ impl<T> Default for Slab<T> {
         Self {
             pages: Vec::new(),
             open: BTreeSet::new(),
-            len: 0,
         }
     }
 }
@@ -80,11 +78,6 @@ impl<T> Default for Page<T> {
 }
 
 impl<T> Slab<T> {
-    /// Returns the number of values.
-    pub(super) fn len(&self) -> usize {
-        self.len
-    }
-
     /// Returns the number of pages, including empty ones.
     pub(super) fn pages(&self) -> usize {
         self.pages.len()
@@ -129,7 +122,6 @@ impl<T> Slab<T> {
         if page.held == PAGE {
             self.open.remove(&at);
         }
-        self.len += 1;
         number
     }
 
@@ -148,7 +140,6 @@ impl<T> Slab<T> {
         if page.held == 0 {
             *page = Page::default();
         }
-        self.len -= 1;
         thing
     }
 }
@@ -176,7 +167,7 @@ impl<T> IndexMut<Number> for Slab<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::entry::Entry;
+    use super::super::run::{Item, Run};
     use super::*;
 
     #[test]
@@ -193,11 +184,11 @@ mod tests {
         let again: Vec<Number> = high.iter().map(|_| slab.put(7)).collect();
         assert!(again.iter().all(|number| high.contains(number)));
         assert!(low.iter().all(|number| numbers[slab[*number]] == *number));
-        assert_eq!((slab.len(), slab.pages()), (3 * PAGE, 3));
+        assert_eq!((slab.numbers().count(), slab.pages()), (3 * PAGE, 3));
     }
 
     #[test]
-    fn an_entry_of_the_memory_takes_80_bytes() {
-        assert_eq!(size_of::<Place<Entry>>(), 80);
+    fn a_run_takes_88_bytes_and_each_of_several_transactions_48() {
+        assert_eq!((size_of::<Place<Run>>(), size_of::<Item>()), (88, 48));
     }
 }

@@ -39,6 +39,24 @@ fn executed(rng: &mut ChaCha8Rng, place: u64, height: u64) -> Executed {
     }
 }
 
+/// Returns new transactions of one client that execute consecutively. Most share their expiry.
+fn group(rng: &mut ChaCha8Rng, model: &Model, place: u64, height: u64) -> Vec<(Name, Executed)> {
+    let (client, first) = name(rng);
+    let count = if rng.random_ratio(1, 60) { 300 } else { 12 };
+    let names = (first..first + count).map(|sequence| (client, sequence));
+    let names = names.filter(|name| !model.contains_key(name));
+    let mut expiry = Height(height + rng.random_range(0..12));
+    let next = |(index, name): (u32, Name)| {
+        let mut executed = executed(rng, place + u64::from(index), height);
+        if count == 12 && rng.random_ratio(1, 8) {
+            expiry = executed.expiry;
+        }
+        (executed.index, executed.expiry) = (index, expiry);
+        (name, executed)
+    };
+    (0..).zip(names).map(next).collect()
+}
+
 /// What is remembered of it.
 fn cut(executed: &Executed) -> Executed {
     let mut cut = executed.clone();
@@ -62,6 +80,12 @@ fn check(memory: &Memory, model: &Model, height: u64, seed: u64) {
     let want: Vec<_> = model.iter().map(|(name, e)| (*name, e)).collect();
     assert_eq!(by_name, want, "seed {seed}");
     assert_eq!(memory.len(), model.len(), "seed {seed}");
+    for client in (0..6).map(|byte| PublicKey(Digest([byte; 32]))) {
+        let own = model.range((client, 0)..=(client, u64::MAX));
+        let last = own.clone().map(|(_, executed)| executed.expiry).max();
+        let want = (own.count() as u64, last.unwrap_or_default());
+        assert_eq!(memory.of_client(&client), want, "seed {seed}");
+    }
     for from in height..height + 14 {
         let want = model.values().filter(|e| e.expiry.0 >= from).count();
         assert_eq!(memory.len_from(Height(from)), want, "seed {seed}");
@@ -74,10 +98,12 @@ fn the_memory_agrees_with_a_plain_map() {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let (mut memory, mut model, mut place) = (Memory::default(), Model::new(), 0);
         for height in 0..60 {
-            let ended = sorted(&model).into_iter().map(|(name, _)| name);
-            let ended: Vec<Name> = ended.filter(|n| model[n].expiry.0 < height).collect();
             model.retain(|_, executed| executed.expiry.0 >= height);
-            assert_eq!(memory.forget_below(Height(height)), ended, "seed {seed}");
+            memory.forget_below(Height(height));
+            let group = group(&mut rng, &model, place, height);
+            place += group.len() as u64;
+            memory.remember_group(group.iter().map(|(name, executed)| (name, executed)));
+            model.extend(group.iter().map(|(name, executed)| (*name, cut(executed))));
             for _ in 0..rng.random_range(0..20) {
                 let name = name(&mut rng);
                 if let Some(before) = model.get_mut(&name) {
@@ -87,7 +113,7 @@ fn the_memory_agrees_with_a_plain_map() {
                 } else {
                     let executed = executed(&mut rng, place, height);
                     place += 1;
-                    memory.remember(&name, &executed);
+                    memory.put(&name, &executed);
                     model.insert(name, cut(&executed));
                 }
                 let got = memory.get(&name).map(|entry| memory.executed(entry));
@@ -115,7 +141,18 @@ fn rows_make_the_memory_that_they_were_written_from() {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let (mut memory, mut by_place) = (Memory::default(), ByPlace::default());
         let (mut model, mut places) = (Model::new(), BTreeMap::new());
-        for place in 0..400 {
+        let mut start = 0;
+        for _ in 0..30 {
+            for (name, row) in group(&mut rng, &model, start, 5) {
+                start += 1;
+                memory.put(&name, &row);
+                by_place.put(&name, &row);
+                model.insert(name, cut(&row));
+                places.insert(row.sequence, (name, cut(&row)));
+            }
+        }
+        // Descending positions exercise insertion before existing runs.
+        for place in (start..start + 400).rev() {
             let name = name(&mut rng);
             let mut row = executed(&mut rng, place, 5);
             if let Some(before) = model.get(&name) {
