@@ -216,10 +216,10 @@ impl Parameters {
     pub fn of_new_ledgers() -> Self {
         Self {
             // Members remember each transaction until it expires, and clients choose an expiry of
-            // up to a few minutes. At 15,000 transactions per second, that is 2.5 million
-            // transactions (3,000 large blocks). Each remembered transaction takes about 90 bytes
-            // of memory.
-            remembered_max: 4_000_000,
+            // about a minute or up to 5,000 blocks. One account can use three quarters of the
+            // limit, which is enough for 100,000 transactions per second, or for 5,000 blocks of
+            // 1,200. A transaction that was signed in a group takes about 65 bytes of memory.
+            remembered_max: 8_000_000,
             ..Self::default()
         }
     }
