@@ -35,6 +35,11 @@ pub const VOTES_BYTES_MAX: usize = 1 << 20;
 /// large enough for any certificate.
 const OVERLAY_URGENT_BYTES_MAX: usize = 32 << 10;
 
+/// The encoded variant number of [`Message::Batch`].
+const BATCH_TAG: [u8; 4] = 2u32.to_le_bytes();
+/// The size of an encoded [`Message::Batch`] without the batch: the variant number and the length.
+const BATCH_HEAD_BYTES: usize = BATCH_TAG.len() + 8;
+
 /// A block in the form in which it is stored and served.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Block {
@@ -177,6 +182,9 @@ impl Message {
 
     /// Encodes the message as a frame.
     pub fn to_bytes(&self) -> Bytes {
+        if let Message::Batch(batch) = self {
+            return codec::encode_sized(self, BATCH_HEAD_BYTES + batch.len()).into();
+        }
         Bytes::from(codec::encode(self))
     }
 }
@@ -403,6 +411,18 @@ impl FrameChecker {
     /// Decodes a frame that the member `from` sent, and checks everything except its signatures.
     pub fn open(&self, from: &MemberId, frame: &[u8]) -> Result<Opened, HearError> {
         self.open_message(from, codec::decode(frame, ENCODED_BYTES_MAX)?)
+    }
+
+    /// Like [`FrameChecker::open`], but a batch shares the buffer of `frame` instead of copying it.
+    #[doc(hidden)]
+    pub fn open_shared(&self, from: &MemberId, frame: &Bytes) -> Result<Opened, HearError> {
+        let rest = frame.strip_prefix(&BATCH_TAG);
+        match rest.and_then(<[u8]>::split_first_chunk) {
+            Some((length, batch)) if u64::from_le_bytes(*length) == batch.len() as u64 => {
+                self.open_message(from, Message::Batch(frame.slice_ref(batch)))
+            }
+            Some(_) | None => self.open(from, frame),
+        }
     }
 
     /// Like [`FrameChecker::hear`], for a message that is already decoded.

@@ -97,7 +97,11 @@ impl<P> Default for SaveBarrier<P> {
 impl<P> SaveBarrier<P> {
     /// Buffers a log record. Later outputs wait until it is durable.
     pub fn save(&mut self, record: Record) {
-        let name = log_records::name(&record);
+        self.save_named(log_records::name(&record), record);
+    }
+
+    /// Like [`Self::save`], for a record whose index key is already known.
+    pub fn save_named(&mut self, name: Name, record: Record) {
         self.buffered.push(record);
         self.held.push_back(Waiting::Save(self.group, name));
     }

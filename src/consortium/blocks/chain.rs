@@ -286,7 +286,7 @@ impl Chain {
 fn groups(body: &Body, pool: &Pool, chain: &Digest, bounds: &Bounds) -> Vec<Group> {
     let mut groups = Vec::new();
     for batch in body.batches() {
-        let digest = batch.digest();
+        let digest = pool.digest_of(batch);
         let here = pool.get(&digest).or(pool.inline_batch(&digest));
         match (here, batch) {
             (Some(batch), _) => groups.extend(batch.groups.iter().cloned()),
@@ -314,13 +314,11 @@ pub(crate) fn named(body: &Body) -> Vec<Digest> {
 }
 
 fn names(groups: &[Group]) -> Vec<(PublicKey, u64)> {
-    let of = |group: &Group| {
-        let client = group.client;
-        group
-            .transactions
-            .iter()
-            .map(move |t| (client, t.sequence))
-            .collect::<Vec<_>>()
-    };
-    groups.iter().flat_map(of).collect()
+    let count = groups.iter().map(|group| group.transactions.len()).sum();
+    let mut names = Vec::with_capacity(count);
+    for group in groups {
+        let sequences = group.transactions.iter().map(|one| one.sequence);
+        names.extend(sequences.map(|sequence| (group.client, sequence)));
+    }
+    names
 }

@@ -82,7 +82,7 @@ impl BatchStore {
     }
 
     /// Returns the digests in arrival order.
-    pub(super) fn in_order(&self) -> impl Iterator<Item = Digest> {
+    pub(super) fn in_order(&self) -> impl DoubleEndedIterator<Item = Digest> {
         self.by_arrival.values().copied()
     }
 

@@ -88,7 +88,9 @@ impl Pool {
     /// in progress.
     pub(crate) fn add_inline_batches(&mut self, body: &Body, chain: &Digest, bounds: &Bounds) {
         for batch in body.batches() {
-            if let BatchRef::Inline(bytes) = batch {
+            if let BatchRef::Inline(bytes) = batch
+                && self.find_recent(bytes).is_none()
+            {
                 let decoded = CheckedBatch::decode(bytes.clone(), chain, bounds);
                 // The signatures were verified when the proposal arrived.
                 if let Ok((batch, _)) = decoded {

@@ -57,7 +57,7 @@ impl OpenBatch {
         loop {
             let groups = std::mem::take(&mut self.signed);
             let batch = Batch { groups };
-            let bytes = Bytes::from(codec::encode(&batch));
+            let bytes = Bytes::from(codec::encode_sized(&batch, self.weight().bytes));
             assert_eq!(
                 bytes.len(),
                 self.weight().bytes,

@@ -9,10 +9,32 @@ use consortium_machine::{Span, Time};
 use super::Pool;
 use crate::PoolOverview;
 
+/// How many of the newest batches [`Pool::find_recent`] compares. It bounds the work of a search.
+const RECENT_BATCHES: usize = 16;
+
 impl Pool {
     /// Returns the batch with this digest, if it is in the pool.
     pub fn get(&self, digest: &Digest) -> Option<&Verified<CheckedBatch>> {
         self.batch_store.get(digest).map(|entry| &entry.batch)
+    }
+
+    /// Returns the digest of the encoded batch `bytes` if it is among the newest in the pool.
+    /// Comparing the bytes is much cheaper than hashing them again.
+    pub(crate) fn find_recent(&self, bytes: &[u8]) -> Option<Digest> {
+        let is_same = |batch: &Verified<CheckedBatch>| {
+            std::ptr::eq(&batch.bytes[..], bytes) || batch.bytes == bytes
+        };
+        let mut recent = self.batch_store.in_order().rev().take(RECENT_BATCHES);
+        recent.find(|digest| self.get(digest).is_some_and(is_same))
+    }
+
+    /// Returns the digest of `batch`, without hashing it if it is among the newest in the pool.
+    pub(crate) fn digest_of(&self, batch: &BatchRef) -> Digest {
+        let known = match batch {
+            BatchRef::Named(_) => None,
+            BatchRef::Inline(bytes) => self.find_recent(bytes),
+        };
+        known.unwrap_or_else(|| batch.digest())
     }
 
     /// Returns the size of `batch`, or 0 if it is named by digest and is not in the pool.

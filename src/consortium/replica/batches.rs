@@ -14,6 +14,7 @@ use consortium_machine::{Span, Time, To, mutants};
 use super::{Consortium, Out};
 use crate::catchup::FETCH_BYTES;
 use crate::contract::{Answer, Denied, Event, Record};
+use crate::log_records::{self, Name};
 use crate::message::Message;
 use crate::pool::{Adopted, INLINE_BYTES_MAX, Taken};
 
@@ -26,6 +27,18 @@ impl Consortium {
     pub fn recall(&self, group: &Group) -> Option<Vec<Answer>> {
         let may_tell = self.may_admit() && !mutants::is(Mutant::TakenAgain);
         self.chain.ledger().recall(group).filter(|_| may_tell)
+    }
+
+    /// Returns the index key of a record that this replica has just asked to save. Unlike
+    /// [`log_records::name`], this does not hash a batch whose digest the pool knows.
+    #[doc(hidden)]
+    pub fn name_of(&self, record: &Record) -> Name {
+        if let Record::Batch(bytes) = record
+            && let Some(digest) = self.pool.find_recent(bytes)
+        {
+            return Name::Batch(digest);
+        }
+        log_records::name(record)
     }
 
     fn may_admit(&self) -> bool {

@@ -63,7 +63,7 @@ impl Consortium {
             if !is_worth_it && !must_close {
                 return;
             }
-            let digests: Vec<Digest> = batches.iter().map(BatchRef::digest).collect();
+            let digests = self.digests_of(batches.iter());
             self.pool.mark_proposed(height, &digests);
             let body = control.unwrap_or(Body::Transactions(batches));
             let (is_control, ends) = (body.is_control(), matches!(body, Body::Reconfiguration(_)));
@@ -96,6 +96,10 @@ impl Consortium {
         }
     }
 
+    fn digests_of<'a>(&self, batches: impl Iterator<Item = &'a BatchRef>) -> Vec<Digest> {
+        batches.map(|batch| self.pool.digest_of(batch)).collect()
+    }
+
     /// See [`Chain::needs_successor`](crate::blocks::chain::Chain::needs_successor).
     pub(super) fn needs_successor(&self) -> bool {
         let decided = self.ordering.decided();
@@ -124,7 +128,7 @@ impl Consortium {
             return self.command_fsm(now, verdict, out);
         }
         let digests = named(&proposal.body);
-        let all: Vec<Digest> = proposal.body.batches().map(BatchRef::digest).collect();
+        let all = self.digests_of(proposal.body.batches());
         self.pool.mark_proposed(height, &all);
         let bounds = self.options.genesis.parameters.bounds();
         self.pool
@@ -161,7 +165,7 @@ impl Consortium {
             Err(certified) => return self.halt_at(now, height, certified, out),
         };
         let (digest, body) = (applied.digest, &applied.block.body);
-        let batches: Vec<Digest> = body.batches().map(BatchRef::digest).collect();
+        let batches = self.digests_of(body.batches());
         let transactions = applied.answers.len();
         let bytes = body.batches().map(|batch| self.pool.bytes_of(batch)).sum();
         if let Some(gate) = &mut self.gate {

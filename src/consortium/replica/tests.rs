@@ -4,6 +4,7 @@ mod checkpoints;
 mod clocks;
 #[cfg(feature = "threshold")]
 mod committee_draw;
+mod costs;
 mod gate;
 mod halts;
 mod lagging;

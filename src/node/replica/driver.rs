@@ -252,7 +252,10 @@ impl Driver {
     fn take_outputs(&mut self, now: Time) {
         for output in self.outbox.drain() {
             match output {
-                Output::Save(record) => self.barrier.save(record),
+                Output::Save(record) => {
+                    let name = self.replica.name_of(&record);
+                    self.barrier.save_named(name, record);
+                }
                 Output::Send { to, message } => {
                     self.barrier.send(to, message, &mut self.released);
                 }
