@@ -20,7 +20,7 @@ use tokio::sync::{oneshot, watch};
 use super::forgettable::Holdings;
 use super::held_states::HeldStates;
 use super::identity::MemberIdentity;
-use super::intake::pending_replies::{PendingReplies, Promise, Refused, Settlement};
+use super::intake::pending_replies::{PendingReplies, Promise, Refused, Response, Settlement};
 use super::intake::verifier::{DroppedFrames, Submission, SubmissionQueue};
 use super::messages::ToReplica;
 use super::overlay::board::Board;
@@ -114,6 +114,15 @@ impl Handle {
         group: SignedGroup,
         promise: Promise,
     ) -> Result<Settlement, Refused> {
+        Ok(self.submit_group(group, promise).await?.settlement)
+    }
+
+    /// Like [`Handle::submit`], but also returns the digest of the group.
+    pub(crate) async fn submit_group(
+        &self,
+        group: SignedGroup,
+        promise: Promise,
+    ) -> Result<Response, Refused> {
         let (reply, answer) = oneshot::channel();
         self.parts.submission_queue.submit(Submission {
             group,

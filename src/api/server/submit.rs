@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use axum::extract::Request;
-use axum::http::HeaderMap;
-use axum::http::header::ORIGIN;
+use axum::http::header::{CONTENT_TYPE, ORIGIN};
+use axum::http::{HeaderMap, HeaderValue};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use consortium_blocks::{SignedGroup, json};
@@ -25,6 +25,11 @@ use crate::{Operation, Problem, ProvedAnswers, Settled, Submitted, Wait};
 
 /// The maximum length of an operation's idempotency key.
 const ID_BYTES_MAX: usize = 128;
+
+/// The usual sizes in a response of one transaction, and of the certificate and the proof. They
+/// only serve to allocate the response's buffer once.
+const JSON_BYTES: usize = 400;
+const PROOF_JSON_BYTES: usize = 6 << 10;
 
 /// The stage to wait for, and the timeout.
 #[derive(Deserialize)]
@@ -184,7 +189,13 @@ fn list(member: &Member, answers: &ProvedAnswers) -> Response {
             };
             respond(problem, &all)
         }
-        Some(_) | None => Json(member.with_chance(answers)).into_response(),
+        Some(_) | None => {
+            let mut body = Vec::with_capacity(PROOF_JSON_BYTES + transactions.len() * JSON_BYTES);
+            let written = serde_json::to_writer(&mut body, &member.with_chance(answers));
+            written.expect("a response should serialize to JSON");
+            let media = HeaderValue::from_static("application/json");
+            ([(CONTENT_TYPE, media)], body).into_response()
+        }
     }
 }
 

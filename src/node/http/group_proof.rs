@@ -9,8 +9,6 @@
 //! example, a transaction that executed earlier as part of another group has a different leaf. The
 //! proof lists such transactions in `others`.
 
-use std::collections::BTreeSet;
-
 use consortium_blocks::Header;
 use consortium_blocks::receipts::{GROUP_HEADERS_MAX, GroupProof, Nodes, Receipt};
 use consortium_committee::{Certificate, Height};
@@ -54,7 +52,9 @@ pub(crate) fn bind(
         Ok(Some((bound, headers, path))) => {
             let places = (0..).zip(&settlement.transactions);
             let executed = places.filter(|(_, (_, settled))| executed(settled).is_some());
-            let others = executed.map(|(at, _)| at).filter(|at| !bound.contains(at));
+            let others = executed
+                .map(|(at, _)| at)
+                .filter(|at| bound.binary_search(at).is_err());
             let others = others.collect();
             settlement.certificate = Some(certificate);
             Some(GroupProof {
@@ -97,7 +97,9 @@ fn leaves(parts: &Parts, group: &Digest, settlement: &Settlement) -> Vec<Leaf> {
             hash: receipt.leaf(),
         })
     };
-    places.filter_map(leaf).collect()
+    let mut leaves = Vec::with_capacity(settlement.transactions.len());
+    leaves.extend(places.filter_map(leaf));
+    leaves
 }
 
 fn executed(settled: &Settled) -> Option<&Executed> {
@@ -118,9 +120,9 @@ fn near(parts: &Parts, held: &Certificate, height: Height) -> Option<Certificate
     parts.index.certificate_from(height).ok().flatten()
 }
 
-/// The parts of a proof: the positions of the proved transactions in the submission, the headers up
-/// to the certified block, and the Merkle path.
-type Proved = (BTreeSet<u32>, Vec<Header>, Vec<Digest>);
+/// The parts of a proof: the ascending positions of the proved transactions in the submission, the
+/// headers up to the certified block, and the Merkle path.
+type Proved = (Vec<u32>, Vec<Header>, Vec<Digest>);
 
 fn prove(
     parts: &Parts,
@@ -154,7 +156,8 @@ fn prove(
     let between = (below.0..top.0).map(|height| header(parts, Height(height)));
     let mut headers = between.collect::<Result<Vec<_>, _>>()?;
     headers.push(certified);
-    let places = bound.iter().map(|leaf| leaf.at).collect();
+    let mut places: Vec<u32> = bound.iter().map(|leaf| leaf.at).collect();
+    places.sort_unstable();
     Ok(Some((places, headers, path)))
 }
 

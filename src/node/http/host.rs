@@ -23,7 +23,7 @@ use super::signed_operations::{sign, sign_as};
 use super::values::{certified_value, present_value, state_proofs};
 use super::{metrics, overlay, peer_warnings, records, responses, retention};
 use crate::handle::{Handle, Parts};
-use crate::intake::pending_replies::{Promise, Refused};
+use crate::intake::pending_replies::{Promise, Refused, Response};
 use crate::store::proofs::LookupError;
 
 impl api::Host for Handle {
@@ -55,15 +55,14 @@ impl api::Host for Handle {
     fn submit_deferred(&self, group: SignedGroup, wait: Wait) -> Answer<'_, api::DeferredAnswers> {
         Box::pin(async move {
             refuse_if_removed(&self.parts)?;
-            let digest = group.digest();
-            let settlement = Handle::submit(self, group, promise(wait)).await;
-            let settlement = settlement.map_err(refusal)?;
+            let response = self.submit_group(group, promise(wait)).await;
+            let Response { settlement, group } = response.map_err(refusal)?;
             if has_repeats(&settlement) {
                 let handle = self.clone();
-                let read = move |_: &Parts| Ok(proved(&handle, &digest, settlement, wait));
+                let read = move |_: &Parts| Ok(proved(&handle, &group, settlement, wait));
                 return self.read_in_turn(&TRANSACTIONS, read).await;
             }
-            Ok(proved(self, &digest, settlement, wait))
+            Ok(proved(self, &group, settlement, wait))
         })
     }
 

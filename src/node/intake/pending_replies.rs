@@ -4,16 +4,21 @@
 //! notifier thread reports the replica's progress to this module. A submission is answered when all
 //! of its transactions have reached the chosen stage.
 //!
+//! A transaction may also execute as part of another group, so results are matched by client and
+//! sequence number. A block's results come in groups, and those of a client that has no waiting
+//! submission here are skipped with one lookup.
+//!
 //! Invariants:
 //! - A submission is answered at most once.
 //! - A response never claims a stage that has not been reached.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use consortium_blocks::{Group, GroupError};
 use consortium_committee::{Certificate, Height};
-use consortium_crypto::{Digest, PublicKey};
+use consortium_crypto::{Digest, Domain, PublicKey};
 use consortium_replica::{Answer, Applied, Denied, Verdict};
 use tokio::sync::oneshot;
 
@@ -84,7 +89,13 @@ pub struct Settlement {
     pub client: PublicKey,
 }
 
-type Reply = oneshot::Sender<Result<Settlement, Refused>>;
+/// A [`Settlement`] with the digest of the submitted group, so that nobody hashes the group again.
+pub(crate) struct Response {
+    pub(crate) settlement: Settlement,
+    pub(crate) group: Digest,
+}
+
+type Reply = oneshot::Sender<Result<Response, Refused>>;
 type Name = (PublicKey, u64);
 
 /// A transaction that a client is waiting for.
@@ -98,14 +109,14 @@ struct Asked {
 impl Asked {
     /// Returns the outcome to report to the client. The outcome is a conflict if the client has
     /// already used this sequence number for a different operation.
-    fn outcome_for_client(&self, settled: &Settled) -> Settled {
-        match settled {
+    fn outcome_for_client(&self, settled: Settled) -> Settled {
+        match &settled {
             Settled::Answered(Verdict::Executed(e) | Verdict::Repeated(e), block)
                 if e.operation != self.operation =>
             {
                 Settled::Answered(Verdict::Conflict, *block)
             }
-            Settled::Ordered(_) | Settled::Answered(..) => settled.clone(),
+            Settled::Ordered(_) | Settled::Answered(..) => settled,
         }
     }
 }
@@ -115,19 +126,28 @@ struct PendingReply {
     client: PublicKey,
     promise: Promise,
     transactions: Vec<Asked>,
+    /// The number of transactions whose outcome is not final enough for `promise` yet.
+    unsettled: usize,
     reply: Reply,
 }
 
 impl PendingReply {
-    /// Returns whether every transaction has an outcome that is final enough for the stage that the
-    /// client chose. A client that waits for durability also needs a block certificate, which this
-    /// method does not check.
-    fn is_settled(&self) -> bool {
-        self.transactions.iter().all(|asked| match &asked.settled {
-            None => false,
-            Some(Settled::Ordered(_)) => self.promise == Promise::Ordered,
-            Some(Settled::Answered(..)) => true,
-        })
+    /// Records the outcome of the transaction at `position`, unless it already has a verdict.
+    /// Returns whether this was the last outcome that the client was waiting for. A client that
+    /// waits for durability also needs a block certificate, which this method does not check.
+    fn settle(&mut self, position: usize, settled: Settled) -> bool {
+        let asked = &mut self.transactions[position];
+        let is_enough = |settled: &Settled| match settled {
+            Settled::Ordered(_) => self.promise == Promise::Ordered,
+            Settled::Answered(..) => true,
+        };
+        if matches!(asked.settled, Some(Settled::Answered(..))) {
+            return false;
+        }
+        let is_news = is_enough(&settled) && !asked.settled.as_ref().is_some_and(is_enough);
+        asked.settled = Some(asked.outcome_for_client(settled));
+        self.unsettled -= usize::from(is_news);
+        is_news && self.unsettled == 0
     }
 
     /// Returns the height that a certificate must cover.
@@ -141,27 +161,49 @@ impl PendingReply {
     }
 
     fn answer(self, certificate: Option<Certificate>) {
+        let mut transactions = Vec::with_capacity(self.transactions.len());
         let all = self.transactions.into_iter();
-        let settled = all.filter_map(|asked| Some((asked.sequence, asked.settled?)));
+        transactions.extend(all.filter_map(|asked| Some((asked.sequence, asked.settled?))));
         let settlement = Settlement {
-            transactions: settled.collect(),
+            transactions,
             certificate,
             client: self.client,
         };
+        let group = self.digest;
         // The client may have stopped waiting.
-        self.reply.send(Ok(settlement)).ok();
+        self.reply.send(Ok(Response { settlement, group })).ok();
     }
+}
+
+/// A client that has waiting submissions.
+struct Client {
+    /// A number that stands for the client's key, and is quicker to hash.
+    number: u64,
+    submissions: usize,
+}
+
+/// The ID of a waiting submission, and the position of a transaction in it.
+type Waiter = (u64, usize);
+
+/// The submissions that wait for one transaction. The usual single one needs no allocation.
+struct Waiters {
+    first: Waiter,
+    others: Vec<Waiter>,
 }
 
 #[derive(Default)]
 struct State {
     next: u64,
     pending_replies: HashMap<u64, PendingReply>,
-    by_name: HashMap<Name, Vec<u64>>,
+    clients: HashMap<PublicKey, Client>,
+    /// The waiters for each transaction, by its client's number and its sequence number.
+    by_name: HashMap<(u64, u64), Waiters>,
     by_digest: HashMap<Digest, Vec<u64>>,
-    /// The submissions that are now waiting only for a block certificate, indexed by the height
+    /// The number of submissions that wait only until they are ordered.
+    awaiting_order: usize,
+    /// The submissions that are now waiting only for a block certificate, each after the height
     /// that the certificate must cover.
-    uncertified: BTreeMap<Height, Vec<u64>>,
+    uncertified: BTreeSet<(Height, u64)>,
     certificate: Option<Certificate>,
     /// How many times a transaction that had already executed was included in another block.
     copies: u64,
@@ -175,9 +217,12 @@ impl PendingReplies {
     /// Registers a client that waits for the results of the transactions in `group`. If too many
     /// clients are waiting, responds that the member is busy and returns false.
     pub(crate) fn wait(&self, group: &Group, promise: Promise, reply: Reply) -> bool {
-        let asked = group.transactions.iter().map(|one| Asked {
+        let operations = group.transactions.iter().map(|one| &one.operation[..]);
+        let digests = Digest::of_many(Domain::Operation, &Vec::from_iter(operations));
+        let asked = group.transactions.iter().zip(digests);
+        let asked = asked.map(|(one, operation)| Asked {
             sequence: one.sequence,
-            operation: one.digest(),
+            operation,
             settled: None,
         });
         let transactions: Vec<Asked> = asked.collect();
@@ -189,21 +234,14 @@ impl PendingReplies {
             reply.send(Err(Refused::BUSY)).ok();
             return false;
         }
-        let id = state.next;
-        state.next += 1;
-        for asked in &transactions {
-            let name = (group.client, asked.sequence);
-            state.by_name.entry(name).or_default().push(id);
-        }
-        state.by_digest.entry(group.digest).or_default().push(id);
-        let pending_reply = PendingReply {
+        state.insert(PendingReply {
             digest: group.digest,
             client: group.client,
             promise,
+            unsettled: transactions.len(),
             transactions,
             reply,
-        };
-        state.pending_replies.insert(id, pending_reply);
+        });
         true
     }
 
@@ -242,6 +280,7 @@ impl PendingReplies {
                 // up, as it does for every resubmitted transaction.
                 asked.settled = Some(Settled::Answered(answer.verdict.clone(), Digest::ZERO));
             }
+            pending_reply.unsettled = 0;
             state.settled(id);
         }
     }
@@ -249,10 +288,14 @@ impl PendingReplies {
     /// Reports that these transactions have been ordered in the block at `height`.
     pub(crate) fn ordered(&self, height: Height, names: &[Name]) {
         let mut state = self.state();
-        if !state.pending_replies.is_empty() {
-            for name in names {
-                state.settle(name, &Settled::Ordered(height));
-            }
+        if state.awaiting_order == 0 {
+            return;
+        }
+        for names in names.chunk_by(|one, next| one.0 == next.0) {
+            let all = names
+                .iter()
+                .map(|name| (name.1, || Settled::Ordered(height)));
+            state.settle(&names[0].0, all);
         }
     }
 
@@ -261,30 +304,26 @@ impl PendingReplies {
         let mut state = self.state();
         let is_copy = |answer: &&Answer| matches!(answer.verdict, Verdict::Repeated(_));
         state.copies += applied.answers.iter().filter(is_copy).count() as u64;
-        if !state.pending_replies.is_empty() {
-            for answer in &applied.answers {
-                let name = (answer.client, answer.sequence);
-                if state.by_name.contains_key(&name) {
-                    let verdict = answer.verdict.clone();
-                    state.settle(&name, &Settled::Answered(verdict, applied.digest));
-                }
-            }
+        for answers in applied
+            .answers
+            .chunk_by(|one, next| one.client == next.client)
+        {
+            let all = answers.iter().map(|answer| {
+                let settled = || Settled::Answered(answer.verdict.clone(), applied.digest);
+                (answer.sequence, settled)
+            });
+            state.settle(&answers[0].client, all);
         }
     }
 
     /// Reports that everything up to the certificate's height is durable.
     pub(crate) fn certified(&self, certificate: &Certificate) {
         let mut state = self.state();
-        let later = state
-            .uncertified
-            .split_off(&certificate.ballot.height.next());
-        let ready = std::mem::replace(&mut state.uncertified, later);
-        for id in ready.into_values().flatten() {
-            if let Some(pending_reply) = state.take(id) {
-                pending_reply.answer(Some(certificate.clone()));
-            }
-        }
         state.certificate = Some(certificate.clone());
+        let later = (state.uncertified).split_off(&(certificate.ballot.height.next(), 0));
+        for (_, id) in std::mem::replace(&mut state.uncertified, later) {
+            state.settled(id);
+        }
     }
 
     /// Tells all waiting clients that the member is shutting down.
@@ -311,21 +350,52 @@ impl PendingReplies {
 }
 
 impl State {
-    fn settle(&mut self, name: &Name, settled: &Settled) {
-        for id in self.by_name.get(name).cloned().unwrap_or_default() {
-            let Some(pending_reply) = self.pending_replies.get_mut(&id) else {
-                continue;
-            };
-            for asked in &mut pending_reply.transactions {
-                let is_answered = matches!(asked.settled, Some(Settled::Answered(..)));
-                if asked.sequence == name.1 && !is_answered {
-                    asked.settled = Some(asked.outcome_for_client(settled));
+    fn insert(&mut self, pending_reply: PendingReply) {
+        let id = self.next;
+        self.next += 1;
+        let client = self.clients.entry(pending_reply.client).or_insert(Client {
+            number: id,
+            submissions: 0,
+        });
+        client.submissions += 1;
+        for (position, asked) in pending_reply.transactions.iter().enumerate() {
+            let (first, others) = ((id, position), Vec::new());
+            match self.by_name.entry((client.number, asked.sequence)) {
+                Entry::Occupied(waiters) => waiters.into_mut().others.push(first),
+                Entry::Vacant(vacant) => {
+                    vacant.insert(Waiters { first, others });
                 }
             }
-            if pending_reply.is_settled() {
-                self.settled(id);
+        }
+        let same_digest = self.by_digest.entry(pending_reply.digest);
+        same_digest.or_default().push(id);
+        self.awaiting_order += usize::from(pending_reply.promise == Promise::Ordered);
+        self.pending_replies.insert(id, pending_reply);
+    }
+
+    /// Records the outcomes of some of a client's transactions. Each is given as its sequence
+    /// number and a function that returns the outcome.
+    fn settle(
+        &mut self,
+        client: &PublicKey,
+        outcomes: impl Iterator<Item = (u64, impl Fn() -> Settled)>,
+    ) {
+        let Some(client) = self.clients.get(client) else {
+            return;
+        };
+        let mut complete = Vec::new();
+        for (sequence, settled) in outcomes {
+            let Some(waiters) = self.by_name.get(&(client.number, sequence)) else {
+                continue;
+            };
+            for (id, position) in std::iter::once(&waiters.first).chain(&waiters.others) {
+                let pending_reply = self.pending_replies.get_mut(id);
+                if pending_reply.is_some_and(|it| it.settle(*position, settled())) {
+                    complete.push(*id);
+                }
             }
         }
+        complete.into_iter().for_each(|id| self.settled(id));
     }
 
     fn settled(&mut self, id: u64) {
@@ -342,10 +412,7 @@ impl State {
         // forever.
         let has_any = height > Height(0);
         if pending_reply.promise == Promise::Durable && has_any && covering.is_none() {
-            let waiting = self.uncertified.entry(height).or_default();
-            if !waiting.contains(&id) {
-                waiting.push(id);
-            }
+            self.uncertified.insert((height, id));
             return;
         }
         if let Some(pending_reply) = self.take(id) {
@@ -356,11 +423,34 @@ impl State {
 
     fn take(&mut self, id: u64) -> Option<PendingReply> {
         let pending_reply = self.pending_replies.remove(&id)?;
+        let Entry::Occupied(mut client) = self.clients.entry(pending_reply.client) else {
+            unreachable!("the client of a waiting submission must be listed");
+        };
         for asked in &pending_reply.transactions {
-            let name = (pending_reply.client, asked.sequence);
-            remove(&mut self.by_name, &name, id);
+            let name = (client.get().number, asked.sequence);
+            let Entry::Occupied(mut entry) = self.by_name.entry(name) else {
+                continue;
+            };
+            let waiters = entry.get_mut();
+            waiters.others.retain(|(other, _)| *other != id);
+            if waiters.first.0 == id {
+                match waiters.others.pop() {
+                    Some(next) => waiters.first = next,
+                    None => drop(entry.remove()),
+                }
+            }
         }
-        remove(&mut self.by_digest, &pending_reply.digest, id);
+        client.get_mut().submissions -= 1;
+        if client.get().submissions == 0 {
+            client.remove();
+        }
+        if let Entry::Occupied(mut ids) = self.by_digest.entry(pending_reply.digest) {
+            ids.get_mut().retain(|other| *other != id);
+            if ids.get().is_empty() {
+                ids.remove();
+            }
+        }
+        self.awaiting_order -= usize::from(pending_reply.promise == Promise::Ordered);
         Some(pending_reply)
     }
 
@@ -374,18 +464,7 @@ impl State {
         for id in &gone {
             self.take(*id);
         }
-        for waiting in self.uncertified.values_mut() {
-            waiting.retain(|id| self.pending_replies.contains_key(id));
-        }
-    }
-}
-
-fn remove<K: std::hash::Hash + Eq>(map: &mut HashMap<K, Vec<u64>>, key: &K, id: u64) {
-    if let Some(ids) = map.get_mut(key) {
-        ids.retain(|other| *other != id);
-        if ids.is_empty() {
-            map.remove(key);
-        }
+        (self.uncertified).retain(|(_, id)| self.pending_replies.contains_key(id));
     }
 }
 
@@ -414,5 +493,42 @@ mod tests {
             second.try_recv(),
             Err(oneshot::error::TryRecvError::Empty)
         ));
+    }
+
+    #[test]
+    fn submissions_that_share_transactions_are_each_answered_when_all_of_theirs_are_ordered() {
+        let (pending, client) = (PendingReplies::default(), PublicKey(Digest([1; 32])));
+        let transaction = |sequence| consortium_blocks::Transaction {
+            sequence,
+            expiry: Height(9),
+            operation: bytes::Bytes::from_static(b"a"),
+        };
+        let mut responses = [[1, 2], [2, 3], [3, 1]].map(|sequences| {
+            let (reply, response) = oneshot::channel();
+            let group = Group {
+                client,
+                digest: Digest([sequences[0] as u8; 32]),
+                transactions: sequences.map(transaction).into(),
+            };
+            assert!(pending.wait(&group, Promise::Ordered, reply));
+            response
+        });
+        let mut answered = || {
+            responses.each_mut().map(|response| {
+                let response = response.try_recv().ok()?.expect("it is not rejected");
+                Some(response.settlement.transactions)
+            })
+        };
+        let at = |sequence, height| (sequence, Settled::Ordered(Height(height)));
+        let stranger = PublicKey(Digest([2; 32]));
+        pending.ordered(Height(4), &[(client, 1), (client, 1), (stranger, 2)]);
+        assert_eq!(answered(), [None, None, None]);
+        pending.ordered(Height(5), &[(client, 2)]);
+        assert_eq!(answered(), [Some(vec![at(1, 4), at(2, 5)]), None, None]);
+        pending.ordered(Height(6), &[(client, 3)]);
+        let (second, third) = (vec![at(2, 5), at(3, 6)], vec![at(3, 6), at(1, 4)]);
+        assert_eq!(answered(), [None, Some(second), Some(third)]);
+        let state = pending.state();
+        assert!(state.clients.is_empty() && state.by_name.is_empty() && state.by_digest.is_empty());
     }
 }

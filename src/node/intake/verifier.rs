@@ -30,7 +30,7 @@ use consortium_net::{Inbound, Lane};
 use consortium_replica::{Command, FrameChecker, HearError, Heard, Opened};
 use tokio::sync::oneshot;
 
-use super::pending_replies::{PendingReplies, Promise, Refused, Settlement};
+use super::pending_replies::{PendingReplies, Promise, Refused, Response};
 use super::signature_cache::SignatureCache;
 use crate::messages::{CheckedGroup, FRAMES_MAX, InboxItem, Inputs, SUBMISSIONS_MAX};
 use crate::status::latest::Latest;
@@ -43,7 +43,7 @@ pub(crate) struct Submission {
     /// The stage that the client is waiting for.
     pub(crate) promise: Promise,
     /// The channel for the response.
-    pub(crate) reply: oneshot::Sender<Result<Settlement, Refused>>,
+    pub(crate) reply: oneshot::Sender<Result<Response, Refused>>,
 }
 
 /// The maximum number of frames that are verified and passed to the replica together.
@@ -174,9 +174,9 @@ impl Checks {
         &self,
         frame_checker: &FrameChecker,
         from: &MemberId,
-        frame: &[u8],
+        frame: &Bytes,
     ) -> Result<Opened, HearError> {
-        let mut opened = frame_checker.open(from, frame)?;
+        let mut opened = frame_checker.open_shared(from, frame)?;
         let refused = HearError::Malformed { what: "operation" };
         let claim = opened.claim();
         let is_good = if let Heard::Batch(batch) = claim {

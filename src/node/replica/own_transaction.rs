@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::identity::MemberIdentity;
-use crate::intake::pending_replies::{Promise, Refused, Settlement};
+use crate::intake::pending_replies::{Promise, Refused, Response};
 use crate::intake::verifier::{Submission, SubmissionQueue};
 use crate::keys;
 
@@ -20,7 +20,7 @@ pub(crate) struct OwnTransaction {
     submission_queue: SubmissionQueue,
     attempts: Attempts,
     /// The channel for the result of the pending attempt.
-    response: Option<oneshot::Receiver<Result<Settlement, Refused>>>,
+    response: Option<oneshot::Receiver<Result<Response, Refused>>>,
 }
 
 impl OwnTransaction {
