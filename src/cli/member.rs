@@ -21,7 +21,7 @@ pub(crate) use self::application_ballot::{move_application, move_shares};
 use consortium_admin::Cluster;
 
 use self::show::{Listed, Log};
-use self::submit_operation::{OperationResult, submit};
+use self::submit_operation::{OperationResult, outcome, submit, submit_as};
 use super::address::reachable;
 use super::args::Common;
 use super::failure::Failure;
@@ -36,7 +36,7 @@ use crate::bootstrap::Pin;
 use crate::client::Api;
 use crate::committee::MemberId;
 use crate::crypto::{Digest, PublicKey};
-use crate::membership::register::{Marks, Motion, Operation, Request};
+use crate::membership::register::{Act, Invitation, Marks, Motion, Operation, Request};
 use crate::node::shell_quoting::word;
 use crate::node::{Config, member_dir};
 
@@ -55,6 +55,8 @@ pub(crate) enum MemberCommand {
         /// The identity key, as printed by `key show`.
         #[arg(value_name = "KEY")]
         identity: PublicKey,
+        #[command(flatten)]
+        invited: InvitedName,
     },
     /// Ask to become a member, creating keys and settings in --dir if needed.
     #[command(
@@ -106,6 +108,8 @@ pub(crate) enum MemberCommand {
         /// The identity key of the new member.
         #[arg(value_name = "KEY")]
         new: PublicKey,
+        #[command(flatten)]
+        invited: InvitedName,
     },
     /// Propose to change a member's weight in committee sampling.
     #[command(after_help = "Example:  consortium member weight ID 2 --dir ledger")]
@@ -167,6 +171,14 @@ pub(crate) enum MemberCommand {
         #[arg(long, value_name = "ID")]
         member: Option<MemberId>,
     },
+}
+
+/// The option that fixes the name of an invited member.
+#[derive(Debug, Args)]
+pub(crate) struct InvitedName {
+    /// The only name under which the key may join [default: any name]. Needs format 3.
+    #[arg(long)]
+    name: Option<String>,
 }
 
 /// The option that pins a root of trust that is later than the genesis file.
@@ -265,7 +277,12 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
         MemberCommand::Remove { id, gone: true } => {
             return gone::remove(common, targets, *id).await;
         }
-        MemberCommand::Invite { identity } => Operation::Move(Motion::Invite(*identity)),
+        MemberCommand::Invite { identity, invited } => match invited.name.clone() {
+            Some(name) => {
+                return invite(common, targets, Invitation::new(*identity, name, None)).await;
+            }
+            None => Operation::Move(Motion::Invite(*identity)),
+        },
         MemberCommand::Join {
             name,
             address,
@@ -286,7 +303,12 @@ pub(crate) async fn run(common: &Common, command: &MemberCommand) -> Result<(), 
         MemberCommand::CaughtUp => caught_up(targets).await?,
         MemberCommand::Reject { id } => Operation::Reject(ballot(targets, id).await?.id),
         MemberCommand::Remove { id, .. } => Operation::Move(Motion::Exclude(*id)),
-        MemberCommand::Replace { old, new } => Operation::Move(Motion::Replace(*old, *new)),
+        MemberCommand::Replace { old, new, invited } => match invited.name.clone() {
+            Some(name) => {
+                return invite(common, targets, Invitation::new(*new, name, Some(*old))).await;
+            }
+            None => Operation::Move(Motion::Replace(*old, *new)),
+        },
         MemberCommand::Weight { id, weight } => Operation::Move(Motion::Weight(*id, *weight)),
         MemberCommand::Leave => Operation::Leave,
         MemberCommand::Address { address } => Operation::Address(reachable(address)?),
@@ -322,6 +344,22 @@ async fn submit_operation(
     operation: &Operation,
 ) -> Result<(), Failure> {
     let result = submit(targets, folders, operation).await?;
+    Output::new(common).document(&result, OperationResult::table)
+}
+
+/// Proposes to admit a key under one name.
+async fn invite(common: &Common, targets: &Targets, invitation: Invitation) -> Result<(), Failure> {
+    let operation = Operation::Move(invitation.motion());
+    let what = format!("a member cannot have the name {:?}", invitation.name);
+    let bytes = Act::MoveInvitation(invitation).to_bytes();
+    if Act::from_bytes(&bytes).is_err() {
+        return Err(Failure::usage(
+            what,
+            "choose a name of 1 to 64 bytes without '/', ',' and '#'",
+        ));
+    }
+    super::upgrade::require_format(targets, 3, "an invitation with --name").await?;
+    let result = submit_as(targets, &folders(common)?, &operation, &bytes, outcome).await?;
     Output::new(common).document(&result, OperationResult::table)
 }
 

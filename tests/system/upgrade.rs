@@ -75,6 +75,19 @@ fn a_ledger_can_be_founded_for_members_and_their_clients() {
     assert_eq!(genesis["parameters"]["clients"], "members");
     let _member = place.start("ledger/alice");
     assert_closed(&place);
+
+    // A stranger needs an invitation, which fixes its name.
+    let key = place.json(&words("key generate --dir delta"))["identity"].clone();
+    let key = key.as_str().expect("an identity key");
+    let status = place.json(&words("status --dir ledger/alice"));
+    let api = status["members"][0]["api"].as_str().expect("an address");
+    let join = format!("member join --dir delta --genesis ledger/genesis.json --api {api}");
+    assert_refused(&place, &join, "allowlist");
+    let invite = format!("member invite {key} --dir ledger/alice --name");
+    assert_refused(&place, &format!("{invite} a/b"), "cannot have the name");
+    place.done(&words(&format!("{invite} dave")));
+    assert_refused(&place, &join, "invited under another name");
+    place.done(&words(&format!("{join} --name dave")));
 }
 
 /// Returns a switch to the next format, signed as a future release of the only member would sign.

@@ -77,6 +77,15 @@ pub(crate) async fn submit_as(
     }
     match (result, refused) {
         (Some(result), _) => Ok(result),
+        (None, Some(Refusal::AlreadyInvited)) if matches!(operation, Operation::Join(_)) => {
+            Err(Failure::refused(
+                "this key was invited under another name",
+                next![
+                    "repeat this command with --name and the name that is shown by ",
+                    on_ledger("member list")
+                ],
+            ))
+        }
         (None, Some(refusal)) => Err(Failure::refused(refusal, next_of(operation, refusal))),
         (None, None) => Err(Failure::usage(
             "this command must be signed by a member, but no member was found",

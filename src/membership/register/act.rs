@@ -12,6 +12,7 @@ use consortium_util::{Malformed, Reader};
 use serde::{Deserialize, Serialize};
 
 use super::absence::Absence;
+use super::invitation::Invitation;
 use super::names::is_signer_name;
 use super::operation::{
     MalformedError, Motion, OWN, Writer, is_own, read_bytes, read_public, read_text,
@@ -48,6 +49,9 @@ pub enum Act {
     /// Proposes to change an account's shares, and casts the signer's vote in favour. If the ballot
     /// is already open, this only casts the vote. It requires format 3.
     MoveShares(ShareChange),
+    /// Proposes to invite a key under a fixed name, and casts the signer's vote in favour. If the
+    /// ballot is already open, this only casts the vote. It requires format 3.
+    MoveInvitation(Invitation),
 }
 
 /// A client's signed consent to being registered. It is valid only for one client name, one
@@ -88,12 +92,13 @@ impl Act {
             Act::MoveApplication(_) => "application",
             Act::MoveAbsence(_) => "gone",
             Act::MoveShares(_) => "shares",
+            Act::MoveInvitation(invitation) => invitation.motion().name(),
         }
     }
 
     /// Returns the lowest format in which this operation exists.
     pub const fn first_format(&self) -> u8 {
-        if matches!(self, Act::MoveShares(_)) {
+        if matches!(self, Act::MoveShares(_) | Act::MoveInvitation(_)) {
             3
         } else {
             2
@@ -108,6 +113,7 @@ impl Act {
                 Some(Digest::of(Domain::Operation, &self.to_bytes()))
             }
             Act::MoveAbsence(absence) => Some(Motion::Exclude(absence.member()).ballot()),
+            Act::MoveInvitation(invitation) => Some(invitation.ballot()),
         }
     }
 
@@ -124,6 +130,7 @@ impl Act {
             Act::MoveApplication(operation) => out.u8(21).bytes(operation),
             Act::MoveAbsence(absence) => absence.write(out.u8(22)),
             Act::MoveShares(change) => change.write(out.u8(32)),
+            Act::MoveInvitation(invitation) => invitation.write(out.u8(33)),
         };
         out.0
     }
@@ -152,6 +159,7 @@ impl Act {
             }
             [OWN, 22] => Self::MoveAbsence(Absence::read(reader)?),
             [OWN, 32] => Self::MoveShares(ShareChange::read(reader)?),
+            [OWN, 33] => Self::MoveInvitation(Invitation::read(reader)?),
             _ => return Err(Malformed),
         };
         Malformed::unless(reader.is_empty())?;

@@ -105,6 +105,9 @@ impl Register {
         }
         let height = place.height;
         if let Some(mut member) = invited {
+            if !member.may_join_as(&request.name) {
+                return Err(Refusal::AlreadyInvited);
+            }
             let before = member.bytes();
             member.join(request, height);
             if self.list_bytes() - before + member.bytes() > LIST_BYTES_MAX {
@@ -126,7 +129,7 @@ impl Register {
         self.check_proof(place, signer, &request.key)?;
         self.drop_over(height);
         if let Some(other) = request_to_evict {
-            self.drop_request(&other);
+            self.drop_request(height, &other);
         }
         let identity = *signer;
         let asked = Asked {
@@ -168,8 +171,8 @@ impl Register {
 
     /// Removes an applicant's request to join. The ballot on admitting the applicant is removed
     /// too, unless a member proposed the admission.
-    pub(super) fn drop_request(&mut self, id: &MemberId) {
-        if let Some(asked) = self.take_request(id) {
+    pub(super) fn drop_request(&mut self, height: Height, id: &MemberId) {
+        if let Some(asked) = self.take_request(height, id) {
             let ballot = Motion::Invite(asked.identity).ballot();
             if self.ballots.get(&ballot).is_some_and(|b| b.by.is_none()) {
                 self.ballots.remove(&ballot);
@@ -182,7 +185,7 @@ impl Register {
         let is_over = |(_, asked): &(&MemberId, &Asked)| asked.is_over(height);
         let over = self.requests.iter().filter(is_over).map(|(id, _)| *id);
         for id in over.collect::<Vec<_>>() {
-            self.drop_request(&id);
+            self.drop_request(height, &id);
         }
         self.ballots.retain(|_, ballot| !ballot.is_over(height));
     }

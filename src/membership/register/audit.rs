@@ -29,7 +29,8 @@ pub enum Say {
     Rejected,
     /// The ballot reached the required number of approvals.
     Passed,
-    /// The ballot failed, because too many members voted against it.
+    /// The ballot failed, because too many members voted against it or because the request to join
+    /// that it was about has ended.
     Fell,
 }
 
@@ -107,8 +108,8 @@ impl fmt::Display for Deed {
 pub struct Entry {
     /// The height of the block that made the change.
     pub height: Height,
-    /// The member that signed the transaction, or `None` if a block without transactions, such as a
-    /// reconfiguration, made the change.
+    /// The member that signed the transaction, or `None` if nobody caused the change directly. A
+    /// reconfiguration is an example.
     pub by: Option<MemberId>,
     /// The member affected, if any.
     pub member: Option<MemberId>,

@@ -4,6 +4,7 @@
 //! Members use this to write events and clients use it to check them, so the two always agree.
 
 use bytes::Bytes;
+use consortium_committee::MemberId;
 use serde_json::{Value, json};
 
 use super::{Act, Operation, is_own};
@@ -28,6 +29,10 @@ pub fn operation_json(operation: &[u8], to_json: impl Fn(&[u8]) -> Value) -> Val
         Act::StrikeClient(name) => shown["name"] = name.into(),
         Act::MoveApplication(moved) => shown["moved"] = to_json(&moved),
         Act::MoveShares(change) => shown["name"] = change.account.into(),
+        Act::MoveInvitation(invitation) => {
+            shown["member"] = MemberId::of(&invitation.identity).to_string().into();
+            shown["name"] = invitation.name.into();
+        }
         Act::MoveAbsence(absence) => {
             let accusers = absence.accusations().map(|one| one.accuser.to_string());
             shown["member"] = absence.member().to_string().into();
@@ -48,7 +53,11 @@ pub fn operation_keys(operation: &[u8], keys: impl Fn(&[u8]) -> Vec<Bytes>) -> V
     match Act::from_bytes(operation) {
         Ok(Act::MoveApplication(moved)) => keys(&moved),
         Ok(
-            Act::ListClient(..) | Act::StrikeClient(_) | Act::MoveAbsence(_) | Act::MoveShares(_),
+            Act::ListClient(..)
+            | Act::StrikeClient(_)
+            | Act::MoveAbsence(_)
+            | Act::MoveShares(_)
+            | Act::MoveInvitation(_),
         )
         | Err(_) => Vec::new(),
     }

@@ -191,9 +191,8 @@ impl<'a> Draft<'a> {
                 }
                 return self.vote(key, &id, true);
             }
-            // This changes the membership, so it runs after the application like any other
-            // exclusion.
-            Act::MoveAbsence(_) => return Ok(Course::Register),
+            // These change the membership, so they run after the application like other motions.
+            Act::MoveAbsence(_) | Act::MoveInvitation(_) => return Ok(Course::Register),
         }
         Ok(settled(Done::Effective))
     }

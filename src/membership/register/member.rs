@@ -87,7 +87,8 @@ pub struct Member {
     /// A serial number that is assigned when the member is admitted. It survives a change of
     /// identity key, so votes are recorded under it.
     pub number: u32,
-    /// The name that the member chose. Empty while the member is only invited.
+    /// The name that the member chose. While the member is only invited, it is the name that the
+    /// invitation fixed, or empty if any name will do.
     pub name: String,
     /// The `host:port` at which other members reach this member. May be empty.
     pub address: String,
@@ -124,6 +125,11 @@ impl Member {
             is_seated: false,
             replaces: None,
         }
+    }
+
+    /// Returns whether the invitation of this member permits the name `name`.
+    pub(super) fn may_join_as(&self, name: &str) -> bool {
+        self.name.is_empty() || self.name == name
     }
 
     /// Fills in the details from a request to join, and sets the status to joining.

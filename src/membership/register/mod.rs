@@ -20,6 +20,7 @@ mod ballot;
 #[doc(hidden)]
 pub mod describe;
 mod draft;
+mod invitation;
 mod marks;
 mod member;
 mod names;
@@ -56,6 +57,7 @@ pub use self::ballot::{
 };
 #[doc(hidden)]
 pub use self::draft::{Course, Draft, Drafted};
+pub use self::invitation::Invitation;
 pub use self::marks::{MARK_EVERY, MARKS_MAX, Marks};
 pub use self::member::{Certified, Member, Status};
 pub use self::names::{
@@ -260,6 +262,7 @@ impl Register {
                 names,
                 ballots,
                 quotas,
+                invitations: BTreeMap::new(),
             })
         });
         register.base = register.footing();
@@ -270,8 +273,8 @@ impl Register {
     ///
     /// An accepted operation has code 0 and an encoded [`Done`]. A rejected one has a [`Refusal`]
     /// code and no bytes, and changes nothing. Execution may verify the signatures of a key proof
-    /// or of evidence. An [`Act`] other than `MoveAbsence` is rejected as malformed here, because
-    /// the ledger executes those before the application runs.
+    /// or of evidence. An [`Act`] that does not change the membership is rejected as malformed
+    /// here, because the ledger executes those before the application runs.
     pub fn execute(&mut self, place: &Place<'_>, signer: &PublicKey, operation: &[u8]) -> Outcome {
         let noted = self.audit.count();
         let done = match Operation::from_bytes(operation) {
@@ -280,9 +283,15 @@ impl Register {
                 Ok(Act::MoveAbsence(absence)) if self.knows_acts() => {
                     self.move_absence(place, signer, &absence)
                 }
+                Ok(Act::MoveInvitation(invitation)) if self.binds_ballots() => {
+                    self.move_invitation(place, signer, invitation)
+                }
                 Ok(_) | Err(_) => Err(Refusal::Malformed),
             },
         };
+        if done.is_ok() {
+            self.drop_ended_invitations();
+        }
         // Every change of membership adds an audit entry, so the names of members need updating
         // only if the audit trail has grown.
         if let Some(roster) = self.roster.as_mut().filter(|_| self.audit.count() > noted) {

@@ -38,7 +38,8 @@ refusals! {
     NoMember = 260, "no such member is listed";
     /// The identity key already belongs to a member.
     AlreadyListed = 261, "this identity key already belongs to a member";
-    /// The identity key has already been invited.
+    /// The identity key has already been invited. For a request to join, the invitation has another
+    /// name.
     AlreadyInvited = 262, "this identity key is already invited, so its holder can join";
     /// The key is already in use as an identity key, consensus key or client key.
     KeyUsed = 263, "this key is already in use";

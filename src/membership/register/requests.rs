@@ -5,14 +5,15 @@
 //! motion that names only the applicant's key, such as `member invite`, counts on the same ballot.
 //!
 //! Invariants:
-//! - A ballot that is bound to a request ends when the request changes or is removed.
+//! - A ballot that is bound to a request ends when the request changes or is removed. If it had
+//!   votes, the audit trail says that it fell.
 //! - A request enters the audit trail only once a member has voted on it, so that strangers cannot
 //!   displace the members' history.
 
 use consortium_committee::{Height, MemberId};
-use consortium_crypto::{Digest, Domain, Hasher};
+use consortium_crypto::{Digest, Domain, Hasher, PublicKey};
 
-use super::{Asked, Ballot, Deed, Done, Motion, Operation, Register};
+use super::{Asked, Ballot, Deed, Done, Motion, Operation, Register, Say};
 
 impl Register {
     pub(super) fn binds_ballots(&self) -> bool {
@@ -43,8 +44,30 @@ impl Register {
             return *id;
         }
         let is_meant = |motion: &Motion| motion.newcomer().is_some() && motion.ballot() == *id;
-        let found = self.ballots.iter().find(|(_, it)| is_meant(&it.motion));
+        let found = self.unnamed_ballots().find(|(_, it)| is_meant(&it.motion));
         found.map_or(*id, |(bound, _)| *bound)
+    }
+
+    /// Iterates over the ballots except those on named invitations, which no request affects.
+    fn unnamed_ballots(&self) -> impl Iterator<Item = (&Digest, &Ballot)> {
+        let ballots = self.ballots.iter();
+        ballots.filter(|(id, _)| self.invited_name(id).is_none())
+    }
+
+    /// Returns the ids of the ballots that would admit `identity` under whatever name it asks for.
+    fn ballots_about(&self, identity: &PublicKey) -> Vec<Digest> {
+        let ballots = self.unnamed_ballots();
+        let about = ballots.filter(|(_, it)| it.motion.newcomer() == Some(identity));
+        about.map(|(id, _)| *id).collect()
+    }
+
+    /// Removes the ballot `id` because its request has ended. A stranger cannot fill the audit
+    /// trail in this way, because each entry needs a member's vote.
+    fn end_ballot(&mut self, height: Height, id: Digest) {
+        if let Some(ballot) = self.ballots.remove(&id).filter(|it| !it.is_untouched()) {
+            let member = ballot.motion.member();
+            self.note(height, None, member, Deed::Ballot(id, Say::Fell));
+        }
     }
 
     /// Stores a checked request, and returns the tally of the ballot on admitting its applicant.
@@ -54,17 +77,18 @@ impl Register {
         let id = MemberId::of(&identity);
         let former = self.requests.get(&id);
         if former.is_none_or(|former| former.request != asked.request) {
-            let is_about = |_: &Digest, it: &mut Ballot| it.motion.newcomer() == Some(&identity);
-            let mut earlier: Vec<_> = self.ballots.extract_if(.., is_about).collect();
-            // Votes that were cast before there was any request are for the key, whatever it asks.
-            if self.requests.insert(id, asked).is_some() {
-                earlier.clear();
-            }
-            if !earlier.is_empty() {
+            let earlier = self.ballots_about(&identity);
+            let is_first = self.requests.insert(id, asked).is_none();
+            if is_first && !earlier.is_empty() {
                 self.note(height, Some(id), Some(id), Deed::Requested);
             }
-            for (_, ballot) in earlier {
-                self.ballots.insert(self.ballot_id(&ballot.motion), ballot);
+            for ballot in earlier {
+                if !is_first {
+                    self.end_ballot(height, ballot);
+                } else if let Some(ballot) = self.ballots.remove(&ballot) {
+                    // Votes from before there was any request are for the key, whatever it asks.
+                    self.ballots.insert(self.ballot_id(&ballot.motion), ballot);
+                }
             }
         }
         let motion = Motion::Invite(identity);
@@ -78,11 +102,13 @@ impl Register {
     }
 
     /// Removes the request of the applicant `id`, and the ballots that are bound to it.
-    pub(super) fn take_request(&mut self, id: &MemberId) -> Option<Asked> {
+    pub(super) fn take_request(&mut self, height: Height, id: &MemberId) -> Option<Asked> {
         let asked = self.requests.remove(id)?;
-        self.ballots.retain(|id, ballot| {
-            ballot.motion.newcomer() != Some(&asked.identity) || *id == ballot.motion.ballot()
-        });
+        for ballot in self.ballots_about(&asked.identity) {
+            if self.ballots[&ballot].motion.ballot() != ballot {
+                self.end_ballot(height, ballot);
+            }
+        }
         Some(asked)
     }
 

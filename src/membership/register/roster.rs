@@ -19,6 +19,9 @@ pub(super) struct Roster {
     pub(super) names: Names,
     pub(super) ballots: BTreeMap<Digest, ApplicationBallot>,
     pub(super) quotas: Quotas,
+    /// The name in each open ballot on a named invitation. It is not hashed, because the id of the
+    /// ballot covers it.
+    pub(super) invitations: BTreeMap<Digest, String>,
 }
 
 impl Roster {

@@ -12,10 +12,10 @@ use consortium_blocks::{LedgerRules, ViewRules};
 use consortium_committee::{Height, KeyProof, MemberId, SeatKey, ViewId};
 use consortium_crypto::{Digest, Hasher, PublicKey};
 use consortium_util::{Malformed, Reader};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::names::Founders;
-use super::quotas::Quotas;
 use super::roster::Roster;
 use super::{Asked, Audit, Ballot, Footing, Generation, Member, Register, Slate, ThresholdKey};
 
@@ -145,8 +145,13 @@ impl Register {
             row.extend(self.since.0.to_le_bytes());
         }
         row.push(WITH_ROSTER);
-        let quotas = (!roster.quotas.is_empty()).then(|| codec::encode(&roster.quotas));
-        for part in [clients, names, ballots].into_iter().chain(quotas) {
+        let mut parts = vec![clients, names, ballots];
+        let later = [
+            codec::encode(&roster.quotas),
+            codec::encode(&roster.invitations),
+        ];
+        parts.extend(later.into_iter().take(later_parts(roster)));
+        for part in parts {
             let length = u32::try_from(part.len()).expect("an encoding must be shorter than 4 GiB");
             row.extend_from_slice(&length.to_le_bytes());
             row.extend_from_slice(&part);
@@ -303,20 +308,36 @@ fn split_roster(row: &[u8]) -> Result<(&[u8], Option<Roster>), DecodeError> {
                 reason: "the database row that stores the clients is truncated".into(),
             })?;
     }
-    let quotas = (!reader.is_empty()).then(|| reader.prefixed()).transpose();
-    let quotas = quotas.or(Err(DecodeError::NotCanonical))?;
-    let quotas = quotas.map(|part| codec::decode::<Quotas>(part, ENCODED_BYTES_MAX));
-    let quotas = quotas.transpose()?;
-    if !reader.is_empty() || quotas.as_ref().is_some_and(Quotas::is_empty) {
-        return Err(DecodeError::NotCanonical);
+    let mut later = Vec::new();
+    while !reader.is_empty() {
+        later.push(reader.prefixed().or(Err(DecodeError::NotCanonical))?);
     }
     let [clients, names, ballots] = parts;
     let roster = Roster {
         names: codec::decode(names, ENCODED_BYTES_MAX)?,
         ballots: codec::decode(ballots, ENCODED_BYTES_MAX)?,
-        quotas: quotas.unwrap_or_default(),
+        quotas: decode_or_default(later.first())?,
+        invitations: decode_or_default(later.get(1))?,
     };
+    if later.len() != later_parts(&roster) {
+        return Err(DecodeError::NotCanonical);
+    }
     Ok((clients, Some(roster)))
+}
+
+/// Returns how many of the parts that format 3 added are stored. Empty parts at the end are left
+/// out, so that the row of an earlier format stays the same.
+fn later_parts(roster: &Roster) -> usize {
+    let are_empty = [roster.quotas.is_empty(), roster.invitations.is_empty()];
+    let last = are_empty.iter().rposition(|is_empty| !is_empty);
+    last.map_or(0, |index| index + 1)
+}
+
+fn decode_or_default<T>(part: Option<&&[u8]>) -> Result<T, DecodeError>
+where
+    T: Default + Serialize + DeserializeOwned,
+{
+    part.map_or(Ok(T::default()), |it| codec::decode(it, ENCODED_BYTES_MAX))
 }
 
 /// Feeds fields into a hasher in a canonical form.

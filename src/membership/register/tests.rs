@@ -6,6 +6,7 @@ mod consents;
 mod forms;
 #[cfg(feature = "threshold")]
 mod generation;
+mod invitations;
 mod land;
 mod misuse;
 mod names;

@@ -24,12 +24,30 @@ impl Register {
         signer: &PublicKey,
         motion: Motion,
     ) -> Result<Done, Refusal> {
-        let by = self.voter(signer)?;
-        let (id, height) = (self.resolve_ballot(&motion.ballot()), place.height);
-        if self.ballots.get(&id).is_some_and(|b| !b.is_over(height)) {
-            return self.vote(place, signer, &id, true);
+        let mut id = self.resolve_ballot(&motion.ballot());
+        if !self.is_open(&id, place.height) {
+            let by = self.make_room_for_ballot(place, signer, &motion, None)?;
+            id = self.ballot_id(&motion);
+            self.open_ballot(place.height, by, id, motion);
         }
-        self.check(&motion)?;
+        self.vote(place, signer, &id, true)
+    }
+
+    pub(super) fn is_open(&self, id: &Digest, height: Height) -> bool {
+        self.ballots.get(id).is_some_and(|it| !it.is_over(height))
+    }
+
+    /// Checks that `signer` may open a ballot on `motion`, and then removes the expired ballots and
+    /// requests. `name` is the name in a named invitation. Returns the signer's id.
+    pub(super) fn make_room_for_ballot(
+        &mut self,
+        place: &Place<'_>,
+        signer: &PublicKey,
+        motion: &Motion,
+        name: Option<&str>,
+    ) -> Result<MemberId, Refusal> {
+        let (by, height) = (self.voter(signer)?, place.height);
+        self.check(motion, name)?;
         let number = self.members[&by].number;
         let open = || self.ballots.values().filter(|b| !b.is_over(height));
         if open().filter(|b| b.by == Some(number)).count() >= BALLOTS_PER_MEMBER_MAX {
@@ -39,11 +57,14 @@ impl Register {
             return Err(Refusal::Full);
         }
         self.drop_over(height);
-        let (id, member) = (self.ballot_id(&motion), motion.member());
+        Ok(by)
+    }
+
+    pub(super) fn open_ballot(&mut self, height: Height, by: MemberId, id: Digest, motion: Motion) {
+        let (number, member) = (self.members[&by].number, motion.member());
         self.ballots
             .insert(id, Ballot::new(motion, height, Some(number)));
         self.note(height, Some(by), member, Deed::Ballot(id, Say::Opened));
-        self.vote(place, signer, &id, true)
     }
 
     /// Records a vote, and closes the ballot if that decides it.
@@ -79,10 +100,11 @@ impl Register {
             return Err(Refusal::AlreadyVoted);
         }
         let (motion, is_first) = (ballot.motion.clone(), ballot.is_untouched());
+        let name = self.invited_name(id).map(str::to_owned);
         if is_over && is_approval {
-            self.check(&motion)?;
+            self.check(&motion, name.as_deref())?;
         }
-        if is_first {
+        if is_first && name.is_none() {
             self.note_request(height, &motion);
         }
         let ballot = self
@@ -104,10 +126,13 @@ impl Register {
         let say = if is_approval { Say::Passed } else { Say::Fell };
         self.note(height, Some(by), motion.member(), Deed::Ballot(*id, say));
         if is_approval {
-            self.carry_out(height, by, motion)
-        } else {
-            self.reject_motion(&motion)
+            return self.carry_out(height, by, motion, name);
         }
+        // The members have rejected the applicant, unless they rejected only one name for it.
+        if let (Motion::Invite(identity), None) = (&motion, name) {
+            self.take_request(height, &MemberId::of(identity));
+        }
+        Ok(Done::Fell)
     }
 
     /// Returns the current tally of an open ballot.
@@ -124,13 +149,14 @@ impl Register {
         }
     }
 
-    /// Checks that `motion` can be applied to the current register.
-    fn check(&self, motion: &Motion) -> Result<(), Refusal> {
+    /// Checks that `motion` can be applied to the current register. `name` is the name in a named
+    /// invitation.
+    fn check(&self, motion: &Motion, name: Option<&str>) -> Result<(), Refusal> {
         match motion {
-            Motion::Invite(identity) => self.check_newcomer(identity, 1, false),
+            Motion::Invite(identity) => self.check_newcomer(identity, name, 1, false),
             Motion::Replace(old, identity) => {
                 let weight = self.having_vote(old, Refusal::NoMember)?.weight;
-                self.check_newcomer(identity, weight, true)
+                self.check_newcomer(identity, name, weight, true)
             }
             Motion::Exclude(id) => {
                 let member = self.members.get(id).ok_or(Refusal::NoMember)?;
@@ -163,6 +189,7 @@ impl Register {
     fn check_newcomer(
         &self,
         identity: &PublicKey,
+        name: Option<&str>,
         weight: u32,
         may_be_invited: bool,
     ) -> Result<(), Refusal> {
@@ -183,6 +210,7 @@ impl Register {
         if let Some(asked) = self.requests.get(&id) {
             newcomer.join(asked.request.clone(), Height(0));
         }
+        newcomer.name = name.map_or(newcomer.name, str::to_owned);
         self.check_room(newcomer.bytes(), weight)
     }
 
@@ -217,10 +245,16 @@ impl Register {
     }
 
     /// Applies a motion that has passed and that [`Self::check`] has accepted.
-    fn carry_out(&mut self, height: Height, by: MemberId, motion: Motion) -> Result<Done, Refusal> {
+    fn carry_out(
+        &mut self,
+        height: Height,
+        by: MemberId,
+        motion: Motion,
+        name: Option<String>,
+    ) -> Result<Done, Refusal> {
         match motion {
-            Motion::Invite(identity) => self.admit(height, by, identity, None),
-            Motion::Replace(old, identity) => self.admit(height, by, identity, Some(old)),
+            Motion::Invite(identity) => self.admit(height, by, identity, None, name),
+            Motion::Replace(old, identity) => self.admit(height, by, identity, Some(old), name),
             Motion::Exclude(id) => {
                 let number = self.member_mut(&id).number;
                 self.exclude(height, by, number, None);
@@ -246,13 +280,22 @@ impl Register {
         Ok(Done::Effective)
     }
 
-    /// Invites a prospective member. If it has already asked to join, it joins immediately.
-    fn admit(&mut self, height: Height, by: MemberId, identity: PublicKey, old: Option<MemberId>) {
+    /// Invites a prospective member, under `name` if one is given. If it has already asked to join
+    /// under a permitted name, it joins immediately.
+    fn admit(
+        &mut self,
+        height: Height,
+        by: MemberId,
+        identity: PublicKey,
+        old: Option<MemberId>,
+        name: Option<String>,
+    ) {
         let id = MemberId::of(&identity);
         let weight = old.and_then(|old| self.members.get(&old)).map(|m| m.weight);
-        let asked = self.take_request(&id);
-        // A separate ballot to invite this member is now redundant.
-        self.ballots.remove(&Motion::Invite(identity).ballot());
+        let asked = self.take_request(height, &id);
+        // Other ballots to invite this member are now redundant.
+        let invite = Motion::Invite(identity);
+        self.ballots.retain(|_, ballot| ballot.motion != invite);
         if !self.members.contains_key(&id) {
             let number = self.number;
             self.number += 1;
@@ -262,7 +305,10 @@ impl Register {
         let member = self.member_mut(&id);
         member.replaces = old.or(member.replaces);
         member.weight = weight.unwrap_or(member.weight);
-        match asked {
+        if let Some(name) = name {
+            member.name = name;
+        }
+        match asked.filter(|asked| member.may_join_as(&asked.request.name)) {
             Some(Asked { request, .. }) => {
                 let key = request.key.key;
                 member.join(request, height);
@@ -270,13 +316,5 @@ impl Register {
             }
             None => self.note(height, Some(by), Some(id), Deed::Status(Status::Invited)),
         }
-    }
-
-    /// Handles a failed motion. If it was to admit an applicant, the request to join is removed.
-    fn reject_motion(&mut self, motion: &Motion) -> Result<Done, Refusal> {
-        if let Motion::Invite(identity) = motion {
-            self.take_request(&MemberId::of(identity));
-        }
-        Ok(Done::Fell)
     }
 }

@@ -270,12 +270,14 @@ fn ballot_entry(register: &Register, id: &Digest, ballot: &Ballot) -> BallotEntr
     let asked = register
         .requests()
         .find(|(_, key, ..)| Some(*key) == newcomer);
+    let (motion, invited) = (&ballot.motion, register.invited_name(id));
+    let asked = asked.map(|(_, _, request, _)| request.name.as_str());
     BallotEntry {
         id: *id,
-        kind: ballot.motion.name().into(),
-        what: ballot.motion.to_string(),
+        kind: motion.name().into(),
+        what: invited.map_or_else(|| motion.to_string(), |name| format!("{motion} as {name}")),
         member: ballot.motion.member(),
-        name: asked.map(|(_, _, request, _)| request.name.clone()),
+        name: invited.or(asked).map(str::to_owned),
         opened: ballot.opened,
         approvals: register.approvals(ballot),
         rejections: register.rejections(ballot),

@@ -90,6 +90,7 @@ fn a_ballot_to_replace_a_member_ends_with_the_request_that_it_is_bound_to() {
         assert_eq!(land.moves(1, motion), Ok(open(ballot, 2, 3)));
         end(&mut land, invite);
         assert_eq!(land.approve(2, ballot), Err(Refusal::NoBallot));
+        assert!(deeds(&land).contains(&Deed::Ballot(ballot, Say::Fell)));
     }
 }
 

@@ -1,0 +1,109 @@
+//! Invitations that fix the new member's name, from format 3.
+//!
+//! A member's name decides which key prefix and which spaces are its own, so the voters should see
+//! it. An invitation is voted on before there is a request to join, and on a closed ledger it is
+//! the usual way to admit a member. A named invitation is an ordinary ballot to admit a key, whose
+//! id also covers the name.
+//!
+//! Invariants:
+//! - A key that was invited under a name can join under no other.
+//! - The ballot is independent of the key's requests, and of the other ballots about the key.
+
+use std::sync::Arc;
+
+use consortium_blocks::NAME_BYTES_MAX;
+use consortium_committee::MemberId;
+use consortium_crypto::{Digest, Domain, PublicKey};
+use consortium_util::{Malformed, Reader};
+
+use super::names::is_signer_name;
+use super::operation::{Writer, read_member, read_public, read_text};
+use super::{Act, Done, Motion, Place, Refusal, Register};
+
+/// A proposal to admit the holder of a key under one name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Invitation {
+    /// The new member's identity key.
+    pub identity: PublicKey,
+    /// The name under which it may join. It must satisfy [`is_signer_name`].
+    pub name: String,
+    /// The member that it replaces, if any.
+    pub replaces: Option<MemberId>,
+}
+
+impl Invitation {
+    /// Creates a proposal to admit `identity` as `name`, in addition to the current members or in
+    /// place of the member `replaces`.
+    pub fn new(identity: PublicKey, name: String, replaces: Option<MemberId>) -> Self {
+        Self {
+            identity,
+            name,
+            replaces,
+        }
+    }
+
+    /// Returns the same proposal without the name.
+    pub const fn motion(&self) -> Motion {
+        match self.replaces {
+            Some(old) => Motion::Replace(old, self.identity),
+            None => Motion::Invite(self.identity),
+        }
+    }
+
+    pub(super) fn ballot(&self) -> Digest {
+        let bytes = Act::MoveInvitation(self.clone()).to_bytes();
+        Digest::of(Domain::Operation, &bytes)
+    }
+
+    pub(super) fn write<'a>(&self, out: &'a mut Writer) -> &'a mut Writer {
+        out.digest(&self.identity.0).bytes(self.name.as_bytes());
+        match self.replaces {
+            Some(old) => out.digest(&old.0),
+            None => out,
+        }
+    }
+
+    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let identity = read_public(reader)?;
+        let name = read_text(reader, NAME_BYTES_MAX, is_signer_name)?;
+        let replaces = (!reader.is_empty()).then(|| read_member(reader));
+        Ok(Self::new(identity, name, replaces.transpose()?))
+    }
+}
+
+impl Register {
+    /// Returns the name under which the ballot `id` would invite a key, if it fixes one.
+    pub fn invited_name(&self, id: &Digest) -> Option<&str> {
+        Some(self.roster.as_ref()?.invitations.get(id)?)
+    }
+
+    /// Opens the ballot on `invitation` if necessary, and records the signer's approval.
+    pub(super) fn move_invitation(
+        &mut self,
+        place: &Place<'_>,
+        signer: &PublicKey,
+        invitation: Invitation,
+    ) -> Result<Done, Refusal> {
+        let id = invitation.ballot();
+        if !self.is_open(&id, place.height) {
+            let (motion, name) = (invitation.motion(), invitation.name);
+            let by = self.make_room_for_ballot(place, signer, &motion, Some(&name))?;
+            self.open_ballot(place.height, by, id, motion);
+            if let Some(roster) = self.roster.as_mut().map(Arc::make_mut) {
+                roster.invitations.insert(id, name);
+            }
+        }
+        self.vote(place, signer, &id, true)
+    }
+
+    /// Forgets the names of the invitations whose ballots have ended.
+    pub(super) fn drop_ended_invitations(&mut self) {
+        let is_open = |id: &Digest| self.ballots.contains_key(id);
+        let roster = self.roster.as_mut();
+        if let Some(roster) = roster.filter(|it| !it.invitations.keys().all(is_open)) {
+            let invitations = &mut Arc::make_mut(roster).invitations;
+            invitations.retain(|id, _| is_open(id));
+        }
+    }
+}
