@@ -225,8 +225,8 @@ pub trait Application: Send + Sync {
     /// Converts an operation to the JSON form that blocks and events show. The default is a hex
     /// string.
     ///
-    /// This must not panic on any input, because from format 3 a block can contain operations that
-    /// [`Application::check`] rejects. Show those in hex.
+    /// It is called only for an operation that [`Application::check`] accepts, or that
+    /// [`Application::check_under`] accepts under some rules. Any other one is shown in hex.
     fn operation_to_json(&self, operation: &[u8]) -> Value {
         hex::encode(operation).into()
     }
@@ -246,7 +246,7 @@ pub trait Application: Send + Sync {
     }
 
     /// Returns the keys or key prefixes that `operation` acts on. Event filters use them to
-    /// select operations. Like [`Application::operation_to_json`], this must accept any bytes.
+    /// select operations. Like [`Application::operation_to_json`], it gets only valid operations.
     fn keys(&self, operation: &[u8]) -> Vec<Bytes> {
         let _ = operation;
         Vec::new()
@@ -301,6 +301,39 @@ pub trait Application: Send + Sync {
 /// Returns the newest rules that a program with `application` can execute.
 pub fn newest_rules(application: &(impl Application + ?Sized)) -> LedgerRules {
     LedgerRules::new(GENESIS_VERSION, application.revision())
+}
+
+/// Returns whether `operation` is valid under any rules that `application` supports.
+///
+/// From format 3, a faulty member can have any bytes ordered. An application must never see those,
+/// because it may rely on its own check when it decodes an operation.
+fn is_ever_valid(application: &dyn Application, operation: &[u8]) -> bool {
+    let revisions = (0..=application.revision()).rev();
+    let mut rules = revisions.flat_map(|revision| {
+        (3..=GENESIS_VERSION).map(move |format| LedgerRules::new(format, revision))
+    });
+    rules.any(|rules| application.check_under(rules, operation).is_ok())
+        || application.check(operation).is_ok()
+}
+
+/// Returns the JSON form of an operation from a block, or hex if the operation is invalid.
+#[doc(hidden)]
+pub fn ordered_json(application: &dyn Application, operation: &[u8]) -> Value {
+    if is_ever_valid(application, operation) {
+        application.operation_to_json(operation)
+    } else {
+        hex::encode(operation).into()
+    }
+}
+
+/// Returns the keys of an operation from a block, or none if the operation is invalid.
+#[doc(hidden)]
+pub fn ordered_keys(application: &dyn Application, operation: &[u8]) -> Vec<Bytes> {
+    if is_ever_valid(application, operation) {
+        application.keys(operation)
+    } else {
+        Vec::new()
+    }
 }
 
 /// The bytes of a snapshot, in chunks. The chunk boundaries may differ from those with which the

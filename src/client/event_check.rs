@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consortium_api::{DetailedEvent, Event, EventProof, Outcome};
-use consortium_application::{Application, Registry};
+use consortium_application::{Application, Registry, ordered_json, ordered_keys};
 use consortium_blocks::receipts::{Receipt, outcome_digest, verify_several};
 use consortium_blocks::{Header, Transaction, codec, time};
 use consortium_crypto::{Digest, Domain};
@@ -163,8 +163,8 @@ impl EventChecker {
         }
 
         let application = self.application.as_deref();
-        let rendered = application
-            .map(|it| operation_json(&fact.operation, |bytes| it.operation_to_json(bytes)));
+        let rendered =
+            application.map(|it| operation_json(&fact.operation, |bytes| ordered_json(it, bytes)));
         let mut is_operation_proved = rendered.is_some();
         if rendered.as_ref() != Some(&event.operation) {
             // A member that runs another release may render the same operation as different JSON,
@@ -206,7 +206,7 @@ impl EventChecker {
     ) -> CheckedEvent {
         let application = self.application.as_deref();
         let operation = operation.unwrap_or_default();
-        let keys = application.map(|it| operation_keys(operation, |bytes| it.keys(bytes)));
+        let keys = application.map(|it| operation_keys(operation, |bytes| ordered_keys(it, bytes)));
         let (signer, named) = (claim.signer.clone(), keys.as_deref().unwrap_or_default());
         let mut event = DetailedEvent::new(event, header.timestamp_us, signer, named);
         if keys.is_none() {

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use consortium_application::{
     Application, CheckError, Handled, Handler, LedgerRules, Outcome, State, newest_rules,
+    ordered_json,
 };
 use consortium_blocks::{Body, Founder, Genesis, Group, Parameters, Transaction};
 use consortium_committee::{KeyProof, ViewId};
@@ -31,8 +32,8 @@ impl Handler for Numbers {
 
     fn check_under(&self, rules: LedgerRules, number: &i32) -> Result<(), CheckError> {
         match rules.revision() {
-            0 => self.check(number),
-            _ => Ok(()),
+            1.. if *number > i32::MIN => Ok(()),
+            _ => self.check(number),
         }
     }
 
@@ -157,4 +158,12 @@ fn an_application_changes_its_results_only_once_the_members_have_consented() {
     assert_eq!(chain.apply(numbers()), ["-8 m0", "code 256", "8 m1"]);
     let unknown = LedgerRules::new(3, 2);
     assert_eq!(chain.run([unknown; 2]), 0, "the program lacks these rules");
+}
+
+#[test]
+fn an_operation_that_no_revision_accepts_is_described_without_the_application() {
+    let (application, invalid) = (Handled::new(Numbers), i32::MIN.to_string());
+    assert_eq!(ordered_json(&application, b"-4"), -4);
+    let shown = ordered_json(&application, invalid.as_bytes());
+    assert_eq!(shown, "2d32313437343833363438");
 }

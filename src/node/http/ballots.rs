@@ -3,8 +3,7 @@
 //! Each entry shows the whole operation, so that members see what they are voting on.
 
 use consortium_api::BallotEntry;
-use consortium_application::Application;
-use consortium_application::records;
+use consortium_application::{Application, ordered_json, records};
 use consortium_blocks::quota::UNNAMED;
 use consortium_committee::Height;
 use consortium_membership::register::{Act, Register};
@@ -51,7 +50,7 @@ fn describe(application: &dyn Application, operation: &[u8]) -> String {
         );
     }
     // Events show the newest operations of `records` in hex, but voters must be able to read them.
-    let json = application.operation_to_json(operation);
+    let json = ordered_json(application, operation);
     let readable = records::Operation::from_bytes(operation)
         .map(|it| it.to_json())
         .ok();

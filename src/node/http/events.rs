@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_api::{Chosen, ChosenEvents, DetailedEvent, Event, EventFilter, Refusal};
+use consortium_application::{ordered_json, ordered_keys};
 use consortium_membership::register::describe::{operation_json, operation_keys};
 use futures_util::stream;
 use tokio::sync::watch;
@@ -119,7 +120,7 @@ impl Cursor {
         {
             let (kept, operation) = (&pending.kept, &pending.operation);
             let executed = &kept.executed;
-            let keys = operation_keys(operation, |bytes| parts.application.keys(bytes));
+            let keys = operation_keys(operation, |bytes| ordered_keys(&*parts.application, bytes));
             let signer = register.signer_at(&kept.client, executed.height, executed.index);
             let signer = signer.name();
             let scopes = self.filter.scopes.as_ref();
@@ -140,7 +141,7 @@ impl Cursor {
                 client: kept.client,
                 client_sequence: kept.client_sequence,
                 operation: operation_json(operation, |bytes| {
-                    parts.application.operation_to_json(bytes)
+                    ordered_json(&*parts.application, bytes)
                 }),
                 result: outcome(&result),
             };

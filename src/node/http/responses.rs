@@ -7,8 +7,8 @@ use consortium_api::{
     self as api, BallotEntry, BlockKind, BlockTransaction, Encoding, HistoryEntry, MemberEntry,
     Membership, Refusal, Value,
 };
-use consortium_application::Reader;
 use consortium_application::kv::Operation;
+use consortium_application::{Reader, ordered_json};
 use consortium_blocks::{Body, Step};
 use consortium_committee::{Height, MemberId, ViewId};
 use consortium_crypto::Digest;
@@ -200,7 +200,7 @@ fn page_of(
                     sequence: transaction.sequence,
                     digest: transaction.digest(),
                     operation: operation_json(&transaction.operation, |bytes| {
-                        parts.application.operation_to_json(bytes)
+                        ordered_json(&*parts.application, bytes)
                     }),
                     result: result.as_ref().map(outcome),
                 });
