@@ -16,8 +16,8 @@ use consortium_membership::register::Operation;
 use consortium_membership::register::upgrade::{Payload, Upgrade};
 use consortium_replica::Ledger;
 
-/// The minimum time between two transactions of one member, for each member of the ledger. All
-/// members together thus submit at most one per second.
+/// The minimum time between two consents or two switches of one member, for each member of the
+/// ledger. All members together thus submit at most one of each per second.
 const REST_PER_MEMBER_MS: u64 = 1_000;
 /// The interval at which a consent is repeated even if no peer has connected.
 const REPEAT_AFTER: Span = Span::from_ms(3_600_000);
@@ -30,8 +30,10 @@ const TURN_MS: u64 = 500;
 pub struct Upgrader {
     me: MemberId,
     identity: SecretKey,
-    /// The step of our last transaction, and the time at which we submitted it.
-    last: Option<(Upgrade, Time)>,
+    /// The step of our last consent, and the time at which we submitted it.
+    last_consent: Option<(Upgrade, Time)>,
+    /// The same for our last switch.
+    last_switch: Option<(Upgrade, Time)>,
     /// Whether a peer may have missed our last consent.
     is_repeat_due: bool,
     /// The time since which we have held the consents of all members.
@@ -44,7 +46,8 @@ impl Upgrader {
         Self {
             me: MemberId::of(&identity.public()),
             identity,
-            last: None,
+            last_consent: None,
+            last_switch: None,
             is_repeat_due: false,
             complete_since: None,
         }
@@ -77,8 +80,13 @@ impl Upgrader {
         let since = self.complete_since.filter(|_| may_switch);
         self.complete_since = may_switch.then(|| since.unwrap_or(now));
 
-        let last = self.last.filter(|(step, _)| *step == upgrade);
-        let waited = last.map(|(_, at)| now - at);
+        let last = if may_switch {
+            &mut self.last_switch
+        } else {
+            &mut self.last_consent
+        };
+        let waited = last.filter(|(step, _)| *step == upgrade);
+        let waited = waited.map(|(_, at)| now - at);
         if waited.is_some_and(|it| it < Span::from_ms(REST_PER_MEMBER_MS * count as u64)) {
             return None;
         }
@@ -97,7 +105,7 @@ impl Upgrader {
         } else {
             return None;
         };
-        self.last = Some((upgrade, now));
+        *last = Some((upgrade, now));
         Some(payload.to_operation())
     }
 }

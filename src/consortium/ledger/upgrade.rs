@@ -16,7 +16,7 @@ use consortium_blocks::{LedgerRules, Outcome};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::Signature;
 use consortium_membership::register::upgrade::{Payload, Signatures, Upgrade};
-use consortium_membership::register::{Done, Register};
+use consortium_membership::register::{Done, Operation, Register};
 
 use super::Ledger;
 use super::courses::Own;
@@ -86,6 +86,8 @@ impl Consent {
 pub(super) struct Found {
     consents: Vec<(MemberId, Consent)>,
     switch: Option<Upgrade>,
+    /// The members that asked to rejoin.
+    rejoining: Vec<MemberId>,
 }
 
 impl Found {
@@ -107,6 +109,11 @@ pub(super) fn find(ledger: &Ledger, fresh: &[Fresh], own: &mut Own) -> Found {
             name, operation, ..
         } = &fresh[*place];
         if !Payload::is_claimed_by(operation) {
+            if !ledger.consents.0.is_empty()
+                && matches!(Operation::from_bytes(operation), Ok(Operation::Rejoin(_)))
+            {
+                found.rejoining.push(MemberId::of(&name.0));
+            }
             continue;
         }
         let id = MemberId::of(&name.0);
@@ -198,9 +205,14 @@ impl Ledger {
         if let Some(upgrade) = found.switch {
             Arc::make_mut(&mut self.register).switch_to(upgrade.to, height.next());
             self.consents = Arc::default();
-        } else if !found.consents.is_empty() {
+        } else if !found.consents.is_empty() || !found.rejoining.is_empty() {
             let consents = &mut Arc::make_mut(&mut self.consents).0;
             consents.extend(found.consents);
+            // A member that rejoins may have lost the data directory that kept older programs out.
+            // Wait until it consents again, which shows that the right program is still running.
+            for id in &found.rejoining {
+                consents.remove(id);
+            }
             consents.retain(|id, consent| consent.is_current(id, &self.register));
         }
     }

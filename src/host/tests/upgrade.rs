@@ -167,3 +167,18 @@ fn an_operation_that_no_revision_accepts_is_described_without_the_application() 
     let shown = ordered_json(&application, invalid.as_bytes());
     assert_eq!(shown, "2d32313437343833363438");
 }
+
+#[test]
+fn the_switch_follows_the_last_consent_without_a_rest() {
+    let mut chain = Chain::of_format_2();
+    let third = LedgerRules::new(3, 0);
+    let upgrade = Upgrader::step(&chain.ledger, third).expect("the next format");
+    // Both members consent at the same instant, and the one whose turn is first then switches.
+    for member in [0, 1, 0, 1] {
+        let upgrader = &mut chain.upgraders[usize::from(member)];
+        if let Some(operation) = upgrader.poll(Time(0), &chain.ledger, upgrade) {
+            chain.apply(vec![(member, operation.to_bytes().into())]);
+        }
+    }
+    assert_eq!(chain.ledger.rules_in_effect(), third);
+}

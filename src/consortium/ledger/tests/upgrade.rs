@@ -210,6 +210,20 @@ fn consents_are_collected_outside_the_state() {
 }
 
 #[test]
+fn a_member_that_rejoins_has_to_consent_again() {
+    let mut ledger = of(&genesis_of(2));
+    let (upgrade, chain) = (step(&ledger, 3, 0), ledger.tip().chain);
+    let signature = consents(&ledger, upgrade, &[1])[&id(1)];
+    let consent = Payload::Consent(upgrade, signature).to_operation();
+    let key = KeyProof::make(&chain, ViewId(0), &Digest::ZERO, &secret(1), &secret(61));
+    for (operation, count) in [(&consent, 1), (&Operation::Rejoin(key), 0), (&consent, 1)] {
+        run(&mut ledger, &[(1, &operation.to_bytes())]);
+        let collected = ledger.consents().to(upgrade.to, ledger.register());
+        assert_eq!(collected.len(), count, "after {}", operation.name());
+    }
+}
+
+#[test]
 fn the_largest_switch_that_is_said_to_fit_does() {
     let ledger = of(&genesis_of(2));
     let bytes = switch(&ledger, step(&ledger, 3, 0), &ALL).len();
