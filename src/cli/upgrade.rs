@@ -34,6 +34,9 @@ use crate::node::upgrade_files::write_consent;
 
 /// The interval at which a command looks whether its request has taken effect.
 const POLL_EVERY: Duration = Duration::from_millis(200);
+/// The advice for a member that cannot consent with the program that it runs.
+const INSTALL_FIRST: &str = "install the new release on that member and start it, then repeat this \
+                             command. Nothing was changed";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UpgradeCommand {
@@ -82,8 +85,25 @@ pub(crate) async fn run(common: &Common, command: &UpgradeCommand) -> Result<(),
 
 /// Returns the responses of the members, of which there is at least one.
 async fn statuses(targets: &Targets) -> Result<Vec<UpgradeStatus>, Failure> {
-    let answers = targets.every(async |api, limit| api.upgrade(limit).await);
-    let answers = answers.await;
+    statuses_including(targets, &[]).await
+}
+
+/// Like [`statuses`], but asks again until `--timeout` while one of the members `own` is slow.
+async fn statuses_including(
+    targets: &Targets,
+    own: &[MemberId],
+) -> Result<Vec<UpgradeStatus>, Failure> {
+    let deadline = Instant::now() + targets.limit;
+    let answers = loop {
+        let answers = targets.every(async |api, limit| api.upgrade(limit).await);
+        let answers = answers.await;
+        let has_responded = |id| answers.iter().flatten().any(|it| it.member == id);
+        let is_any_slow = answers.iter().any(|it| matches!(it, Err(AskError::Silent)));
+        if own.iter().copied().all(has_responded) || !is_any_slow || Instant::now() >= deadline {
+            break answers;
+        }
+        sleep(POLL_EVERY).await;
+    };
     let is_old = |it: &Result<_, _>| matches!(it, Err(AskError::Problem(why)) if why.status == 404);
     if answers.iter().all(Result::is_err) && answers.iter().any(is_old) {
         return Err(Failure::refused(
@@ -135,8 +155,14 @@ async fn consent(
     folders: &[PathBuf],
     wanted: LedgerRules,
 ) -> Result<Report, Failure> {
-    let found = statuses(targets).await?;
-    let before = Report::of(&found);
+    let own = ids(folders)?;
+    let found = statuses_including(targets, &own).await?;
+    let Some(before) = Report::of_own(&found, &own) else {
+        return Err(Failure::refused(
+            "the member in --dir is not running, or its program is too old",
+            INSTALL_FIRST,
+        ));
+    };
     if before.rules.covers(wanted) {
         return Ok(before);
     }
@@ -151,8 +177,7 @@ async fn consent(
     }
     // Check every member first, because a consent cannot be taken back.
     let mut consenting = Vec::new();
-    for folder in folders {
-        let id = MemberId::of(&identity(folder)?.public());
+    for (folder, id) in folders.iter().zip(own.iter().copied()) {
         if before.counts(&id) {
             check_program(folder, found.iter().find(|it| it.member == id), wanted)?;
             consenting.push((folder, id));
@@ -168,7 +193,7 @@ async fn consent(
     for (folder, _) in &consenting {
         write_consent(folder, wanted)?;
     }
-    wait(targets, |report| {
+    wait(targets, &own, |report| {
         let is_seen = consenting.iter().all(|(_, id)| report.has_consent_of(id));
         report.rules.covers(wanted) || is_seen && !report.is_about_to_switch()
     })
@@ -181,11 +206,7 @@ fn check_program(
     status: Option<&UpgradeStatus>,
     wanted: LedgerRules,
 ) -> Result<(), Failure> {
-    let (folder, next) = (
-        word(folder),
-        "install the new release on that member and start it, then repeat this command. Nothing \
-         was changed",
-    );
+    let folder = word(folder);
     let what = match status {
         Some(status) if status.supported.covers(wanted) => return Ok(()),
         Some(status) => format!(
@@ -194,7 +215,7 @@ fn check_program(
         ),
         None => format!("the member in {folder} is not running, or its program is too old"),
     };
-    Err(Failure::refused(what, next))
+    Err(Failure::refused(what, INSTALL_FIRST))
 }
 
 /// Submits a switch with the consents that there are, signed by the first member that may.
@@ -222,7 +243,7 @@ async fn switch(targets: &Targets, folders: &[PathBuf]) -> Result<Report, Failur
             let bytes = operation.to_bytes();
             let is_accepted = submit_as(targets, folders, &operation, &bytes, decode).await;
             if is_accepted.is_ok() {
-                return wait(targets, |report| report.rules.covers(to)).await;
+                return wait(targets, &[status.member], |report| report.rules.covers(to)).await;
             }
             tried.push(operation);
         }
@@ -246,12 +267,23 @@ async fn switch(targets: &Targets, folders: &[PathBuf]) -> Result<Report, Failur
     ))
 }
 
-/// Returns the first report for which `is_done` is true, or fails after `--timeout`.
-async fn wait(targets: &Targets, is_done: impl Fn(&Report) -> bool) -> Result<Report, Failure> {
+/// Returns the ids of the members in `folders`.
+fn ids(folders: &[PathBuf]) -> Result<Vec<MemberId>, Failure> {
+    let id = |folder: &PathBuf| Ok(MemberId::of(&identity(folder)?.public()));
+    folders.iter().map(id).collect()
+}
+
+/// Returns the first report of the members `own` for which `is_done` is true, or fails after
+/// `--timeout`.
+async fn wait(
+    targets: &Targets,
+    own: &[MemberId],
+    is_done: impl Fn(&Report) -> bool,
+) -> Result<Report, Failure> {
     let deadline = Instant::now() + targets.limit;
     loop {
-        let report = Report::of(&statuses(targets).await?);
-        if is_done(&report) {
+        let report = Report::of_own(&statuses(targets).await?, own);
+        if let Some(report) = report.filter(&is_done) {
             return Ok(report);
         }
         if Instant::now() >= deadline {

@@ -40,24 +40,49 @@ impl Entry {
     }
 }
 
+/// Orders responses by how far their members have followed an upgrade.
+fn progress(status: &UpgradeStatus) -> impl Ord + use<> {
+    let consents = status.steps.iter().map(|it| it.consents.len()).max();
+    (
+        status.rules.format(),
+        status.rules.revision(),
+        consents,
+        status.height,
+    )
+}
+
 impl Report {
     /// Builds the report from the response that has got furthest. `found` must not be empty.
     pub(super) fn of(found: &[UpgradeStatus]) -> Self {
-        let seen = |it: &UpgradeStatus| it.steps.iter().map(|it| it.consents.len()).max();
-        let newest = found
-            .iter()
-            .max_by_key(|it| (it.since, seen(it), it.height));
-        let newest = newest.expect("at least one member must have responded");
+        let newest = found.iter().max_by_key(|it| progress(it));
+        Self::based_on(
+            newest.expect("at least one member must have responded"),
+            found,
+        )
+    }
+
+    /// Builds the report from the responses of the members `own`, or returns `None` if there are
+    /// none. It takes the one that is furthest behind, because another member can use their ids.
+    pub(super) fn of_own(found: &[UpgradeStatus], own: &[MemberId]) -> Option<Self> {
+        let responses = found.iter().filter(|it| own.contains(&it.member));
+        Some(Self::based_on(
+            responses.min_by_key(|it| progress(it))?,
+            found,
+        ))
+    }
+
+    /// Builds the report from `source`, and takes only the members' programs from `found`.
+    fn based_on(source: &UpgradeStatus, found: &[UpgradeStatus]) -> Self {
         let is_possible = |step: &&UpgradeStep| {
             !step.consents.is_empty()
                 || found.iter().any(|it| it.supported.covers(step.to))
                 || LedgerRules::new(GENESIS_VERSION, 0).covers(step.to)
         };
         // The format comes first in the list, and wins a tie because the list is reversed.
-        let possible = newest.steps.iter().filter(is_possible).rev();
+        let possible = source.steps.iter().filter(is_possible).rev();
         let step = possible.max_by_key(|step| step.consents.len());
         let consents = step.map_or(&[][..], |step| &step.consents);
-        let members = newest.members.iter().map(|member| Entry {
+        let members = source.members.iter().map(|member| Entry {
             id: member.id,
             name: member.name.clone(),
             status: member.status.clone(),
@@ -67,11 +92,11 @@ impl Report {
         let mut members: Vec<Entry> = members.collect();
         members.sort_by(|a, b| a.name.cmp(&b.name));
         Self {
-            rules: newest.rules,
-            since: newest.since,
+            rules: source.rules,
+            since: source.since,
             next: step.map(|step| step.to),
             enough: step.is_some_and(|step| step.enough),
-            consents_max: newest.consents_max,
+            consents_max: source.consents_max,
             members,
         }
     }
@@ -176,5 +201,25 @@ impl Report {
         });
         let heads = ["member", "status", "supports", "consent"];
         format!("{head}\n\n{}", table(&heads, &rows.collect::<Vec<_>>()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::crypto::Digest;
+
+    #[test]
+    fn another_member_cannot_claim_that_our_consent_is_not_needed() {
+        let [own, other] = [1, 2].map(|byte| MemberId(Digest([byte; 32])));
+        let [second, third] = [2, 3].map(|format| LedgerRules::new(format, 0));
+        for claimed in [own, other] {
+            let lie = UpgradeStatus::new(claimed, third, third);
+            let found = [lie, UpgradeStatus::new(own, second, third)];
+            let report = Report::of_own(&found, &[own]).expect("our member responded");
+            assert_eq!(report.rules, second);
+        }
+        let found = [UpgradeStatus::new(other, third, third)];
+        assert!(Report::of_own(&found, &[own]).is_none());
     }
 }
