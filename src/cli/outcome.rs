@@ -7,11 +7,12 @@
 
 use serde_json::Value;
 
-use super::output::short;
+use super::output::{or_dash, short};
 use super::terminal;
 use crate::api::Outcome;
 use crate::application::records::Effect;
 use crate::application::{code_name, kv, records};
+use crate::membership::register::upgrade::Payload;
 use crate::membership::register::{self, Done, Refusal};
 
 /// Clearer wording for some rejection reasons. If a stored reason ends with the first text of a
@@ -92,6 +93,30 @@ impl Kind {
         let found = kinds.iter().find(|(name, _)| operation.get(name).is_some());
         found.map_or(Self::Other, |(_, kind)| *kind)
     }
+}
+
+/// Formats an ordered operation and its result, if it has one, for `tail` and `block`.
+///
+/// The transactions of an upgrade get a label, because they would look like failed accusations.
+pub(crate) fn describe_ordered(operation: &Value, outcome: Option<&Outcome>) -> [String; 2] {
+    let bytes = operation.get("ledger").and(operation.get("bytes"));
+    let bytes = bytes.and_then(|bytes| hex::decode(bytes.as_str()?).ok());
+    let (shown, unchanged) = match bytes.and_then(|bytes| Payload::from_operation(&bytes)) {
+        Some(Payload::Consent(upgrade, _)) => (
+            format!("consent to {}", upgrade.to),
+            Some("announced (a consent changes no state)"),
+        ),
+        Some(Payload::Switch(upgrade, _)) => (
+            format!("switch to {}", upgrade.to),
+            Some("no effect (the switch is invalid, or another one came first)"),
+        ),
+        None => (operation.to_string(), None),
+    };
+    let result = outcome.map(|outcome| match unchanged {
+        Some(text) if outcome.code == Refusal::BadEvidence.code() => text.to_owned(),
+        Some(_) | None => describe(Kind::of_json(operation), outcome),
+    });
+    [shown, or_dash(result)]
 }
 
 /// Formats an operation's result as one line. `kind` says what kind of operation it was.

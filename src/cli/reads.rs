@@ -19,7 +19,7 @@ use super::args::{BlockArgs, Common, GetArgs};
 use super::error_probability;
 use super::failure::Failure;
 use super::next_step::{next, on_ledger};
-use super::outcome::{Kind, describe};
+use super::outcome::describe_ordered;
 use super::output::{Output, or_dash, pairs, say, short, table};
 use super::records;
 use super::target::Targets;
@@ -246,13 +246,14 @@ fn block_table(block: &DetailedBlock) -> String {
     ]);
     let row = |detailed: &DetailedTransaction| {
         let transaction = &detailed.transaction;
-        let kind = Kind::of_json(&transaction.operation);
+        let [operation, result] =
+            describe_ordered(&transaction.operation, transaction.result.as_ref());
         vec![
             short(transaction.client),
             or_dash(detailed.signer.as_ref()),
             transaction.sequence.to_string(),
-            transaction.operation.to_string(),
-            or_dash(transaction.result.as_ref().map(|it| describe(kind, it))),
+            operation,
+            result,
         ]
     };
     let rows: Vec<Vec<String>> = block.transactions.iter().map(row).collect();

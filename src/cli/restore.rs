@@ -20,7 +20,7 @@ use super::failure::Failure;
 use super::keys::{self, CreatedMember};
 use super::output::{Output, pairs, say};
 use super::verify::stored::Source;
-use crate::blocks::{Founder, Genesis, Predecessor};
+use crate::blocks::{Clients, Founder, Genesis, Predecessor};
 use crate::committee::Height;
 use crate::crypto::Digest;
 use crate::node::forgettable_successor::{self, Carried, Origin};
@@ -73,6 +73,9 @@ struct Restored {
     successor_of: Predecessor,
     /// The height of the old ledger's last certified block.
     certified: Height,
+    /// Whether the clients that a member names may submit although other keys may not.
+    #[serde(skip)]
+    is_closed: bool,
 }
 
 pub(crate) fn run(common: &Common, args: &RestoreArgs) -> Result<(), Failure> {
@@ -178,6 +181,13 @@ fn print_next_steps(
         "note: no vote confirms a restored ledger, so before starting it, each founder must check \
          that their genesis file has the chain id shown above. {lost}"
     ));
+    if restored.is_closed {
+        say(
+            "note: the successor is closed like the old ledger, but has no named clients. Each \
+             member must name its applications again with `consortium client add`"
+                .to_owned(),
+        );
+    }
     match (dir, args.founder.is_empty()) {
         (Some(dir), true) => say(format!(
             "next: run `consortium start --dir {}`. The successor has only one member and \
@@ -268,6 +278,10 @@ fn successor(
         members: keys::created_members(&genesis),
         successor_of: legacy.predecessor,
         certified: legacy.certified,
+        is_closed: match &genesis.parameters.clients {
+            Clients::Open => false,
+            Clients::Listed(keys) => keys.contains(&Clients::MEMBERS),
+        },
     })
 }
 

@@ -37,7 +37,7 @@ fn assert_closed(place: &Place) {
 fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
     let place = Place::new();
     let json = |line: &str| place.json(&words(line));
-    let _dev = Dev::start(&place, &words("--names alice,bob --format 2"));
+    let dev = Dev::start(&place, &words("--names alice,bob --format 2"));
     let close = "member client admit members --dir ledger";
     assert_refused(&place, close, "needs format 3");
     let too_new = "upgrade consent --format 200 --dir ledger/alice";
@@ -62,6 +62,16 @@ fn a_ledger_is_upgraded_by_the_last_consent_and_can_then_be_closed() {
     assert_eq!(json(close)["result"], "done");
     place.agree(&["--dir", "ledger"], 2);
     assert_closed(&place);
+
+    let events = place.done(&words("tail --dir ledger --from 0"));
+    for label in ["consent to format 3  announced", "switch to format 3  done"] {
+        assert!(events.contains(label), "{events}");
+    }
+    assert_eq!(dev.0.end("INT"), Some(0));
+    let founder = json("key generate --dir new").to_string();
+    fs::write(place.path("new.json"), founder).expect("written");
+    let restore = place.run(&words("restore --dir ledger/alice --founder new.json"));
+    assert!(err(&restore).contains("no named clients"), "{restore:?}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 use super::super::args::Common;
 use super::super::error_probability;
 use super::super::failure::Failure;
-use super::super::outcome::{Kind, describe};
+use super::super::outcome::describe_ordered;
 use super::super::output::{Output, say, short};
 use super::super::records::key_of;
 use super::super::signing::note_unknown_signers;
@@ -227,14 +227,13 @@ async fn read(
 
 fn row(detailed: &DetailedEvent) -> String {
     let (event, signer) = (&detailed.event, detailed.signer.clone());
+    let [operation, result] = describe_ordered(&event.operation, Some(&event.result));
     format!(
-        "{}  {}/{}  {}  {}  {}  {}",
+        "{}  {}/{}  {}  {}  {operation}  {result}",
         event.sequence,
         event.height,
         event.index,
         detailed.time.as_deref().unwrap_or("-"),
         signer.unwrap_or_else(|| short(event.client)),
-        event.operation,
-        describe(Kind::of_json(&event.operation), &event.result),
     )
 }
