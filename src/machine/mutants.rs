@@ -122,6 +122,16 @@ plants! {
     /// A snapshot is deleted as soon as the next one is certified, although new members are still
     /// directed to the old one.
     EarlySnapshotDeletion = "early-snapshot-deletion",
+    /// A switch to new rules takes effect with one consent too few.
+    FewConsents = "few-consents",
+    /// The signatures in a switch are not verified.
+    ForgedConsent = "forged-consent",
+    /// A program that has the new rules already applies them to the block with the switch.
+    EarlyRules = "early-rules",
+    /// The block with a switch is sealed only if its leader asked for that.
+    UnsealedSwitch = "unsealed-switch",
+    /// A member that lacks the new rules stops executing, but still takes part in ordering.
+    PausedVoter = "paused-voter",
 }
 
 impl std::str::FromStr for Mutant {

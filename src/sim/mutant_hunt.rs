@@ -54,6 +54,15 @@ const CHECKPOINT_BLOCKS: u32 = 8;
 /// The number of new members in runs that search for bugs in bootstrapping.
 const JOINERS: u32 = 8;
 
+/// Bugs in the switch to new rules. They can be detected only in runs with an upgrade.
+pub(crate) const OF_UPGRADES: &[Mutant] = &[
+    Mutant::FewConsents,
+    Mutant::ForgedConsent,
+    Mutant::EarlyRules,
+    Mutant::UnsealedSwitch,
+    Mutant::PausedVoter,
+];
+
 /// The result of the search for one bug.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Prey {
@@ -125,6 +134,7 @@ fn hunt_one(options: &Options, plant: Mutant, count: u64) -> Prey {
         let mut sound = Options {
             seed: options.seed.wrapping_add(prey.seeds_tried),
             plant: None,
+            upgrade: options.upgrade || OF_UPGRADES.contains(&plant),
             villain: forced.or(options.villain),
             ..options.clone()
         };

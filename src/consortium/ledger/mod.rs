@@ -39,6 +39,7 @@ use consortium_blocks::{
 };
 use consortium_committee::{Height, ViewId};
 use consortium_crypto::{Digest, PublicKey, Verifier};
+use consortium_machine::mutants::{self, Mutant};
 use consortium_membership::register::{self, Register, ThresholdKey};
 
 pub use self::finish::FinishError;
@@ -367,10 +368,17 @@ impl Ledger {
         let body = self.effective(body);
         let bytes = groups.iter().map(self::snapshot_schedule::weigh).sum();
         let judgement = judge(self, height, groups);
-        let (operations, signers, mut own) = courses::sort(self, height, &judgement.fresh);
+        let (operations, mut signers, mut own) = courses::sort(self, height, &judgement.fresh);
         let upgrades = upgrade::find(self, &judgement.fresh, &mut own);
+        let new_rules = upgrades.new_rules();
+        if mutants::is(Mutant::EarlyRules)
+            && let Some(rules) = new_rules.filter(|it| self.supported.covers(*it))
+        {
+            signers = signers.under(rules);
+        }
         // Members that pause after a switch cannot sign a later header, so it needs its own seal.
-        let is_asked = decided.is_sealed || upgrades.has_switch();
+        let is_asked =
+            decided.is_sealed || new_rules.is_some() && !mutants::is(Mutant::UnsealedSwitch);
         let execute = Execute {
             height,
             timestamp_us: timestamp(tip.timestamp_us, decided.proposed_us),

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use consortium_blocks::{LedgerRules, Outcome};
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::Signature;
+use consortium_machine::mutants::{self, Mutant};
 use consortium_membership::register::upgrade::{Payload, Signatures, Upgrade};
 use consortium_membership::register::{Done, Operation, Register};
 
@@ -91,8 +92,9 @@ pub(super) struct Found {
 }
 
 impl Found {
-    pub(super) fn has_switch(&self) -> bool {
-        self.switch.is_some()
+    /// Returns the rules to which the block switches, if it does.
+    pub(super) fn new_rules(&self) -> Option<LedgerRules> {
+        self.switch.map(|upgrade| upgrade.to)
     }
 }
 
@@ -145,7 +147,7 @@ pub(super) fn find(ledger: &Ledger, fresh: &[Fresh], own: &mut Own) -> Found {
                         || register.is_consent(verifier, upgrade, id, signature)
                             && verified.insert(name)
                 };
-                if signatures.iter().all(is_valid) {
+                if signatures.iter().all(is_valid) || mutants::is(Mutant::ForgedConsent) {
                     let bytes = Done::Effective.to_bytes();
                     *outcome = Some(Outcome { code: 0, bytes });
                     found.switch = Some(upgrade);

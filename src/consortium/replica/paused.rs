@@ -11,6 +11,7 @@
 
 use consortium_committee::Height;
 use consortium_machine::Input;
+use consortium_machine::mutants::{self, Mutant};
 
 use super::{Consortium, Out};
 use crate::contract::{Change, Command, Event, Timer};
@@ -19,7 +20,7 @@ use crate::message::Heard;
 impl Consortium {
     /// Returns whether the next block needs rules that this program does not support.
     pub(super) fn is_paused(&self) -> bool {
-        self.ledger().is_paused()
+        self.ledger().is_paused() && !mutants::is(Mutant::PausedVoter)
     }
 
     /// Returns the name of the state that operators and clients are shown.

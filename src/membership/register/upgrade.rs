@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use consortium_blocks::LedgerRules;
 use consortium_committee::{Height, MemberId};
 use consortium_crypto::{SecretKey, SignBytes, Signature, Verifier};
+use consortium_machine::mutants::{self, Mutant};
 use consortium_util::{Malformed, Reader};
 
 use super::operation::{OWN, Writer, read_member};
@@ -208,7 +209,8 @@ impl Register {
         groups.iter().all(|group| {
             let group: BTreeSet<_> = group.iter().map(|id| member(id)).collect();
             let needed = Majority::of(group.len()).needed.min(group.len());
-            group.intersection(&consenting).count() >= needed
+            let spared = usize::from(mutants::is(Mutant::FewConsents));
+            group.intersection(&consenting).count() + spared >= needed
         })
     }
 }

@@ -392,7 +392,10 @@ impl World {
                 self.oracle.ordered(index, height, names);
                 self.on_decision(index, height);
             }
-            Event::Applied(applied) => self.on_applied(index, &applied),
+            Event::Applied(applied) => {
+                self.check_switch_is_sealed(&applied);
+                self.on_applied(index, &applied);
+            }
             Event::Certified(certificate) => {
                 self.note(7, index, [brief(&certificate.ballot.digest)]);
                 self.oracle.certified(index, &certificate);

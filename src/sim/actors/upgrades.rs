@@ -15,8 +15,8 @@ use consortium_host::caught_up::Attempts;
 use consortium_host::upgrade::Upgrader;
 use consortium_membership::register::upgrade::Payload;
 use consortium_membership::register::{Majority, Operation};
-use consortium_replica::Command;
 use consortium_replica::ledger::Name;
+use consortium_replica::{Applied, Command};
 
 pub(crate) use self::revised::Revised;
 use crate::event_queue::Happening;
@@ -210,6 +210,17 @@ impl World {
         self.count("crashes at a switch");
         for victim in victims {
             self.later(after, Happening::CrashLoop(victim, 0));
+        }
+    }
+
+    /// Checks that a block with a switch gets a certificate of its own, because a member that
+    /// pauses there could not verify a later one. Only a sealed header has a state root.
+    pub(crate) fn check_switch_is_sealed(&mut self, applied: &Applied) {
+        let (header, register) = (&applied.block.header, applied.register.as_ref());
+        let has_switch = register.is_some_and(|it| it.rules_since() == header.height.next());
+        if has_switch && header.state.is_none() {
+            let what = format!("block {} has a switch, but is not sealed", header.height);
+            self.breaks("upgrade", what);
         }
     }
 

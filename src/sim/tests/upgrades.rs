@@ -92,3 +92,10 @@ fn every_engine_orders_across_a_switch() {
         assert_occur([options], &["upgrades", "pauses for a newer format"]);
     }
 }
+
+#[test]
+#[ignore = "a hunt: `cargo test --workspace -- --ignored planted every_bug`"]
+fn planted_bugs_in_the_switch_are_found() {
+    let plants = crate::mutant_hunt::OF_UPGRADES;
+    assert_all_found(&upgrading(1, "loss"), plants, 40);
+}
