@@ -204,7 +204,8 @@ pub enum Verdict {
     /// The transaction's expiry height has passed, or is too far in the future.
     Expired,
     /// The table in which executed transactions are remembered to detect duplicates has no room for
-    /// this client. The client should retry later.
+    /// this client, or the application has [postponed](Outcome::postponed) the transaction. The
+    /// client should send it again.
     Busy,
     /// The ledger accepts transactions only from clients on its allowlist, and this client is not
     /// on it.

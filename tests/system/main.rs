@@ -24,6 +24,7 @@ mod overlay;
 mod production;
 mod proved;
 mod python;
+mod quotas;
 mod reading;
 mod records;
 mod recovery;

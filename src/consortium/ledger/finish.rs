@@ -14,6 +14,7 @@ use consortium_machine::mutants::{self, Mutant};
 use consortium_membership::register::{self, Register};
 
 use super::memory_shares::remembered_most;
+use super::postponed::Postponed;
 use super::verdicts::{Fate, Fresh, Judgement};
 use super::{Effect, Ledger, Name, UnderWay};
 use crate::OUTCOME_BYTES_MAX;
@@ -71,7 +72,8 @@ impl Ledger {
         if let Some(drafted) = block.own.drafted.take() {
             Arc::make_mut(&mut self.register).install(drafted);
         }
-        let outcomes = self.merge(&block, execution.outcomes);
+        let mut outcomes = self.merge(&block, execution.outcomes);
+        let postponed = Postponed::take(&before, &mut block.judgement, &mut outcomes);
         if !Arc::ptr_eq(&before, &self.register) {
             self.voters = Arc::new(self.register.voters_names());
             self.shares = Arc::new(self.register.shares());
@@ -102,7 +104,7 @@ impl Ledger {
             views: effect.map(|_| Box::new(self.parts.views.clone())),
             snapshots: self.parts.snapshots,
             digest: self.tip_digest,
-            answers,
+            answers: postponed.among(answers),
             receipts,
             nodes: Arc::new(nodes),
             register: (before != self.register).then(|| Arc::clone(&self.register)),

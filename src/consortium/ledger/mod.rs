@@ -20,6 +20,7 @@ mod finish;
 mod memory;
 mod memory_shares;
 mod parts;
+mod postponed;
 mod remembered;
 mod snapshot_schedule;
 mod upgrade;

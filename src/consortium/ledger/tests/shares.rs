@@ -161,6 +161,59 @@ fn naming_and_revoking_clients_makes_no_new_room() {
 }
 
 #[test]
+fn the_flood_of_a_member_that_is_voted_out_leaves_the_unnamed_keys_their_share() {
+    let mut run = Run::new(3);
+    assert_eq!(run.code(MALLORY, &run.listing(MALLORY, 50)), 0);
+    assert_eq!(run.send(50, b"x", 500), 500);
+    assert_eq!(run.send(MALLORY, b"x", 2_000), 1_020 + 80 - 501);
+    let mallory = MemberId::of(&secret(MALLORY).public());
+    let exclusion = Operation::Move(Motion::Exclude(mallory)).to_bytes();
+    assert_eq!([0, 1, 2].map(|member| run.code(member, &exclusion)), [0; 3]);
+    run.ledger = run.restarted();
+    assert_eq!([MALLORY, 50].map(|key| run.send(key, b"x", 100)), [0, 0]);
+    assert_eq!(run.send(STRANGER, b"x", 100), 26, "a share among three");
+    advance(&mut run.ledger, 500);
+    assert_eq!(run.ledger.remembered_by_account().len(), 4);
+}
+
+#[test]
+fn a_reserved_transaction_is_charged_until_its_latest_copy_expires() {
+    let mut run = Run::new(3);
+    run.send(MALLORY, b"x", 2_000);
+    let groups = [1, 400].map(|ahead| {
+        (run.ahead, run.sequence) = (ahead, 10_000);
+        run.group(MALLORY, &[0, 99], RESERVE)
+    });
+    let applied = apply(&mut run.ledger, groups.into());
+    assert_eq!(applied.receipts.len(), RESERVE as usize);
+    advance(&mut run.ledger, 100);
+    assert_eq!(run.send(MALLORY, &[0, 99], 1), 0);
+}
+
+#[test]
+fn a_postponed_transaction_is_busy_from_format_3_and_executes_when_it_is_sent_again() {
+    for (version, first, second) in [
+        (3, ["executed", "busy", "repeated", "busy"], "executed"),
+        (
+            2,
+            ["executed", "executed", "repeated", "repeated"],
+            "repeated",
+        ),
+    ] {
+        let mut run = Run::new(version);
+        let group = run.group(0, b"x", 2);
+        let block = decided(&run.ledger, vec![group.clone(); 2]);
+        let mut execution = execute(&run.ledger.begin(block));
+        execution.outcomes[1] = Outcome::postponed();
+        let applied = run.ledger.finish(execution).expect("two outcomes");
+        assert_eq!(kinds(&applied), first);
+        let again = apply(&mut run.ledger, vec![group]);
+        assert_eq!(kinds(&again), ["repeated", second]);
+        assert_eq!(run.ledger.tip().receipts.size, 2);
+    }
+}
+
+#[test]
 fn only_an_overfull_table_refuses_to_remember_a_transaction_for_longer() {
     for (version, want) in [(3, "repeated"), (2, "busy")] {
         let mut run = Run::new(version);
