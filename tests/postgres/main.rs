@@ -22,6 +22,7 @@ mod migrating;
 #[expect(dead_code, reason = "campaigns use the rest")]
 #[path = "../support/postgres.rs"]
 mod postgres;
+mod quotas;
 mod sharing;
 mod source;
 #[expect(dead_code, reason = "campaigns use the rest")]
