@@ -215,8 +215,15 @@ impl Admitted {
 
     /// Queues a transaction group in `lane`, and returns whether there was room. `members` is the
     /// number of members that have lanes.
-    pub(super) fn admit_reserved(&mut self, queued: Queued, lane: Lane, members: usize) -> bool {
-        let (client, weight) = (&queued.group.client, queued.weight());
+    pub(super) fn admit_reserved(
+        &mut self,
+        queued: Queued,
+        read_bytes: usize,
+        lane: Lane,
+        members: usize,
+    ) -> bool {
+        let (client, mut weight) = (&queued.group.client, queued.weight());
+        weight.read_bytes = read_bytes.min(self.bound.bytes);
         // A client that has transactions here is not shut out, and must not overtake them.
         let tallies = [&self.known, &self.new, &self.reserved];
         let is_served = tallies.iter().any(|it| it.clients.contains_key(client));

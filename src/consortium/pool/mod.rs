@@ -321,7 +321,7 @@ impl Pool {
         };
         let register = ledger.register();
         let (lane, members) = (Lane::of(&queued.group, register), register.members().len());
-        if lane.is_some_and(|lane| self.own.admit_reserved(queued, lane, members)) {
+        if lane.is_some_and(|lane| self.own.admit_reserved(queued, read_bytes, lane, members)) {
             return Ok(None);
         }
         Err(Denied::Busy {

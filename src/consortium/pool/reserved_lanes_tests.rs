@@ -39,10 +39,11 @@ fn a_flood_of_keys_and_of_false_votes_does_not_keep_a_member_out() {
         successor_of: None,
     });
     let mut pool = pool();
-    let mut admits = |group| {
-        pool.admit(vouch(group), &ledger, NOW, Span(u64::MAX))
+    let admits_reading = |pool: &mut Pool, group, read_bytes| {
+        pool.admit_reading(vouch(group), read_bytes, &ledger, NOW, Span(u64::MAX))
             .is_ok()
     };
+    let mut admits = |group| admits_reading(&mut pool, group, 0);
     for key in 100..3_000 {
         admits(group(key, 0, 16, 7));
     }
@@ -53,6 +54,9 @@ fn a_flood_of_keys_and_of_false_votes_does_not_keep_a_member_out() {
     let false_votes = (0..100).filter(|it| admits(group(MALLORY, *it, 64, 0)));
     assert_eq!(false_votes.count(), 4);
 
+    let is_admitted = admits_reading(&mut pool, group(ALICE, 3, 4, 7), 1 << 20);
+    assert!(!is_admitted, "reads of long values fill a lane");
+    let mut admits = |group| admits_reading(&mut pool, group, 0);
     assert!(admits(group(ALICE, 0, 4, 7)), "a write");
     assert!(!admits(group(ALICE, 1, 4, 7)), "one group at a time");
     assert!(admits(group(ALICE, 2, 4, 0)), "a vote");
