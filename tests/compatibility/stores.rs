@@ -184,11 +184,16 @@ fn verifies(place: &Place) {
 
 /// Every member is who it was, at its height or above.
 fn stands_where_it_stood(place: &Place) {
-    let (before, now) = (told(place, "status"), status(place));
+    // `status` gives up on a member that is much slower than the others.
+    let now = place.until("a status of every member", || {
+        let now = status(place);
+        let is_whole = (0..MEMBERS).all(|number| now["members"][number]["reachable"] == true);
+        is_whole.then_some(now)
+    });
+    let before = told(place, "status");
     for number in 0..MEMBERS {
         let (before, now) = (&before["members"][number], &now["members"][number]);
         assert_eq!(now["id"], before["id"]);
-        assert_eq!(now["reachable"], true, "{now:#}");
         let height = |of: &Value| of["height"].as_u64().expect("a height");
         assert!(height(now) >= height(before), "{now:#}");
     }

@@ -4,8 +4,11 @@
 //! simulator, and the program of an earlier release in `campaign upgrade`.
 
 use std::fs;
+use std::sync::Arc;
 
+use consortium::api::Wait;
 use consortium::blocks::{Genesis, LedgerRules};
+use consortium::client::{Api, Client, Doors, Options, Rules};
 use consortium::committee::MemberId;
 use consortium::membership::register::Register;
 use consortium::membership::register::upgrade::{Payload, Upgrade};
@@ -100,10 +103,11 @@ fn a_ledger_can_be_founded_for_members_and_their_clients() {
     place.done(&words(&format!("{join} --name dave")));
 }
 
-/// Returns a switch to the next format, signed as a future release of the only member would sign.
-fn future_switch(place: &Place) -> String {
+/// Submits a switch to the next format, signed as a future release of the only member would sign.
+async fn submit_future_switch(place: &Place) {
     let text = fs::read_to_string(place.path("ledger/genesis.json")).expect("it exists");
-    let register = Register::genesis(&Genesis::from_json(&text).expect("a genesis file"));
+    let genesis = Genesis::from_json(&text).expect("a genesis file");
+    let register = Register::genesis(&genesis);
     let identity = consortium::node::keys::identity(&place.path("ledger/alice")).expect("a key");
     let from = register.rules_in_effect();
     let to = LedgerRules::new(from.format() + 1, 0);
@@ -113,17 +117,22 @@ fn future_switch(place: &Place) -> String {
         signature.expect("a member"),
     );
     let switch = Payload::Switch(Upgrade { from, to }, [consent].into());
-    hex::encode(switch.to_operation().to_bytes())
+
+    let api = place.json(&words("status --dir ledger"))["members"][0]["api"].clone();
+    let api = Api::new(api.as_str().expect("an address")).expect("a valid address");
+    let rules = Rules::of(&genesis).expect("a valid genesis file");
+    let (doors, options) = (Arc::new(Doors(vec![api])), Options::default());
+    let client = Client::new(doors, rules, &genesis.parameters, identity, options);
+    let submitted = client.submit(switch.to_operation().to_bytes().into(), Wait::Durable);
+    let result = submitted.await.expect("its block is certified").result;
+    assert_eq!(result.map(|it| it.code), Some(0));
 }
 
-#[test]
-fn a_member_that_lacks_the_new_format_certifies_the_switch_and_says_what_to_install() {
+#[tokio::test]
+async fn a_member_that_lacks_the_new_format_certifies_the_switch_and_says_what_to_install() {
     let place = Place::new();
     let dev = Dev::start(&place, &["--names", "alice"]);
-    let switch = future_switch(&place);
-    place.done(&words(&format!(
-        "submit --dir ledger --as alice raw {switch}"
-    )));
+    submit_future_switch(&place).await;
     let assert_paused = || {
         let note = place.until("a pause", || {
             let output = place.run(&words("status --dir ledger/alice -o json"));
