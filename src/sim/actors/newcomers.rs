@@ -88,6 +88,9 @@ impl World {
 
     /// Starts all the new machines that arrive together.
     pub(crate) fn start_newcomer_group(&mut self) {
+        if self.postpone_newcomers() {
+            return;
+        }
         let first = self.newcomer_group.present;
         let count = std::mem::take(&mut self.newcomer_group.to_come);
         self.newcomer_group.present += count;

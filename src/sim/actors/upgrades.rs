@@ -40,7 +40,7 @@ const LATE_US_MAX: u64 = 60_000_000;
 #[derive(Clone, Copy)]
 enum Install {
     AtHeight(Height),
-    /// This many microseconds after the ledger has moved beyond the outdated program.
+    /// After the machine has been present for this many more microseconds with an outdated program.
     Late(u64),
 }
 
@@ -53,8 +53,6 @@ pub(crate) struct UpgradePlan {
     switches: BTreeSet<Name>,
     /// The rules that have come into effect, by their first height.
     pub(crate) history: BTreeMap<Height, LedgerRules>,
-    /// The time at which the ledger moved beyond the outdated program.
-    outdated_at: Option<u64>,
 }
 
 impl UpgradePlan {
@@ -64,8 +62,14 @@ impl UpgradePlan {
             waiting: BTreeMap::new(),
             switches: BTreeSet::new(),
             history: BTreeMap::new(),
-            outdated_at: None,
         }
+    }
+
+    /// Returns the first block that the outdated program cannot execute, if there is one yet.
+    fn outdated_since(&self) -> Option<Height> {
+        let mut switches = self.history.iter();
+        let first = switches.find(|(_, rules)| !OUTDATED.covers(**rules));
+        first.map(|(since, _)| *since)
     }
 }
 
@@ -108,11 +112,16 @@ impl World {
         if self.is_calm {
             return;
         }
+        let is_outdated = self.upgrade_plan.outdated_since().is_some();
         for (index, install) in self.upgrade_plan.waiting.clone() {
-            let outdated_at = self.upgrade_plan.outdated_at;
             let is_due = match install {
                 Install::AtHeight(height) => self.oracle.height() >= height,
-                Install::Late(after) => outdated_at.is_some_and(|at| self.now >= at + after),
+                Install::Late(left) if is_outdated && index < self.newcomer_group.present => {
+                    let next = Install::Late(left.saturating_sub(LOOK_US));
+                    self.upgrade_plan.waiting.insert(index, next);
+                    left == 0
+                }
+                Install::Late(_) => false,
             };
             if is_due {
                 self.install(index);
@@ -124,6 +133,20 @@ impl World {
             }
         }
         self.later(LOOK_US, Happening::Upgrade);
+    }
+
+    /// Postpones the arrival of new machines in runs with an odd seed, until the checkpoints need
+    /// the new program. Returns whether it did.
+    pub(crate) fn postpone_newcomers(&mut self) -> bool {
+        let options = &self.ground.options;
+        let blocks = 3 * u64::from(options.checkpoint_blocks);
+        let since = self.upgrade_plan.outdated_since();
+        let is_due = since.is_some_and(|since| self.oracle.height() >= since.plus(blocks));
+        if !options.upgrade || options.seed.is_multiple_of(2) || is_due || self.is_calm {
+            return false;
+        }
+        self.later(LOOK_US, Happening::NewcomerGroup);
+        true
     }
 
     /// Gives the new program to every machine that lacks it, because the faults have ended.
@@ -160,7 +183,7 @@ impl World {
         if let Some(operation) = running.upgrader.poll(now, ledger, upgrade) {
             return Some((operation, is_valid));
         }
-        if !rng.per_mille(if is_valid { 100 } else { 10 }) {
+        if !rng.per_mille(if is_valid { 100 } else { 50 }) {
             return None;
         }
         if let Some(signature) = consents.values().next().copied()
@@ -231,9 +254,6 @@ impl World {
         }
         self.crash_at_switch(index);
         let plan = &mut self.upgrade_plan;
-        if !OUTDATED.covers(rules) {
-            plan.outdated_at.get_or_insert(self.now);
-        }
         let mut earlier = plan.history.iter();
         if earlier.any(|(height, other)| (*height == since) != (*other == rules)) {
             let what = format!("only member {index} has {rules} from block {since}");
