@@ -10,6 +10,7 @@
 //! cargo run --release --example campaign -- upgrade --old ../earlier/target/release/consortium
 //! ```
 
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -36,7 +37,10 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
     };
     let mut run = founder.start("upgrade", |members, _| {
         members.program.clone_from(&plan.program);
-        (0..plan.members).for_each(|number| members.run_by(number, Some(old)));
+        for number in 0..plan.members {
+            members.run_by(number, Some(old));
+            keep_all_blocks(&members.folder(number));
+        }
     });
     run.load.wait_for(plan.enough());
     let mut status = Value::Null;
@@ -61,6 +65,14 @@ pub(crate) fn run(plan: &Plan, Arguments { old }: &Arguments) -> Result<Value, L
     back(&mut run, plan, leader);
     let facts = json!({ "rules": status["rules"], "since": status["since"] });
     Ok(report("upgrade", &run.finish(), facts))
+}
+
+/// Turns pruning off for the member in `dir`, because the final check reads the whole history.
+fn keep_all_blocks(dir: &Path) {
+    let path = dir.join("member.toml");
+    let text = fs::read_to_string(&path).expect("the member has settings");
+    let changed = text.replace("prune = true", "prune = false");
+    fs::write(&path, changed).expect("the settings can be written");
 }
 
 /// Runs a command of the new program for one member, and returns its output.
