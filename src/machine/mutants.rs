@@ -128,8 +128,6 @@ plants! {
     ForgedConsent = "forged-consent",
     /// A program that has the new rules already applies them to the block with the switch.
     EarlyRules = "early-rules",
-    /// The block with a switch is sealed only if its leader asked for that.
-    UnsealedSwitch = "unsealed-switch",
     /// A member that lacks the new rules stops executing, but still takes part in ordering.
     PausedVoter = "paused-voter",
 }

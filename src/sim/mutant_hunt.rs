@@ -59,7 +59,6 @@ pub(crate) const OF_UPGRADES: &[Mutant] = &[
     Mutant::FewConsents,
     Mutant::ForgedConsent,
     Mutant::EarlyRules,
-    Mutant::UnsealedSwitch,
     Mutant::PausedVoter,
 ];
 

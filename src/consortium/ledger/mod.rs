@@ -378,8 +378,7 @@ impl Ledger {
             signers = signers.under(rules);
         }
         // Members that pause after a switch cannot sign a later header, so it needs its own seal.
-        let is_asked =
-            decided.is_sealed || new_rules.is_some() && !mutants::is(Mutant::UnsealedSwitch);
+        let is_asked = decided.is_sealed || new_rules.is_some();
         let execute = Execute {
             height,
             timestamp_us: timestamp(tip.timestamp_us, decided.proposed_us),
