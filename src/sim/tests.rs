@@ -3,6 +3,7 @@
 mod abuse;
 mod checkpoints;
 mod engines;
+mod exhaustion;
 mod forgotten;
 mod handover;
 #[cfg(feature = "hbbft")]

@@ -71,6 +71,8 @@ pub(crate) struct Ground {
     pub(crate) frame_checkers: BTreeMap<ViewId, FrameChecker>,
     /// The newest rules that each machine's program supports, if an upgrade has set them.
     pub(crate) programs: BTreeMap<MemberId, LedgerRules>,
+    /// Smaller limits of `records` on key bytes, stored bytes and spaces, which a test can reach.
+    pub(crate) records_limits: Option<[u64; 3]>,
 }
 
 impl Ground {
@@ -94,6 +96,7 @@ impl Ground {
             verifier,
             frame_checkers: BTreeMap::from([(ViewId(0), frame_checkers)]),
             programs: BTreeMap::new(),
+            records_limits: None,
         };
         (ground, members)
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 
 use bytes::Bytes;
+use consortium_application::records::Records;
 use consortium_application::{Application, Registry};
 use consortium_blocks::LedgerRules;
 use consortium_committee::{Certificate, Height, View};
@@ -225,6 +226,9 @@ impl Disk {
 }
 
 fn empty_application(ground: &Ground) -> Box<dyn Application> {
+    if let Some([key_bytes, stored_bytes, spaces]) = ground.records_limits {
+        return Box::new(Records::with_limits(key_bytes, stored_bytes, spaces));
+    }
     let registry = Registry::standard().expect("the applications must have distinct names");
     let plugin = registry.get(ground.genesis.parameters.application_name());
     let plugin = plugin.expect("the simulated application must be registered");
