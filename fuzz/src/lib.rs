@@ -35,7 +35,7 @@ pub const TARGETS: [&Target; 7] = [
 ];
 
 pub use self::archives::ARCHIVES;
-pub use self::costs::COSTS;
+pub use self::costs::{COSTS, costs_report};
 pub use self::frames::FRAMES;
 pub use self::operations::OPERATIONS;
 pub use self::pgoutput::PGOUTPUT;

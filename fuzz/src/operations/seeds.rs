@@ -158,7 +158,7 @@ fn clients() -> Vec<u8> {
     let consent = Consent::make(&genesis(0).chain(), "a", "c", &KEYS[CLIENT].identity);
     Seed::new(0)
         .by(0, &Act::ListClient("c".into(), consent).to_bytes())
-        .records(CLIENT, Operation::CreateSpace("c/".into(), rules()))
+        .records(CLIENT, Operation::CreateSpace("a/c/".into(), rules()))
         .by(0, &Act::StrikeClient("c".into()).to_bytes())
         .0
 }
