@@ -12,20 +12,22 @@ use std::sync::Arc;
 
 use consortium_crypto::{Digest, Domain};
 
-use super::super::kv::ENTRY_BYTES;
 use super::super::map::VALUE_BYTES_MAX;
 use super::forgettable::{STAND_IN_BYTES, digest_in};
 use super::rows::{Head, Version};
 
+/// The charge for a key's memory, in addition to its length. The map needs about 100 bytes for each
+/// key, and the inner nodes of the ordered tree need the rest.
+const KEY_BYTES: u64 = 128;
 /// The charge for a version's metadata, in addition to its key and value.
 const VERSION_BYTES: u64 = 128;
 /// The charge for a forgettable value until it is erased. The ledger sees only the value's digest,
 /// so it must assume the maximum size.
 const FORGETTABLE_BYTES: u64 = VALUE_BYTES_MAX as u64;
 
-/// Returns the charge in `key_bytes` for a key that has a value. The map stores the value's digest.
+/// Returns the charge in `key_bytes` for a key that has a value.
 pub(super) fn key_charge(key: &[u8]) -> u64 {
-    key.len() as u64 + 32 + ENTRY_BYTES
+    key.len() as u64 + KEY_BYTES
 }
 
 /// Returns the charge in `stored_bytes` for a new version with this value.

@@ -109,7 +109,7 @@ fn a_member_that_uses_up_everything_leaves_the_others_able_to_write_and_to_vote_
     let mut member = Member::new();
     let spaces = (0..70).map(|it| space(format!("x{it}/")));
     assert_eq!(member.block(MALLORY, spaces), FULL);
-    let keys = (0..100).map(|it| put(&format!("x0/{it}"), 0));
+    let keys = (0..100).map(|it| put(&format!("x0/{it:0226}"), 0));
     assert_eq!(member.block(MALLORY, keys), FULL);
     assert_eq!(
         member.block(MALLORY, (0..40).map(|_| put("x0/0", 10_000))),

@@ -34,7 +34,7 @@ fn word(outcome: &Outcome) -> &'static str {
 
 /// Returns a key that is charged 400 `key_bytes`.
 fn key(who: &str, number: usize) -> String {
-    format!("{who:_<8}{number:040}")
+    format!("{who:_<8}{number:0264}")
 }
 
 #[test]
