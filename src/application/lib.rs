@@ -18,7 +18,6 @@
 
 pub mod kv;
 pub mod map;
-mod prefetch;
 mod read;
 pub mod records;
 mod registry;

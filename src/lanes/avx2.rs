@@ -7,6 +7,7 @@ use std::arch::x86_64::{
     _mm256_unpackhi_epi32, _mm256_unpackhi_epi64, _mm256_unpacklo_epi32, _mm256_unpacklo_epi64,
     _mm256_xor_si256,
 };
+use std::hint::black_box;
 use std::mem::transmute;
 
 use blake3::BLOCK_LEN;
@@ -160,6 +161,10 @@ fn compress(
         *vector = from_words([word; LANES]);
     }
     let mut d = parameters;
+    // If the compiler can see these shuffles, it replaces them with twice as many instructions.
+    let [by_16, by_8] = black_box(&const { [rotation(2), rotation(1)] });
+    let rotate_16 = |words| _mm256_shuffle_epi8(words, from_bytes(*by_16));
+    let rotate_8 = |words| _mm256_shuffle_epi8(words, from_bytes(*by_8));
     // One half of the function G on all four columns, or on all four diagonals if `$step` is 1.
     // These are macros so that all indexes are constants and the state stays in registers.
     macro_rules! half {
@@ -202,21 +207,9 @@ const fn rotation(bytes: usize) -> [u8; 32] {
 
 #[target_feature(enable = "avx2")]
 #[inline]
-fn rotate_16(words: __m256i) -> __m256i {
-    _mm256_shuffle_epi8(words, from_bytes(const { rotation(2) }))
-}
-
-#[target_feature(enable = "avx2")]
-#[inline]
 fn rotate_12(words: __m256i) -> __m256i {
     let (low, high) = (_mm256_srli_epi32(words, 12), _mm256_slli_epi32(words, 20));
     _mm256_or_si256(low, high)
-}
-
-#[target_feature(enable = "avx2")]
-#[inline]
-fn rotate_8(words: __m256i) -> __m256i {
-    _mm256_shuffle_epi8(words, from_bytes(const { rotation(1) }))
 }
 
 #[target_feature(enable = "avx2")]

@@ -5,11 +5,12 @@
 //! and cannot finish an input whose length is not a multiple of 64 bytes.
 //!
 //! This is the only crate of the project that uses `unsafe`. It does so to call AVX2 code after
-//! detecting the feature, and to convert between arrays and vectors. It uses no raw pointers. On
-//! processors without AVX2, every input goes through the `blake3` crate.
+//! detecting the feature, to convert between arrays and vectors, and to prefetch a [`Region`]. It
+//! dereferences no raw pointer. Without AVX2, every input goes through the `blake3` crate.
 
 #[cfg(target_arch = "x86_64")]
 mod avx2;
+mod prefetch;
 #[cfg(target_arch = "x86_64")]
 mod schedule;
 
@@ -17,6 +18,8 @@ mod schedule;
 mod tests;
 
 use blake3::hazmat::{ContextKey, HasherExt};
+
+pub use self::prefetch::Region;
 
 /// A BLAKE3 hash.
 pub type Hash = [u8; 32];

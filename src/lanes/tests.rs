@@ -2,7 +2,7 @@
 
 use blake3::hazmat::hash_derive_key_context;
 
-use super::hash_many;
+use super::{Region, hash_many};
 
 const CONTEXT: &str = "consortium lanes test";
 
@@ -50,4 +50,17 @@ fn inputs_of_random_lengths_do_not_affect_each_other() {
         let lengths = numbers.map(|number| usize::from(u16::from_le_bytes(*number)) % bound);
         check(&Vec::from_iter(lengths));
     }
+}
+
+#[test]
+fn prefetching_changes_nothing_and_accepts_memory_that_was_freed() {
+    let (kept, freed) = (
+        random_bytes(1, 5000),
+        Region::of(&random_bytes(2, 1 << 20)[..]),
+    );
+    for region in [Region::of(&kept[..]), freed, Region::default()] {
+        region.with_counts().prefetch();
+        region.first(1).prefetch();
+    }
+    assert_eq!(kept, random_bytes(1, 5000));
 }

@@ -10,12 +10,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
+use consortium_lanes::Region;
 
 use super::hash::{branch_hash, first_difference, leaf_hash, side};
 
 /// The maximum number of entries in a bucket. With a higher limit, each change hashes more. With a
 /// lower one, the trie needs more branches.
-const ENTRIES_MAX: usize = 8;
+const ENTRIES_MAX: usize = 6;
 
 /// The maximum size of the key and value of an entry that shares its bucket. A longer entry is
 /// alone, so that it is not copied when a neighbour changes.
@@ -102,9 +103,15 @@ impl Bucket {
         self.len() + other.len() <= ENTRIES_MAX
     }
 
-    /// Returns the part of the bucket that a change reads.
-    pub(super) fn short_bytes(&self) -> &[u8] {
-        &self.0[..self.0.len().min(ENTRIES_MAX * SHARED_BYTES_MAX)]
+    /// Requests the part of the bucket that a change reads.
+    pub(super) fn prefetch(&self) {
+        let short = Region::of(&*self.0).first(ENTRIES_MAX * SHARED_BYTES_MAX);
+        short.with_counts().prefetch();
+    }
+
+    /// Requests the part of the bucket that dropping it reads.
+    pub(super) fn prefetch_counts(&self) {
+        Region::of(&*self.0).first(0).with_counts().prefetch();
     }
 
     /// Returns the entries in path order.

@@ -99,6 +99,9 @@ pub(super) fn side(path: &Digest, bit: u8) -> usize {
 
 /// Returns the index of the first bit in which two paths differ.
 pub(super) fn first_difference(one: &Digest, other: &Digest) -> Option<u8> {
+    if prefix(one) != prefix(other) {
+        return Some((prefix(one) ^ prefix(other)).leading_zeros() as u8);
+    }
     let byte = one.0.iter().zip(&other.0).position(|(a, b)| a != b)?;
     let bit = (one.0[byte] ^ other.0[byte]).leading_zeros();
     Some(u8::try_from(byte as u32 * 8 + bit).expect("a bit index in a digest must be below 256"))

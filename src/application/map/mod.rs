@@ -6,8 +6,8 @@
 //! exactly one leaf, which is either the key's own or proves that the key is absent.
 //!
 //! Branches are slots in one array that all versions share (`nodes`), and hold the hashes of their
-//! children, so a change reads no sibling. Subtrees of up to eight entries are packed into
-//! *buckets*. An entry then takes about 90 bytes besides its key and value. A block's edits are
+//! children, so a change reads no sibling. Subtrees of up to six entries are packed into
+//! *buckets*. An entry then takes about 95 bytes besides its key and value. A block's edits are
 //! sorted, walk down together, and are hashed level by level (`update`).
 //!
 //! Invariants:
@@ -62,7 +62,7 @@ pub(crate) const VALUE: Bound = Bound {
 
 /// The number of edits that walk down together. Their paths fit in the processor's cache, and
 /// readers wait only while the nodes of one such group are stored.
-const EDITS_AT_ONCE: usize = if cfg!(test) { 16 } else { 128 };
+const EDITS_AT_ONCE: usize = if cfg!(test) { 16 } else { 64 };
 
 /// A change to one key, with its digests.
 #[derive(Clone, Debug)]

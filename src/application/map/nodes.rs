@@ -13,17 +13,19 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::hint::black_box;
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use consortium_crypto::Digest;
+use consortium_lanes::Region;
 
 use super::bucket::Bucket;
 use super::hash::{BRANCH_BYTES, side};
-use crate::prefetch::prefetch;
 
-/// The bit of an [`Id`] that distinguishes buckets from branches.
+/// The bit that is set in the [`Id`] of a bucket, which is therefore never the index of a branch.
 const BUCKET: u32 = 1 << 31;
+
+/// The number of releases whose memory accesses overlap.
+const RELEASES_AT_ONCE: usize = 64;
 
 /// The index of a branch or a bucket.
 #[derive(Clone, Copy, Debug)]
@@ -86,15 +88,14 @@ impl<T> Slots<T> {
         index as u32
     }
 
-    /// Removes one reference to a slot, and returns its item if the slot has become free.
-    fn release(&mut self, index: u32) -> Option<&mut T> {
+    /// Removes one reference to a slot, and returns whether the slot has become free.
+    fn release(&mut self, index: u32) -> bool {
         let count = &mut self.counts[index as usize];
         *count -= 1;
-        if *count > 0 {
-            return None;
+        if *count == 0 {
+            self.free.push(index);
         }
-        self.free.push(index);
-        Some(&mut self.items[index as usize])
+        *count == 0
     }
 }
 
@@ -138,20 +139,30 @@ impl Nodes {
     /// their cache misses overlap.
     pub(super) fn prefetch<'a>(&self, root: Id, paths: impl Iterator<Item = &'a Digest>) {
         let mut walks: Vec<(Id, &Digest)> = paths.map(|path| (root, path)).collect();
-        let (mut is_moving, mut sum) = (true, 0);
-        while std::mem::take(&mut is_moving) {
-            for (id, path) in walks.iter_mut().filter(|(id, _)| id.0 & BUCKET == 0) {
-                let branch = &self.branches.items[id.0 as usize];
-                sum ^= branch.input[BRANCH_BYTES - 1];
+        let mut reached = Vec::with_capacity(walks.len());
+        while !walks.is_empty() {
+            walks.retain_mut(|(id, path)| {
+                let Some(branch) = self.branches.items.get(id.0 as usize) else {
+                    reached.push(*id);
+                    return false;
+                };
                 *id = branch.children[side(path, branch.bit())];
-                is_moving = true;
+                self.prefetch_slot(*id);
+                true
+            });
+        }
+        for id in reached {
+            if let Node::Bucket(bucket) = self.get(id) {
+                bucket.prefetch();
             }
         }
-        black_box(sum);
-        for (id, _) in walks {
-            if let Node::Bucket(bucket) = self.get(id) {
-                prefetch(bucket.short_bytes());
-            }
+    }
+
+    #[inline]
+    fn prefetch_slot(&self, id: Id) {
+        match self.branches.items.get(id.0 as usize) {
+            Some(branch) => Region::of(branch).prefetch(),
+            None => Region::of(&self.buckets.items[(id.0 ^ BUCKET) as usize]).prefetch(),
         }
     }
 
@@ -174,21 +185,32 @@ impl Nodes {
         id
     }
 
-    /// Processes up to `steps` releases. The limit spreads the work of dropping an old snapshot.
-    pub(super) fn collect(&mut self, steps: usize) {
-        for _ in 0..steps {
-            let Some(id) = self.releases.pop_front() else {
-                return;
-            };
-            if id.0 & BUCKET != 0 {
-                if let Some(bucket) = self.buckets.release(id.0 ^ BUCKET) {
-                    *bucket = None;
+    /// Processes about `steps` releases. The limit spreads the work of dropping an old snapshot.
+    /// Returns the freed buckets, so that the caller can drop them after it has unlocked.
+    pub(super) fn collect(&mut self, mut steps: usize) -> Vec<Bucket> {
+        let (mut freed, mut buckets) = (Vec::new(), Vec::new());
+        while steps > 0 && !self.releases.is_empty() {
+            let count = steps.min(self.releases.len()).min(RELEASES_AT_ONCE);
+            steps -= count;
+            for id in self.releases.drain(..count) {
+                let is_free = match id.0 & BUCKET {
+                    0 => self.branches.release(id.0),
+                    _ => self.buckets.release(id.0 ^ BUCKET),
+                };
+                if is_free {
+                    freed.push(id);
                 }
-            } else if let Some(branch) = self.branches.release(id.0) {
-                self.releases.push_back(branch.children[0]);
-                self.releases.push_back(branch.children[1]);
+            }
+            freed.iter().for_each(|id| self.prefetch_slot(*id));
+            for id in freed.drain(..) {
+                match self.branches.items.get(id.0 as usize) {
+                    Some(branch) => self.releases.extend(branch.children),
+                    None => buckets.extend(self.buckets.items[(id.0 ^ BUCKET) as usize].take()),
+                }
             }
         }
+        buckets.iter().for_each(Bucket::prefetch_counts);
+        buckets
     }
 
     /// Returns the number of slots that are in use, and the number of all slots.

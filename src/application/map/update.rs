@@ -65,7 +65,7 @@ pub(super) fn update(
     drop(nodes);
 
     let mut nodes = arena.write();
-    nodes.collect(RELEASES_MIN + RELEASES_PER_NODE * created.len());
+    let freed = nodes.collect(RELEASES_MIN + RELEASES_PER_NODE * created.len());
     let mut ids = Vec::with_capacity(created.len());
     for node in created {
         let id = match node {
@@ -83,6 +83,7 @@ pub(super) fn update(
     }
     let id = top.resolve(&mut nodes, &ids);
     drop(nodes);
+    drop(freed);
     Some(Root { arena, id, hash })
 }
 
@@ -156,8 +157,9 @@ impl<'a> Update<'a> {
         };
         // The edits are sorted, so if any path leaves the subtree's common prefix, the first or the
         // last one does so earliest.
-        let leaving = [first, last].map(|edit| self.leaves_at(old.0, branch, &edit.path));
-        let (bit, sides) = match leaving.into_iter().flatten().min() {
+        let leaving = |edit: &Edit<'_>| self.leaves_at(old.0, branch, &edit.path);
+        let earliest = leaving(first).min(leaving(last));
+        let (bit, sides) = match Some(earliest).filter(|bit| *bit < branch.bit()) {
             Some(bit) if side(&self.any_path(old.0), bit) == 0 => (bit, [Some(old), None]),
             Some(bit) => (bit, [None, Some(old)]),
             None => {
@@ -188,15 +190,17 @@ impl<'a> Update<'a> {
         }
     }
 
-    /// Returns the first bit in which `path` differs from the common prefix of a branch's paths.
-    fn leaves_at(&self, id: Id, branch: &Branch, path: &Digest) -> Option<u8> {
-        let bit = match (branch.prefix ^ prefix(path)).leading_zeros() {
-            32 if branch.bit() > 32 => first_difference(path, &self.any_path(id))?,
+    /// Returns the first bit in which `path` differs from a path below `branch`. Only a result
+    /// below the branch's own bit means that `path` leaves the subtree.
+    #[inline]
+    fn leaves_at(&self, id: Id, branch: &Branch, path: &Digest) -> u8 {
+        match (branch.prefix ^ prefix(path)).leading_zeros() {
+            32 if branch.bit() > 32 => first_difference(path, &self.any_path(id)).unwrap_or(255),
             bit => bit as u8,
-        };
-        (bit < branch.bit()).then_some(bit)
+        }
     }
 
+    #[cold]
     fn any_path(&self, id: Id) -> Digest {
         let mut entries = self.nodes.descend(id, &Digest::ZERO, |_| ()).entries();
         entries.next().expect("a bucket must not be empty").path()
@@ -340,10 +344,11 @@ impl Hashes {
     /// Adds the jobs for the subtree that consists of `entries`, and returns the top one.
     fn of_entries(&mut self, entries: &[Entry<'_>]) -> u32 {
         let Some((bit, low_count)) = fork(entries) else {
-            let mut input = [LEAF; BRANCH_BYTES];
+            let (index, input) = self.add(0);
+            input[0] = LEAF;
             input[1..33].copy_from_slice(entries[0].path);
             input[33..LEAF_BYTES].copy_from_slice(entries[0].digest);
-            return self.add(input, 0);
+            return index;
         };
         let (low, high) = entries.split_at(low_count);
         let sides = [self.of_entries(low), self.of_entries(high)];
@@ -352,36 +357,40 @@ impl Hashes {
 
     #[inline]
     fn of_branch(&mut self, bit: u8, sides: [Hash<'_>; 2]) -> u32 {
-        let (mut input, mut level) = ([0; BRANCH_BYTES], 1);
-        input[..2].copy_from_slice(&[BRANCH, bit]);
-        let parent = self.jobs.len() as u32;
-        for (side, hash) in sides.into_iter().enumerate() {
-            match hash {
-                Hash::Known(hash) => input[2..].as_chunks_mut().0[side] = *hash,
-                Hash::Pending(job) => {
-                    let job = &mut self.jobs[job as usize];
-                    (job.parent, job.side) = (parent, side as u8);
-                    level = level.max(job.level + 1);
-                }
+        let (parent, mut level) = (self.jobs.len() as u32, 1);
+        for (side, hash) in (0..).zip(sides) {
+            if let Hash::Pending(job) = hash {
+                let job = &mut self.jobs[job as usize];
+                (job.parent, job.side) = (parent, side);
+                level = level.max(job.level + 1);
             }
         }
-        self.add(input, level)
+        let (index, input) = self.add(level);
+        input[..2].copy_from_slice(&[BRANCH, bit]);
+        for (place, hash) in input[2..].as_chunks_mut().0.iter_mut().zip(sides) {
+            if let Hash::Known(hash) = hash {
+                *place = *hash;
+            }
+        }
+        index
     }
 
-    #[inline]
-    fn add(&mut self, input: [u8; BRANCH_BYTES], level: u16) -> u32 {
-        let index = self.jobs.len() as u32;
+    /// Adds a job, and returns its index and its input for the caller to fill in.
+    #[inline(always)]
+    fn add(&mut self, level: u16) -> (u32, &mut [u8; BRANCH_BYTES]) {
+        let index = self.jobs.len();
+        if self.levels.len() <= level.into() {
+            let level_room = || Vec::with_capacity(self.jobs.capacity() / 16);
+            self.levels.resize_with(usize::from(level) + 1, level_room);
+        }
+        self.levels[usize::from(level)].push(index as u32);
         self.jobs.push(Job {
-            input,
+            input: [0; BRANCH_BYTES],
             level,
             parent: u32::MAX,
             side: 0,
         });
-        if self.levels.len() <= level.into() {
-            self.levels.resize_with(usize::from(level) + 1, Vec::new);
-        }
-        self.levels[usize::from(level)].push(index);
-        index
+        (index as u32, &mut self.jobs[index].input)
     }
 
     /// Computes all hashes, and returns that of the only job without a parent.

@@ -8,7 +8,7 @@
 //!
 //! The constants and the rejection texts are part of certified results, so they must not change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use consortium_blocks::quota::{Division, Resource, UNNAMED, beyond_share};
 use consortium_crypto::{Digest, PublicKey};
@@ -116,7 +116,7 @@ pub(super) struct Budget<'a> {
     page_bytes: BlockWork<'a>,
     /// The ordinary pages that are paid for, and the oversized ones whose rewriting is, each with
     /// [`Draft::applications`].
-    paid: BTreeSet<(u64, Digest)>,
+    paid: HashSet<(u64, Digest)>,
     /// The keys that had an operation postponed. Their later operations must not overtake it.
     postponed: BTreeSet<PublicKey>,
     /// The work that has been counted for all operations.
@@ -147,7 +147,7 @@ impl<'a> Budget<'a> {
             keys: BlockWork::new(BLOCK_KEYS, KEYS_MAX as u64, signers),
             long_bytes: BlockWork::new(BLOCK_LONG_BYTES, SHARE_BYTES_MIN, signers),
             page_bytes: BlockWork::new(BLOCK_PAGE_BYTES, SHARE_BYTES_MIN, signers),
-            paid: BTreeSet::new(),
+            paid: HashSet::new(),
             postponed: BTreeSet::new(),
             work: 0,
         }
@@ -217,6 +217,9 @@ pub(super) struct Meter<'a, 'b> {
     prepaid_pages: u64,
     /// The ordinary pages that have been counted.
     pages: BTreeSet<Digest>,
+    /// The page that was counted last. It joins `pages` only when another follows, so that an
+    /// operation on one page allocates nothing.
+    last_page: Option<Digest>,
 }
 
 impl<'a, 'b> Meter<'a, 'b> {
@@ -234,6 +237,7 @@ impl<'a, 'b> Meter<'a, 'b> {
             prepaid: SHORT_RESULT_BYTES + by_size,
             prepaid_pages: PUT_PAGE_BYTES + by_size,
             pages: BTreeSet::new(),
+            last_page: None,
         }
     }
 
@@ -296,7 +300,7 @@ impl<'a, 'b> Meter<'a, 'b> {
         if let Some(budget) = self.budget.as_mut().filter(|_| rewrites) {
             budget.paid.insert(page);
         }
-        if !place.is_long && self.pages.insert(place.hash) {
+        if !place.is_long && self.is_new_page(place.hash) {
             self.spend(place.bytes)?;
             if let Some(budget) = self.budget.as_mut().filter(|it| !it.paid.contains(&page)) {
                 let unpaid = place.bytes.saturating_sub(self.prepaid_pages);
@@ -306,6 +310,15 @@ impl<'a, 'b> Meter<'a, 'b> {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether the operation touches the ordinary page `hash` for the first time.
+    fn is_new_page(&mut self, hash: Digest) -> bool {
+        if self.last_page == Some(hash) || self.pages.contains(&hash) {
+            return false;
+        }
+        self.pages.extend(self.last_page.replace(hash));
+        true
     }
 
     /// Counts `bytes` of results, of oversized pages or of a scan.

@@ -8,10 +8,10 @@
 //! Invariant: the map contains the digest of each current value in the tree, and the tree's root
 //! under the empty key. It contains nothing else.
 
-use std::collections::BTreeMap;
 use std::mem;
 
 use bytes::Bytes;
+use consortium_lanes::Region;
 
 use super::super::Change;
 use super::super::kv::{ENTRY_BYTES, STATE_BYTES_MAX};
@@ -20,6 +20,7 @@ use super::super::tree::{Cache, Place, Tree};
 use super::counters::{Counters, version_charge};
 use super::rows::{self, CHARGE, DUE, ENTRY, ERASED, Head, Version};
 use super::space::{Keep, Space};
+use super::waiting::{RowBuffer, Waiting};
 
 /// The limit on the total size of all rows, including history. Above it, a put fails with `Full`.
 /// Results depend on this limit, so it must not change.
@@ -70,7 +71,10 @@ pub(super) struct Draft {
     pub(super) counters: Counters,
     /// How often the buffered rows have been applied. Each time rewrites the pages that they touch.
     pub(super) applications: u64,
-    rows: BTreeMap<Bytes, Option<Bytes>>,
+    rows: Waiting,
+    pub(super) buffer: RowBuffer,
+    /// Temporary space for a row's key or metadata.
+    scratch: Vec<u8>,
     /// The changes to the map, in order.
     edits: Vec<Change>,
     /// The total size of all buffered row writes, including those that were overwritten.
@@ -89,7 +93,9 @@ impl Draft {
             cache,
             counters,
             applications: 0,
-            rows: BTreeMap::new(),
+            rows: Waiting::default(),
+            buffer: RowBuffer::default(),
+            scratch: Vec::new(),
             edits: Vec::new(),
             waiting: 0,
             changes: Vec::new(),
@@ -119,16 +125,20 @@ impl Draft {
         key: &[u8],
         pay: impl FnOnce(Place, Option<u64>) -> Result<(), E>,
     ) -> Result<Option<Head>, E> {
-        let row = rows::row(ENTRY, key);
-        let (found, buffered) = (self.state.tree.find(&row), self.rows.get(&row));
+        let row = &mut self.scratch;
+        row.clear();
+        row.push(ENTRY);
+        row.extend_from_slice(key);
+        let (found, buffered) = (self.state.tree.find(row), self.rows.get(row));
         pay(found.place(), buffered.map(body_bytes))?;
         let body = buffered.cloned();
         let body = body.unwrap_or_else(|| found.load(&mut self.cache));
         Ok(body.map(|body| Head::from_body(&body).expect("a stored entry must decode")))
     }
 
-    /// Loads the way to the newest versions of a few dozen `keys` into the processor's cache.
-    pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+    /// Loads the way to the newest versions of a few dozen `keys` into the processor's cache, and
+    /// returns the memory of their pages.
+    pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<Region> {
         let (mut rows, mut ends) = (Vec::new(), vec![0]);
         for key in keys {
             rows.push(ENTRY);
@@ -136,11 +146,21 @@ impl Draft {
             ends.push(rows.len());
         }
         let rows = ends.windows(2).map(|ends| &rows[ends[0]..ends[1]]);
-        self.state.tree.prefetch(rows);
+        self.state.tree.prefetch(rows)
     }
 
     pub(super) fn set_head(&mut self, key: &[u8], head: &Head) {
-        self.set(rows::row(ENTRY, key), Some(head.to_body()));
+        self.scratch.clear();
+        head.write_metadata(&mut self.scratch);
+        let row = self.buffer.concat(&[&[ENTRY], key]);
+        self.set_version(row, &head.version);
+    }
+
+    /// Sets `row` to the metadata in `scratch`, followed by the value of `version`.
+    fn set_version(&mut self, row: Bytes, version: &Version) {
+        let value = version.value.as_deref().unwrap_or_default();
+        let body = self.buffer.concat(&[&self.scratch, value]);
+        self.set(row, Some(body));
     }
 
     /// Stores the version `next` as the newest one of `key`, and gives it a version number. The
@@ -154,7 +174,7 @@ impl Draft {
         next: Version,
     ) {
         self.edits
-            .push((Bytes::copy_from_slice(key), next.value.clone()));
+            .push((self.buffer.concat(&[key]), next.value.clone()));
         self.counters.add_newest(key, &next);
         let now_us = next.time_us;
         let number = self.next_number(key, space, head.as_ref());
@@ -168,14 +188,12 @@ impl Draft {
             return self.set_head(key, &head);
         };
         let beyond = versions_to_drop(&head, space);
-        let (replaced, mut body) = (
-            mem::replace(&mut head.version, Version { number, ..next }),
-            Vec::new(),
-        );
-        replaced.write(&mut body);
+        let replaced = mem::replace(&mut head.version, Version { number, ..next });
         self.counters.remove_newest(key, &replaced);
         self.counters.add_earlier(key, &replaced);
-        self.set(rows::earlier(key, replaced.number), Some(body.into()));
+        self.scratch.clear();
+        replaced.write_metadata(&mut self.scratch);
+        self.set_version(rows::earlier(key, replaced.number), &replaced);
         let keep = keep(space);
         (0..beyond).for_each(|_| self.drop_oldest(key, &mut head));
         if keep.seconds > 0 && !mem::replace(&mut head.is_due, true) {
@@ -272,10 +290,10 @@ impl Draft {
     }
 
     /// Returns the work of [`Draft::rows_of`]. It stops counting once the work exceeds `most`.
-    pub(super) fn scan_work(&self, prefix: &Bytes, most: u64) -> u64 {
+    pub(super) fn scan_work(&mut self, prefix: &Bytes, most: u64) -> u64 {
         let mut work = self.state.tree.scan_bytes(prefix, most);
-        for (key, body) in self.rows.range::<Bytes, _>(prefix..) {
-            if work > most || !key.starts_with(prefix) {
+        for (_, body) in self.rows.with_prefix(prefix) {
+            if work > most {
                 break;
             }
             work += ROW_WORK + body_bytes(body);
@@ -285,12 +303,13 @@ impl Draft {
 
     /// Calls the closure `each` for the rows that start with `prefix`, including buffered ones,
     /// until the closure returns false. The rows are not sorted.
-    pub(super) fn rows_of(&self, prefix: &Bytes, mut each: impl FnMut(Bytes, Bytes) -> bool) {
-        let waiting = self.rows.range::<Bytes, _>(prefix..);
-        let waiting = waiting.take_while(|(key, _)| key.starts_with(prefix));
+    pub(super) fn rows_of(&mut self, prefix: &Bytes, mut each: impl FnMut(Bytes, Bytes) -> bool) {
+        let waiting = self.rows.with_prefix(prefix);
         let mut waiting = waiting.filter_map(|(key, body)| Some((key.clone(), body.clone()?)));
-        if waiting.all(|(key, body)| each(key, body)) {
-            let stored = |key: Bytes, body| self.rows.contains_key(&key) || each(key, body);
+        let goes_on = waiting.all(|(key, body)| each(key, body));
+        drop(waiting);
+        if goes_on {
+            let stored = |key: Bytes, body| self.rows.get(&key).is_some() || each(key, body);
             self.state.tree.scan(prefix, stored);
         }
     }
@@ -405,7 +424,7 @@ impl Draft {
         if self.rows.is_empty() {
             return;
         }
-        let rows: Vec<Change> = mem::take(&mut self.rows).into_iter().collect();
+        let rows = self.rows.take();
         let tree = &mut self.state.tree;
         tree.apply(&rows, &mut self.cache, &mut self.changes);
         self.changes.extend(rows);
@@ -420,9 +439,14 @@ impl Draft {
     /// Returns the last change to each key since the previous call, sorted by key.
     pub(super) fn drain_changes(&mut self) -> Vec<Change> {
         let mut changes = mem::take(&mut self.changes);
-        changes.reverse();
         changes.sort_by(|(one, _), (other, _)| one.cmp(other));
-        changes.dedup_by(|(earlier, _), (last, _)| earlier == last);
+        changes.dedup_by(|later, kept| {
+            let is_same = later.0 == kept.0;
+            if is_same {
+                mem::swap(later, kept);
+            }
+            is_same
+        });
         changes
     }
 }

@@ -25,6 +25,10 @@ use super::reserved::{self, Effect, is_reserved};
 use super::rights::{Spaces, refused};
 use super::rows::{self, Head, Version};
 
+/// The number of short entries that a transaction keeps from its checks to its changes. Each one
+/// holds its page in memory, so further entries and long ones are read again.
+const KEPT_HEADS_MAX: usize = 1024;
+
 /// The context in which one operation executes.
 pub(super) struct Step<'a, 'b> {
     pub(super) draft: &'a mut Draft,
@@ -120,7 +124,8 @@ impl Step<'_, '_> {
         let mut growth = Growth::default();
         growth.add(self.signer.account(), key, &head, new);
         self.take_room(growth)?;
-        self.write(key, head, new.map(Bytes::copy_from_slice));
+        let new = new.map(|value| self.draft.buffer.concat(&[value]));
+        self.write(key, head, new);
         Ok(Bytes::from_static(result_text))
     }
 
@@ -172,9 +177,14 @@ impl Step<'_, '_> {
         self.meter
             .keys(transaction.conditions.len() + transaction.changes.len())?;
         let mut growth = Growth::default();
+        let (mut heads, mut heads_left) = (Vec::new(), KEPT_HEADS_MAX);
         for (key, new) in &transaction.changes {
             let head = self.check_write(key, new.as_deref())?;
             growth.add(self.signer.account(), key, &head, new.as_deref());
+            let is_short = value(&head).is_none_or(|value| value.len() <= LEAF_BYTES_MAX);
+            let is_kept = head.is_none() || is_short && heads_left > 0;
+            heads_left -= usize::from(is_kept && head.is_some());
+            heads.push(is_kept.then_some(head));
         }
         // Check each distinct condition only once, because a check may have to read a long value.
         // For each key, `held` lists the conditions that were already found true. These lists stay
@@ -202,10 +212,9 @@ impl Step<'_, '_> {
         self.take_room(growth)?;
         let reports_effects = transaction.changes.iter().any(|(key, _)| is_reserved(key));
         let mut result_text = String::new();
-        // Read each entry again instead of keeping it from the checks above. Keeping the entries
-        // could hold thousands of long values in memory.
-        for (key, new) in transaction.changes {
-            let head = self.draft.head(&key);
+        // A transaction changes each key once, so the entries from the checks are still current.
+        for ((key, new), kept) in transaction.changes.into_iter().zip(heads) {
+            let head = kept.unwrap_or_else(|| self.draft.head(&key));
             let version = self
                 .draft
                 .next_number(&key, self.spaces.of(&key), head.as_ref());

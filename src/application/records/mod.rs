@@ -40,6 +40,7 @@ mod rows;
 mod space;
 mod stored;
 mod view;
+mod waiting;
 #[doc(hidden)]
 pub mod wanted;
 
@@ -255,11 +256,15 @@ impl Application for Records {
             removals,
             ..
         } = self;
-        let mut returned = BTreeMap::new();
+        let (mut returned, mut pages) = (BTreeMap::new(), Vec::new());
         let results = block.operations.iter().enumerate().map(|(index, bytes)| {
             if index.is_multiple_of(PREFETCHED_OPERATIONS) {
                 let next = block.operations[index..].iter().take(PREFETCHED_OPERATIONS);
-                draft.prefetch(next.filter_map(|it| kv::Operation::from_bytes(it).ok()?.key()));
+                let key = |bytes| kv::Operation::from_bytes(bytes).ok()?.key();
+                pages = draft.prefetch(next.map(|bytes| key(bytes).unwrap_or_default()));
+            }
+            if let Some(page) = pages.get(index % PREFETCHED_OPERATIONS + 1) {
+                page.prefetch();
             }
             let signer = signers.of(index);
             let step = Step {

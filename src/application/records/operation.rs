@@ -161,9 +161,16 @@ impl Transaction {
             };
             transaction.conditions.push((key, condition));
         }
-        for _ in 0..cursor.u16()? {
-            let key = copy(cursor, KEY)?;
-            let value = read_some(cursor, |cursor| copy(cursor, VALUE))?;
+        // The changes share one copy of the input, instead of needing two allocations each.
+        let count = cursor.u16()?;
+        let (length, shared) = (cursor.rest().len(), Bytes::copy_from_slice(cursor.rest()));
+        let field = |cursor: &mut Cursor<'_>, bound: Bound| {
+            let (bytes, end) = (bound.read(cursor)?.len(), length - cursor.rest().len());
+            Ok::<_, FormError>(shared.slice(end - bytes..end))
+        };
+        for _ in 0..count {
+            let key = field(cursor, KEY)?;
+            let value = read_some(cursor, |cursor| field(cursor, VALUE))?;
             transaction.changes.push((key, value));
         }
         transaction.check_keys().map(|()| transaction)
@@ -171,7 +178,8 @@ impl Transaction {
 
     fn check_keys(&self) -> Result<(), FormError> {
         let mut keys = BTreeSet::new();
-        let is_each_once = self.changes.iter().all(|(key, _)| keys.insert(key));
+        let is_ascending = self.changes.is_sorted_by(|(one, _), (next, _)| one < next);
+        let is_each_once = is_ascending || self.changes.iter().all(|(key, _)| keys.insert(key));
         require(is_each_once, "the transaction changes a key twice")
     }
 }
@@ -212,6 +220,11 @@ impl Operation {
     /// Returns whether `bytes` has the tag of an operation that format 3 added.
     pub(super) fn has_format_3_tag(bytes: &[u8]) -> bool {
         matches!(bytes.first(), Some(CLAIM_SPACE..=REMOVE_ACCOUNT))
+    }
+
+    /// Returns whether `bytes` starts like a transaction with at least one condition.
+    pub(super) fn has_conditions(bytes: &[u8]) -> bool {
+        matches!(bytes, [TRANSACT, low, high, ..] if [*low, *high] != [0, 0])
     }
 
     /// Returns the number of conditions and changes, if `bytes` is a transaction. Unlike decoding

@@ -142,9 +142,10 @@ impl Version {
         !self.is_voted() && self.account() == account
     }
 
-    /// Appends the number, height, time and client, and then the signer's name with a u8 length
-    /// prefix. The rest is `00` for a deletion, or `01` followed by the value.
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
+    /// Appends all of the version's encoding except for the value, which follows it. That is the
+    /// number, height, time and client, the signer's name with a u8 length prefix, and then `00`
+    /// for a deletion or `01` for a value.
+    pub(super) fn write_metadata(&self, out: &mut Vec<u8>) {
         for number in [self.number, self.height, self.time_us] {
             out.extend_from_slice(&number.to_le_bytes());
         }
@@ -153,7 +154,6 @@ impl Version {
         out.push(u8::try_from(name.len()).expect("a signer's name must be shorter than 256 bytes"));
         out.extend_from_slice(name.as_bytes());
         out.push(self.value.is_some().into());
-        out.extend_from_slice(self.value.as_deref().unwrap_or_default());
     }
 
     /// Decodes a version. The key's values have been erased up to and including version number
@@ -195,16 +195,13 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// Encodes `oldest`, `forgotten`, `is_due` (u8) and the version as a row body.
-    pub(super) fn to_body(&self) -> Bytes {
-        let value = self.version.value.as_ref().map_or(0, Bytes::len);
-        let name = self.version.signer.as_ref().map_or(0, String::len);
-        let mut out = Vec::with_capacity(17 + 58 + name + value);
+    /// Appends all of the row's body that precedes the value. The body is `oldest`, `forgotten`,
+    /// `is_due` (u8) and the version.
+    pub(super) fn write_metadata(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.oldest.to_le_bytes());
         out.extend_from_slice(&self.forgotten.to_le_bytes());
         out.push(self.is_due.into());
-        self.version.write(&mut out);
-        out.into()
+        self.version.write_metadata(out);
     }
 
     pub(super) fn from_body(body: &Bytes) -> Result<Self, ReadError> {

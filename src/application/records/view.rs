@@ -67,6 +67,9 @@ impl Reader for View {
             let operation = kv::Operation::from_bytes(operation).ok();
             return operation.and_then(|it| it.read_key()).map_or(0, of_key);
         }
+        if !Operation::has_conditions(operation) {
+            return 0;
+        }
         let Ok(Operation::Transact(transaction)) = Operation::from_bytes(operation) else {
             return 0;
         };

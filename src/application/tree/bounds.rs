@@ -7,10 +7,14 @@ use std::cmp::Ordering;
 use std::ops::Range;
 use std::sync::Arc;
 
+use consortium_lanes::Region;
+
 /// The size of the header: the number of bounds and the length of the shared prefix (u32 each).
 const HEADER_BYTES: usize = 8;
 /// The size of a bound's slot: its head (u64) and the offset of its end (u32).
 const SLOT_BYTES: usize = 12;
+/// How much is requested in advance. It covers all bounds unless they are unusually long.
+const PREFETCHED_BYTES: usize = 512;
 
 /// The header, a slot for each bound, and the bounds. Versions of a node share them until one of
 /// its children is split or joined.
@@ -45,6 +49,14 @@ impl Bounds {
         &self.0
     }
 
+    pub(super) fn prefetch(&self) {
+        Region::of(&*self.0)
+            .first(PREFETCHED_BYTES)
+            .with_counts()
+            .prefetch();
+    }
+
+    #[inline]
     fn number(&self, offset: usize) -> usize {
         let bytes = self.0[offset..].first_chunk();
         u32::from_le_bytes(*bytes.expect("a number must lie within the bounds")) as usize

@@ -7,9 +7,10 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
 
+use bytes::Bytes;
+
 use super::super::Store;
 use super::leaf::Leaf;
-use super::page::Page;
 
 /// The approximate total size of the leaves that stay in memory. Tests use a small size, so that
 /// their few leaves are evicted too.
@@ -44,18 +45,19 @@ impl Cache {
         }
     }
 
-    /// Returns the page of a leaf that is probably about to change, and keeps it in memory so that
-    /// the change does not read it again. An oversized page is not kept.
-    pub(super) fn load(&mut self, leaf: &Arc<Leaf>) -> Page {
-        if let Some(page) = leaf.in_memory().clone() {
-            return page;
+    /// Returns the body of a row in a leaf that is probably about to change. The page stays in
+    /// memory unless it is oversized, so that the change does not read it again.
+    pub(super) fn load(&mut self, leaf: &Arc<Leaf>, key: &[u8]) -> Option<Bytes> {
+        if let Some(page) = &*leaf.in_memory() {
+            return page.get(key);
         }
         let page = leaf.page();
+        let body = page.get(key);
         if leaf.long_key().is_none() {
-            *leaf.in_memory() = Some(page.clone());
+            *leaf.in_memory() = Some(page);
             self.admit(leaf);
         }
-        page
+        body
     }
 
     /// Tracks a leaf whose page has come into memory, and evicts older leaves if necessary.

@@ -19,6 +19,7 @@ use super::cache::Cache;
 use super::fence;
 use super::node::{Inner, Node};
 use super::page::{Page, row_bytes, rows_in, write_row};
+use super::route::{Route, Visit};
 use super::unhashed::Unhashed;
 
 /// The maximum size of a leaf's rows. Together with the kind byte, they fill a 4 KiB page.
@@ -37,13 +38,19 @@ pub(super) fn apply(
     cache: &mut Cache,
     fences: &mut Vec<Change>,
 ) -> Node {
+    let mut route = Route::new(root, edits);
+    let Some(first) = route.next(root.level(), edits.len()) else {
+        return root.clone();
+    };
     let mut editor = Editor {
+        route,
+        edits,
         unhashed: Unhashed::new(cache),
         fences,
         stack: Vec::new(),
         rows: Vec::new(),
     };
-    editor.edit(&[], root, edits);
+    editor.edit(&[], first);
     while editor.stack.len() > 1 {
         editor.cut_children(0);
     }
@@ -62,6 +69,8 @@ struct Placed<'a> {
 }
 
 struct Editor<'a, 'b> {
+    route: Route<'a>,
+    edits: &'b [Change],
     unhashed: Unhashed<'b>,
     fences: &'b mut Vec<Change>,
     /// The nodes that have no parent yet, in key order. Those of the lowest level are on top.
@@ -71,31 +80,24 @@ struct Editor<'a, 'b> {
 }
 
 impl<'a> Editor<'a, '_> {
-    /// Applies `edits` to `node`, and pushes the resulting nodes of the same level.
-    fn edit(&mut self, low: &'a [u8], node: &'a Node, mut edits: &[Change]) {
-        let Node::Inner(inner) = node else {
-            merge_rows(node.whole_page().row_bytes(), edits, &mut self.rows);
-            return self.cut_rows(low.into());
-        };
-        inner.prefetch_children();
-        let (start, mut is_split, mut next) = (self.stack.len(), false, 0);
-        while let Some((key, _)) = edits.first() {
-            let index = inner.bounds.child_of(key);
-            self.keep(inner, next..index);
-            next = index + 1;
-            let mut count = edits.len();
-            if count > 1 && next < inner.below.len() {
-                let high = inner.bounds.get(next);
-                count = 1 + edits[1..].partition_point(|(key, _)| &key[..] < high);
+    /// Applies the edits of `visit` to its node, and pushes the resulting nodes of the same level.
+    fn edit(&mut self, low: &'a [u8], visit: Visit<'a>) {
+        let inner = match visit.node {
+            Node::Inner(inner) => inner,
+            Node::Leaf(leaf) => {
+                let (edits, rows) = (&self.edits[visit.edits], &mut self.rows);
+                leaf.with_page(|page| merge_rows(page.row_bytes(), edits, rows));
+                return self.cut_rows(low.into());
             }
+            Node::Missing => unreachable!("a member's own tree must have no missing page"),
+        };
+        let (start, mut is_split, mut next) = (self.stack.len(), false, 0);
+        while let Some(child) = self.route.next(inner.level - 1, visit.edits.end) {
+            self.keep(inner, next..child.index);
+            next = child.index + 1;
             let before = self.stack.len();
-            self.edit(
-                inner.bounds.get(index),
-                &inner.below[index],
-                &edits[..count],
-            );
+            self.edit(inner.bounds.get(child.index), child);
             is_split |= self.stack.len() > before + 1;
-            edits = &edits[count..];
         }
         self.keep(inner, next..inner.below.len());
         self.join(start);
@@ -174,8 +176,8 @@ impl<'a> Editor<'a, '_> {
 }
 
 fn fit_one([left, right]: [&Node; 2]) -> bool {
-    if let Node::Inner(_) = left {
-        return left.below().len() + right.below().len() <= CHILDREN_JOINED;
+    if let [Node::Inner(left), Node::Inner(right)] = [left, right] {
+        return usize::from(left.width) + usize::from(right.width) <= CHILDREN_JOINED;
     }
     let (one, other) = (left.bytes(), right.bytes());
     one + other <= LEAF_BYTES_JOINED || one == 0 || other == 0

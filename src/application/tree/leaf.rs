@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
+use consortium_lanes::Region;
 
 use super::super::{Store, Stored};
 use super::edit::LEAF_BYTES_MAX;
@@ -118,6 +119,22 @@ impl Leaf {
     /// Returns the page if it is in memory.
     pub(super) fn in_memory(&self) -> MutexGuard<'_, Option<Page>> {
         self.page.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the memory of the page, which is empty if the page is on disk or oversized.
+    pub(super) fn page_region(&self) -> Region {
+        let page = self.in_memory();
+        let page = page.as_ref().filter(|_| self.long.is_none());
+        page.map_or_else(Region::default, |page| Region::of(&page.bytes()[..]))
+    }
+
+    /// Passes the page to `read`. Unlike [`Leaf::page`], this does not share a page in memory,
+    /// which would allocate its reference count.
+    pub(super) fn with_page<T>(&self, read: impl FnOnce(&Page) -> T) -> T {
+        if let Some(page) = &*self.in_memory() {
+            return read(page);
+        }
+        read(&self.page())
     }
 
     /// Removes the page from memory if it has been stored.

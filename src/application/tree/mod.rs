@@ -18,17 +18,18 @@ mod leaf;
 mod load;
 mod node;
 mod page;
+mod route;
 mod unhashed;
 mod walk;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::hint::black_box;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
+use consortium_lanes::Region;
 
 pub(crate) use self::cache::Cache;
 pub(crate) use self::edit::LEAF_BYTES_MAX;
@@ -37,10 +38,12 @@ use self::node::{Child, Leaf, Node};
 pub(crate) use self::page::{BODY, Page, read_row, write_row};
 pub(crate) use self::walk::{Missing, Walk};
 use super::Change;
-use super::prefetch::prefetch;
 
 /// The first byte of a key that records a page boundary (a fence).
 const FENCE: u8 = b'!';
+
+/// The number of inner levels that have too many nodes for the processor's cache in a large tree.
+const COLD_LEVELS: u8 = 2;
 
 /// Returns the key that records a page boundary, given the page's level and lower bound.
 fn fence(level: u8, low: &[u8]) -> Bytes {
@@ -78,9 +81,7 @@ impl Found<'_> {
 
     /// Returns the row's body, and keeps its leaf in `cache` for the change that usually follows.
     pub(crate) fn load(&self, cache: &mut Cache) -> Option<Bytes> {
-        self.may_exist()
-            .then(|| cache.load(self.leaf))?
-            .get(self.key)
+        self.may_exist().then(|| cache.load(self.leaf, self.key))?
     }
 
     fn may_exist(&self) -> bool {
@@ -115,7 +116,9 @@ impl Tree {
     /// Returns the body of the row with this `key`.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
         let found = self.find(key);
-        found.may_exist().then(|| found.leaf.page())?.get(key)
+        found
+            .may_exist()
+            .then(|| found.leaf.with_page(|page| page.get(key)))?
     }
 
     /// Finds the leaf in which `key` belongs, without reading it.
@@ -130,36 +133,33 @@ impl Tree {
         }
     }
 
-    /// Loads the nodes that lead to a few dozen `keys` into the processor's cache. The lookups
-    /// advance in step, so that their cache misses overlap. This never reads the disk.
-    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) {
+    /// Loads the nodes that lead to a few dozen `keys` into the processor's cache, and returns the
+    /// memory of each key's page. The lookups advance in step, so that their cache misses overlap.
+    /// This never reads the disk.
+    pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<Region> {
         let mut walks = Vec::from_iter(keys.map(|key| (&self.root, key)));
-        for _ in 0..self.root.level() {
-            for (node, _) in &walks {
+        for level in (1..=self.root.level()).rev() {
+            // The few nodes of the higher levels are in the cache anyway.
+            let is_cold = level <= COLD_LEVELS;
+            for (node, _) in walks.iter().filter(|_| is_cold) {
                 if let Node::Inner(inner) = node {
-                    prefetch(inner.bounds.bytes());
-                    inner.below.iter().step_by(3).for_each(|child| {
-                        black_box(matches!(child, Node::Missing));
-                    });
+                    inner.bounds.prefetch();
                 }
             }
             for (node, key) in &mut walks {
                 if let Node::Inner(inner) = node {
                     *node = &inner.below[inner.bounds.child_of(key)];
+                    if level <= COLD_LEVELS + 1 {
+                        node.prefetch();
+                    }
                 }
             }
         }
-        for (node, _) in &walks {
-            black_box(node.long_key().is_some());
-        }
-        for (node, _) in walks {
-            if let Node::Leaf(leaf) = node
-                && leaf.long_key().is_none()
-                && let Some(page) = &*leaf.in_memory()
-            {
-                prefetch(page.bytes());
-            }
-        }
+        let region = |(node, _): (&Node, _)| match node {
+            Node::Leaf(leaf) => leaf.page_region(),
+            Node::Inner(_) | Node::Missing => Region::default(),
+        };
+        walks.into_iter().map(region).collect()
     }
 
     /// Estimates the cost of reading a long value, without reading the disk. A row that is too long

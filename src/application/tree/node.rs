@@ -4,16 +4,25 @@
 //! An inner node does not store its page, which is encoded from the children's bounds and hashes
 //! when it is hashed or put into a proof. A node's contents never change.
 
-use std::hint::black_box;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use consortium_crypto::Digest;
+use consortium_lanes::Region;
+use smallvec::SmallVec;
 
 use super::bounds::Bounds;
+use super::edit::CHILDREN_MAX;
 pub(super) use super::leaf::Leaf;
 use super::page::{Page, write_inner};
 use super::walk::Missing;
+
+/// The size of the first fields of a leaf or an inner node, which rewriting its parent reads.
+const SUMMARY_BYTES: usize = 48;
+
+/// The children of an inner node. Only a node from a forged proof or snapshot has too many to be
+/// stored inline.
+pub(super) type Below = SmallVec<[Node; CHILDREN_MAX]>;
 
 /// An immutable, reference-counted subtree.
 #[derive(Clone, Debug)]
@@ -37,23 +46,26 @@ pub(super) struct Child {
 pub(super) struct Inner {
     /// The total size of the rows below.
     bytes: u64,
-    /// The children, one for each of the bounds.
-    pub(super) below: Box<[Node]>,
     /// The page's hash, which `Unhashed` sets before the node is part of a tree.
     pub(super) hash: OnceLock<Digest>,
     pub(super) level: u8,
+    /// The number of children, up to 255.
+    pub(super) width: u8,
     pub(super) bounds: Bounds,
     /// The page as a proof contains it. Such a node has no bounds, and is read through this page.
     proved: Option<Box<Page>>,
+    /// The children, one for each of the bounds.
+    pub(super) below: Below,
 }
 
 impl Inner {
     /// Creates a node whose hash the caller will set.
-    pub(super) fn unhashed(bounds: Bounds, below: Box<[Node]>) -> Self {
+    pub(super) fn unhashed(bounds: Bounds, below: Below) -> Self {
         Self {
             bytes: below.iter().map(Node::bytes).sum(),
             hash: OnceLock::new(),
             level: below.first().map_or(0, Node::level).saturating_add(1),
+            width: below.len().try_into().unwrap_or(u8::MAX),
             below,
             bounds,
             proved: None,
@@ -73,11 +85,12 @@ impl Inner {
             None => Page::written(|out| self.write_page(out)),
         }
     }
+}
 
-    /// Loads the children's sizes and hashes into the processor's cache, with overlapping misses.
-    pub(super) fn prefetch_children(&self) {
-        let first_and_last = |child: &Node| child.bytes() ^ u64::from(child.hash().0[31]);
-        black_box(self.below.iter().map(first_and_last).fold(0, |a, b| a ^ b));
+impl Drop for Inner {
+    fn drop(&mut self) {
+        // Otherwise each child's reference count would be fetched only after the one before.
+        self.below.iter().for_each(Node::prefetch_summary);
     }
 }
 
@@ -92,12 +105,42 @@ impl Node {
     }
 
     /// Creates an inner node from a page in a proof and its children.
-    pub(super) fn proved(page: Page, below: Box<[Node]>) -> Self {
-        Self::Inner(Arc::new(Inner {
-            hash: page.hash().into(),
-            proved: Some(Box::new(page)),
-            ..Inner::unhashed(Bounds::new(std::iter::empty()), below)
-        }))
+    pub(super) fn proved(page: Page, below: Below) -> Self {
+        let mut inner = Inner::unhashed(Bounds::new(std::iter::empty()), below);
+        (inner.hash, inner.proved) = (page.hash().into(), Some(Box::new(page)));
+        Self::Inner(Arc::new(inner))
+    }
+
+    #[inline]
+    fn region(&self) -> Region {
+        match self {
+            Self::Leaf(leaf) => Region::of(&**leaf),
+            Self::Inner(inner) => Region::of(&**inner),
+            Self::Missing => Region::default(),
+        }
+    }
+
+    /// Requests the node's own memory.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        self.region().with_counts().prefetch();
+    }
+
+    #[inline]
+    fn prefetch_summary(&self) {
+        self.region().first(SUMMARY_BYTES).with_counts().prefetch();
+    }
+
+    /// Requests the memory that rewriting the node reads, apart from the node itself.
+    pub(super) fn prefetch_contents(&self) {
+        match self {
+            Self::Leaf(leaf) => leaf.page_region().prefetch(),
+            Self::Inner(inner) => {
+                inner.bounds.prefetch();
+                inner.below.iter().for_each(Node::prefetch_summary);
+            }
+            Self::Missing => {}
+        }
     }
 
     #[inline]
