@@ -166,7 +166,7 @@ impl Kv {
         // `changes` always has the latest value, whether or not it has been applied to the map.
         match self.changes.get(key) {
             Some(changed) => changed.clone(),
-            None => self.view.map.value_at(&key_path(key)),
+            None => self.view.map.read(key),
         }
     }
 
@@ -223,7 +223,7 @@ impl Kv {
     }
 
     fn apply_edits(&mut self) {
-        self.view.map.apply(&Edit::all(&mem::take(&mut self.edits)));
+        self.view.map.change_all(&mem::take(&mut self.edits));
         self.waiting = 0;
     }
 

@@ -44,7 +44,7 @@ impl Reader for View {
     }
 
     fn query(&self, request: &[u8]) -> Result<Vec<u8>, QueryError> {
-        let value = self.map.value_at(&key_path(requested_key(request)?));
+        let value = self.map.read(requested_key(request)?);
         Ok(value.map_or_else(|| vec![0], |value| [&[1], &value[..]].concat()))
     }
 

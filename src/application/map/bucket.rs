@@ -98,7 +98,7 @@ impl Bucket {
         self.0[0].into()
     }
 
-    /// Returns whether this bucket and `other` are few enough entries for one bucket.
+    /// Returns whether this bucket and `other` together have few enough entries for one bucket.
     pub(super) fn can_join(&self, other: &Self) -> bool {
         self.len() + other.len() <= ENTRIES_MAX
     }

@@ -41,6 +41,7 @@ use self::nodes::Root;
 pub use self::proof::{MapProof, PROOF_BYTES_MAX, ProofError};
 use self::update::{Size, update};
 use self::value_cache::ValueCache;
+use super::Change;
 use super::read::Bound;
 
 /// The maximum length of a key in bytes. Decoders reject longer keys.
@@ -96,7 +97,7 @@ pub struct Map {
     root: Option<Arc<Root>>,
     size: Size,
     /// Whether the map stores only the digests of its keys and values.
-    is_digests: bool,
+    stores_only_digests: bool,
     value_cache: ValueCache,
 }
 
@@ -107,10 +108,11 @@ impl Map {
     }
 
     /// Creates an empty map that stores only digests, but has the same root as one with values.
-    /// Each value counts as 32 in [`Map::bytes`], and keys and values read as empty.
+    /// Each value counts as 32 in [`Map::bytes`], and keys and values read as empty. Results of
+    /// formats 1 and 2 depend on that count, so it must not change.
     pub(crate) fn of_digests() -> Self {
         Self {
-            is_digests: true,
+            stores_only_digests: true,
             ..Self::default()
         }
     }
@@ -131,7 +133,7 @@ impl Map {
     }
 
     /// Returns the value of `key`. A short value is copied into a cache that lasts until the map
-    /// changes or is dropped.
+    /// changes or is dropped, so prefer [`Map::read`] for a map that is kept for long.
     pub fn get(&self, key: &[u8]) -> Option<&Bytes> {
         let path = key_path(key);
         self.find(&path, |bucket, entry| {
@@ -139,9 +141,14 @@ impl Map {
         })
     }
 
-    /// Like [`Map::get`], but returns a slice.
+    /// Like [`Map::get`], but returns a slice. It fills the same cache.
     pub fn value(&self, key: &[u8]) -> Option<&[u8]> {
         self.get(key).map(|value| &value[..])
+    }
+
+    /// Returns the value of `key` without caching it. A short value is copied.
+    pub fn read(&self, key: &[u8]) -> Option<Bytes> {
+        self.value_at(&key_path(key))
     }
 
     /// Returns the value of the key whose digest is `path`, without caching it.
@@ -181,6 +188,13 @@ impl Map {
         self.replace(key, None)
     }
 
+    /// Sets each key to its value, or removes it if the value is `None`. If a key appears several
+    /// times, its last change wins. This is much faster than one [`Map::insert`] for each key,
+    /// because every call hashes the paths that it has changed.
+    pub fn change_all(&mut self, changes: &[Change]) {
+        self.apply(&Edit::all(changes));
+    }
+
     fn replace(&mut self, key: &[u8], value: Option<&[u8]>) -> Option<Bytes> {
         let change = [(key, value)];
         let edits = Edit::all(&change);
@@ -202,7 +216,7 @@ impl Map {
             let root = update(
                 self.root.as_deref(),
                 edits,
-                !self.is_digests,
+                !self.stores_only_digests,
                 &mut self.size,
             );
             self.root = root.map(Arc::new);

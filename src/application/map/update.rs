@@ -155,10 +155,10 @@ impl<'a> Update<'a> {
             Node::Bucket(bucket) => return self.rewrite(&[bucket], Some(old), edits),
             Node::Branch(branch) => branch,
         };
-        // The edits are sorted, so if any path leaves the subtree's common prefix, the first or the
+        // The edits are sorted, so if any path diverges from the common prefix, the first or the
         // last one does so earliest.
-        let leaving = |edit: &Edit<'_>| self.leaves_at(old.0, branch, &edit.path);
-        let earliest = leaving(first).min(leaving(last));
+        let diverging = |edit: &Edit<'_>| self.diverging_bit(old.0, branch, &edit.path);
+        let earliest = diverging(first).min(diverging(last));
         let (bit, sides) = match Some(earliest).filter(|bit| *bit < branch.bit()) {
             Some(bit) if side(&self.any_path(old.0), bit) == 0 => (bit, [Some(old), None]),
             Some(bit) => (bit, [None, Some(old)]),
@@ -191,9 +191,9 @@ impl<'a> Update<'a> {
     }
 
     /// Returns the first bit in which `path` differs from a path below `branch`. Only a result
-    /// below the branch's own bit means that `path` leaves the subtree.
+    /// below the branch's own bit means that `path` is outside the subtree.
     #[inline]
-    fn leaves_at(&self, id: Id, branch: &Branch, path: &Digest) -> u8 {
+    fn diverging_bit(&self, id: Id, branch: &Branch, path: &Digest) -> u8 {
         match (branch.prefix ^ prefix(path)).leading_zeros() {
             32 if branch.bit() > 32 => first_difference(path, &self.any_path(id)).unwrap_or(255),
             bit => bit as u8,
@@ -231,7 +231,7 @@ impl<'a> Update<'a> {
         let mut entries = mem::take(&mut self.entries);
         entries.clear();
         let mut edits = edits.iter().peekable();
-        let mut lone = None;
+        let mut unchanged = None;
         for bucket in buckets {
             for entry in bucket.entries() {
                 let path = entry.path();
@@ -248,13 +248,13 @@ impl<'a> Update<'a> {
                     self.size.bytes -= self.entry_bytes(edit.key, entry.value);
                     entries.extend(self.add(edit));
                 } else {
-                    lone = old.filter(|_| bucket.len() == 1).zip(Some(entry.path));
+                    unchanged = old.filter(|_| bucket.len() == 1).zip(Some(entry.path));
                     entries.push(entry);
                 }
             }
         }
         edits.for_each(|edit| entries.extend(self.add(edit)));
-        let subtree = (!entries.is_empty()).then(|| self.build(&entries, lone));
+        let subtree = (!entries.is_empty()).then(|| self.build(&entries, unchanged));
         self.entries = entries;
         subtree
     }
@@ -281,10 +281,14 @@ impl<'a> Update<'a> {
         (key.len() + if self.has_values { value.len() } else { 32 }) as u64
     }
 
-    /// Builds the subtree for `entries`. `lone` is an old bucket and the path of its only entry,
-    /// which is unchanged. That bucket is kept if possible, so that a long value is not copied.
-    fn build(&mut self, entries: &[Entry<'a>], lone: Option<(Old<'a>, &[u8; 32])>) -> Subtree<'a> {
-        if let ([entry], Some((old, path))) = (entries, lone)
+    /// Builds the subtree for `entries`. `unchanged` is an old bucket with one unchanged entry, and
+    /// that entry's path. The bucket is kept if possible, so that a long value is not copied.
+    fn build(
+        &mut self,
+        entries: &[Entry<'a>],
+        unchanged: Option<(Old<'a>, &[u8; 32])>,
+    ) -> Subtree<'a> {
+        if let ([entry], Some((old, path))) = (entries, unchanged)
             && entry.path == path
         {
             return old.into();
@@ -296,7 +300,7 @@ impl<'a> Update<'a> {
         }
         let (bit, low_count) = fork(entries).expect("a single entry must fit in a bucket");
         let (low, high) = entries.split_at(low_count);
-        let sides = [self.build(low, lone), self.build(high, lone)];
+        let sides = [self.build(low, unchanged), self.build(high, unchanged)];
         self.branch(bit, prefix(&entries[0].path()), sides)
     }
 

@@ -118,26 +118,26 @@ impl Draft {
         Some(Head::from_body(&body).expect("a stored entry must decode"))
     }
 
-    /// Like [`Draft::head`], but first passes the row's leaf and its buffered size to `pay`, which
-    /// can refuse the read. The leaf then stays in memory for the change that usually follows.
-    pub(super) fn paid_head<E>(
+    /// Like [`Draft::head`], but first passes the row's leaf and its buffered size to `charge`,
+    /// which can refuse the read. The leaf then stays in memory for the change that may follow.
+    pub(super) fn metered_head<E>(
         &mut self,
         key: &[u8],
-        pay: impl FnOnce(Place, Option<u64>) -> Result<(), E>,
+        charge: impl FnOnce(Place, Option<u64>) -> Result<(), E>,
     ) -> Result<Option<Head>, E> {
         let row = &mut self.scratch;
         row.clear();
         row.push(ENTRY);
         row.extend_from_slice(key);
         let (found, buffered) = (self.state.tree.find(row), self.rows.get(row));
-        pay(found.place(), buffered.map(body_bytes))?;
+        charge(found.place(), buffered.map(body_bytes))?;
         let body = buffered.cloned();
         let body = body.unwrap_or_else(|| found.load(&mut self.cache));
         Ok(body.map(|body| Head::from_body(&body).expect("a stored entry must decode")))
     }
 
-    /// Loads the way to the newest versions of a few dozen `keys` into the processor's cache, and
-    /// returns the memory of their pages.
+    /// Prefetches the tree nodes for the newest versions of a few dozen `keys`, and returns the
+    /// memory of their pages.
     pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]>) -> Vec<Region> {
         let (mut rows, mut ends) = (Vec::new(), vec![0]);
         for key in keys {

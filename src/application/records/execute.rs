@@ -232,7 +232,7 @@ impl Step<'_, '_> {
     /// Returns the newest version of `key`, after counting the work of reading or changing it.
     fn head(&mut self, key: &[u8], is_written: bool) -> Result<Option<Head>, Outcome> {
         let (meter, applications) = (&mut self.meter, self.draft.applications);
-        self.draft.paid_head(key, |place, buffered| {
+        self.draft.metered_head(key, |place, buffered| {
             meter.touch_at(applications, place, buffered, is_written)
         })
     }

@@ -53,7 +53,8 @@ impl Cache {
         }
         let page = leaf.page();
         let body = page.get(key);
-        if leaf.long_key().is_none() {
+        // If the store is full, nothing can be evicted, and reads must not fill the memory.
+        if leaf.long_key().is_none() && self.held <= MEMORY_BYTES {
             *leaf.in_memory() = Some(page);
             self.admit(leaf);
         }

@@ -39,6 +39,7 @@ pub(super) fn apply(
     fences: &mut Vec<Change>,
 ) -> Node {
     let mut route = Route::new(root, edits);
+    // An empty batch must not even join the children of the root.
     let Some(first) = route.next(root.level(), edits.len()) else {
         return root.clone();
     };

@@ -264,6 +264,8 @@ fn pages_and_their_boundaries_are_those_of_the_previous_editor() {
             oracle = editor.root(&oracle, &edits);
             assert_eq!(tree.root(), oracle.hash(), "seed {seed}, round {round}");
             assert_eq!(fences, expected, "seed {seed}, round {round}");
+            tree.apply(&[], &mut cache, &mut fences);
+            assert_eq!((tree.root(), &fences), (oracle.hash(), &expected));
             tree.prefetch(edits.iter().map(|(key, _)| &key[..]));
             for (key, body) in edits.iter().step_by(7) {
                 assert_eq!(&tree.get(key), body, "seed {seed}, round {round}");
@@ -323,4 +325,21 @@ fn a_leaf_can_be_made_from_its_stored_page_without_a_read() {
     assert_eq!((tree.root(), tree.bytes()), (page.hash(), 7));
     assert_eq!(store.reads.load(Ordering::Relaxed), 0);
     assert_eq!(tree.get(b"k"), Some(Bytes::new()));
+}
+
+#[test]
+fn reads_keep_no_leaves_in_memory_while_the_store_is_full() {
+    let store = Arc::new(Counted::default());
+    let mut subject = Subject {
+        cache: Cache::new(store.clone()),
+        ..Subject::default()
+    };
+    subject.apply((0..500).map(|number| set(number, 500)));
+    store.is_full.store(true, Ordering::Relaxed);
+    subject.apply((500..600).map(|number| set(number, 500)));
+    for _ in 0..3 {
+        let body = subject.tree.find(&key(7)).load(&mut subject.cache);
+        assert_eq!(body, set(7, 500).1);
+    }
+    assert_eq!(store.reads.load(Ordering::Relaxed), 3);
 }

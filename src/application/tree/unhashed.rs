@@ -62,7 +62,8 @@ impl<'a> Unhashed<'a> {
         self.hash(0);
     }
 
-    /// Hashes the leaves, and then each level until one has fewer than `nodes_min` nodes.
+    /// Hashes the leaves, and then each level until one has fewer than `nodes_min` nodes. The
+    /// levels above that one must wait too, because their pages contain its hashes.
     fn hash(&mut self, nodes_min: usize) {
         let pages = Vec::from_iter(self.leaves.iter().map(|leaf| leaf.in_memory()));
         let inputs = pages.iter().map(|page| {

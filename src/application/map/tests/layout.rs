@@ -52,7 +52,7 @@ fn roots_proofs_and_pieces_are_those_of_the_previous_layout_in_every_clone() {
             let from = rng.random_range(0..versions.len());
             let (mut map, mut digests, mut oracle) = versions[from].clone();
             let changes = any_changes(&mut rng, if round < 25 { 0.1 } else { 0.9 });
-            map.apply(&Edit::all(&changes));
+            map.change_all(&changes);
             digests.apply(&Edit::all(&changes));
             oracle.apply(&changes);
             assert_eq!(map.root(), oracle.root(), "seed {seed}");
@@ -64,7 +64,7 @@ fn roots_proofs_and_pieces_are_those_of_the_previous_layout_in_every_clone() {
 
             let (map, digests, oracle) = &versions[0];
             for key in (0..10).map(|_| any_key(&mut rng)) {
-                let (proof, value) = (oracle.prove(&key), map.get(&key).cloned());
+                let (proof, value) = (oracle.prove(&key), map.read(&key));
                 assert_eq!(map.prove(&key), proof, "seed {seed}");
                 assert_eq!(digests.prove_with(&key, value), proof, "seed {seed}");
             }
