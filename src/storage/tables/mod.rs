@@ -13,6 +13,7 @@ mod damage;
 mod guard;
 mod marker;
 mod memory;
+mod page_file;
 mod redb;
 mod seal;
 #[cfg(feature = "sled")]
@@ -27,6 +28,7 @@ use std::path::Path;
 use checked::Edit;
 use checked::{Checked, Engine, bytes_below};
 pub use damage::{damaged_tables, remade_tables, remove_tables};
+pub use page_file::{PAGE_FILE, PageFile, PageSlot, TEMPORARY_PAGE_FILE};
 #[cfg(any(test, feature = "testing"))]
 pub use tapped::Tapped;
 pub use verify::{TablesReport, verify_tables};
@@ -325,6 +327,13 @@ pub fn open_tables(
         Ok(store)
     })?;
     Ok(Box::new(Checked::new(dir, store, names)))
+}
+
+/// Returns whether the pages of the tables in `dir` should be verified at startup, under the same
+/// rule as their rows. Call this before [`open_tables`], which removes the record of a clean
+/// shutdown.
+pub fn pages_need_verification(dir: &Path) -> bool {
+    !seal::exists(dir) && bytes_below(dir).is_ok_and(|bytes| bytes <= VERIFIED_BYTES_MAX)
 }
 
 /// Returns whether the engine's own integrity check can be skipped. It is skipped if the files

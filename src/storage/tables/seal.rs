@@ -12,8 +12,10 @@ use std::path::Path;
 use consortium_util::fs::{draft_path, replace_file, sync_dir};
 
 use super::super::store::remove;
+use super::checked::bytes_below;
 use super::damage::REMADE_FILE;
 use super::marker::MARKER_FILE;
+use super::page_file::PAGE_FILE;
 
 const SEAL_FILE: &str = "SEAL";
 const HEAD: &str = "consortium seal 1";
@@ -35,6 +37,11 @@ struct Sums {
 /// A difference from the seal: the file, the offset and a description.
 pub(super) type Difference = (String, u64, String);
 
+/// Returns whether the tables in `dir` have a seal.
+pub(super) fn exists(dir: &Path) -> bool {
+    dir.join(SEAL_FILE).exists()
+}
+
 /// Durably removes the seal (the recorded checksums), after which the files may be modified.
 pub(super) fn unseal(dir: &Path) -> io::Result<()> {
     if remove(&dir.join(SEAL_FILE))? {
@@ -50,11 +57,17 @@ pub(super) fn write(dir: &Path) -> io::Result<bool> {
     // Remove a temporary file left by a failed attempt. Otherwise the checksums would include that
     // file, which disappears when the seal is written.
     remove(&draft_path(&dir.join(SEAL_FILE)))?;
-    let mut files = BTreeMap::new();
-    sum_folder(dir, "", &mut files)?;
-    if files.values().map(|sums| sums.bytes).sum::<u64>() > SEALED_BYTES_MAX {
+    if bytes_below(dir)? > SEALED_BYTES_MAX {
         return Ok(false);
     }
+    // Pages that no commit refers to may not have been synced, and the checksums cover them too.
+    match File::open(dir.join(PAGE_FILE)) {
+        Ok(pages) => pages.sync_data()?,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        Err(error) => return Err(error),
+    }
+    let mut files = BTreeMap::new();
+    sum_folder(dir, "", &mut files)?;
     replace_file(&dir.join(SEAL_FILE), text(&files).as_bytes())?;
     Ok(true)
 }

@@ -1,0 +1,299 @@
+//! A file of pages, in which an application keeps the data that does not fit in memory.
+//!
+//! Each page has a [`PageSlot`], and its space is free again when that handle is dropped. The file
+//! has no header and no index. A page survives a restart only if the caller stores its address in
+//! the tables and claims it again at the next start. The address contains the page's checksum, so a
+//! write that was lost or went to the wrong place is detected too.
+//!
+//! Invariants:
+//! - The bytes of a page never change while its handle exists. A caller is therefore safe from
+//!   crashes if it syncs before it stores an address, and keeps each handle until the tables
+//!   durably stop referring to it.
+//! - Space that the file had when it was opened is not reused before [`PageFile::reclaim`].
+
+mod free_space;
+#[cfg(test)]
+mod tests;
+
+use std::fs::{self, File};
+use std::io::{self, IoSlice};
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use bytes::Bytes;
+use consortium_util::fs::sync_dir;
+
+use self::free_space::FreeSpace;
+use super::{TableError, damage, failed};
+
+/// The name of the file in the directory of the tables.
+pub const PAGE_FILE: &str = "pages";
+/// The name of a temporary page file between its creation and its removal.
+pub const TEMPORARY_PAGE_FILE: &str = "scratch.tmp";
+/// Space is allocated in blocks of the file system's size. A write then never has to read a block
+/// first, and a torn write cannot damage another page.
+const BLOCK_BYTES: u64 = 4096;
+static ZEROS: [u8; BLOCK_BYTES as usize] = [0; _];
+
+/// An open page file. Clones refer to the same file, and any thread may use them.
+#[derive(Clone, Debug)]
+pub struct PageFile(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    file: File,
+    /// The directory of the tables, or `None` if the file is temporary.
+    dir: Option<PathBuf>,
+    free: Mutex<FreeSpace>,
+    /// The pages that have been claimed since the file was opened.
+    claimed: Mutex<Vec<Address>>,
+    is_dirty: AtomicBool,
+    /// The first failure of a sync. The operating system reports a write error only once, so a
+    /// later sync that succeeds would prove nothing.
+    poison: OnceLock<TableError>,
+    damage: OnceLock<TableError>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Address {
+    block: u64,
+    bytes: u32,
+    checksum: u32,
+}
+
+impl Address {
+    fn blocks(&self) -> u64 {
+        blocks_for(self.bytes as usize)
+    }
+}
+
+fn blocks_for(bytes: usize) -> u64 {
+    (bytes as u64).div_ceil(BLOCK_BYTES).max(1)
+}
+
+/// The handle of one page. Dropping it frees the page's space.
+#[derive(Debug)]
+pub struct PageSlot {
+    shared: Arc<Shared>,
+    address: Address,
+}
+
+impl PageFile {
+    /// Opens or creates the page file of the tables in `dir`.
+    pub fn open(dir: &Path) -> Result<Self, TableError> {
+        let open = || {
+            let mut options = File::options();
+            let options = options.read(true).write(true).create(true).truncate(false);
+            let file = options.open(dir.join(PAGE_FILE))?;
+            sync_dir(dir)?;
+            Self::new(file, Some(dir.into()))
+        };
+        open().map_err(failed(PAGE_FILE, "open"))
+    }
+
+    /// Creates a page file on the file system that contains `dir`. It has no name, so it disappears
+    /// with the process.
+    pub fn temporary(dir: &Path) -> io::Result<Self> {
+        let (path, mut options) = (dir.join(TEMPORARY_PAGE_FILE), File::options());
+        let options = options.read(true).write(true).create(true).truncate(true);
+        let file = options.mode(0o600).open(&path)?;
+        fs::remove_file(path)?;
+        Self::new(file, None)
+    }
+
+    fn new(file: File, dir: Option<PathBuf>) -> io::Result<Self> {
+        let blocks = file.metadata()?.len().div_ceil(BLOCK_BYTES);
+        Ok(Self(Arc::new(Shared {
+            file,
+            dir,
+            free: Mutex::new(FreeSpace::after(blocks)),
+            claimed: Mutex::default(),
+            is_dirty: AtomicBool::new(false),
+            poison: OnceLock::new(),
+            damage: OnceLock::new(),
+        })))
+    }
+
+    /// Returns the handle of a page that an earlier process wrote, given its
+    /// [`PageSlot::address`]. Each page must be claimed once, and before [`PageFile::reclaim`].
+    pub fn claim(&self, address: [u8; 16]) -> PageSlot {
+        let number = u128::from_le_bytes(address);
+        let address = Address {
+            block: number as u64,
+            bytes: (number >> 64) as u32,
+            checksum: (number >> 96) as u32,
+        };
+        lock(&self.0.claimed).push(address);
+        self.slot(address)
+    }
+
+    fn slot(&self, address: Address) -> PageSlot {
+        let shared = Arc::clone(&self.0);
+        PageSlot { shared, address }
+    }
+
+    /// Frees all space that has not been claimed, and shortens the file if it ends with such space.
+    /// This must be called before the first write. If `verifies` is set, every claimed page is also
+    /// compared with its checksum.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`TableError::Damaged`] if a claimed page is missing or damaged, or if two overlap.
+    pub fn reclaim(&self, verifies: bool) -> Result<(), TableError> {
+        let mut claimed = std::mem::take(&mut *lock(&self.0.claimed));
+        claimed.sort_unstable();
+        let size = self.0.file.metadata().map(|found| found.len());
+        let size = size.map_err(failed(PAGE_FILE, "get the size"))?;
+        let (mut end, mut gaps) = (0, Vec::new());
+        for address in &claimed {
+            let offset = address.block.saturating_mul(BLOCK_BYTES);
+            if offset.saturating_add(address.bytes.into()) > size {
+                return Err(self
+                    .0
+                    .damaged(address, "the file ends before this page does"));
+            }
+            if address.block < end {
+                return Err(self.0.damaged(address, "two pages overlap"));
+            }
+            if verifies {
+                self.0.read(address)?;
+            }
+            gaps.extend((address.block > end).then(|| (end, address.block - end)));
+            end = address.block + address.blocks();
+        }
+        if size > end * BLOCK_BYTES {
+            let shortened = self.0.file.set_len(end * BLOCK_BYTES);
+            shortened.map_err(failed(PAGE_FILE, "shorten the file"))?;
+        }
+        let mut free = FreeSpace::after(end);
+        for (first, blocks) in gaps {
+            free.release(first, blocks);
+        }
+        *lock(&self.0.free) = free;
+        Ok(())
+    }
+
+    /// Writes `pages`, and returns their handles in the same order. Pages that get adjacent space
+    /// are written together. They are durable after the next [`PageFile::sync`].
+    pub fn write(&self, pages: &[&[u8]]) -> io::Result<Vec<PageSlot>> {
+        let mut addresses = Vec::with_capacity(pages.len());
+        for page in pages {
+            addresses.push(Address {
+                block: 0,
+                bytes: u32::try_from(page.len()).map_err(io::Error::other)?,
+                checksum: crc32c::crc32c(page),
+            });
+        }
+        let mut free = lock(&self.0.free);
+        for address in &mut addresses {
+            address.block = free.take(address.blocks());
+        }
+        drop(free);
+        let slots: Vec<_> = addresses.iter().map(|it| self.slot(*it)).collect();
+        let (mut parts, mut pages) = (Vec::new(), pages.iter());
+        for run in addresses.chunk_by(|one, next| one.block + one.blocks() == next.block) {
+            parts.clear();
+            for (address, page) in run.iter().zip(&mut pages) {
+                let padding = (address.blocks() * BLOCK_BYTES) as usize - page.len();
+                parts.extend([IoSlice::new(page), IoSlice::new(&ZEROS[..padding])]);
+            }
+            let written = write_all_at(&self.0.file, &mut parts, run[0].block * BLOCK_BYTES);
+            written.inspect_err(|_| self.0.note_failure())?;
+        }
+        self.0.is_dirty.store(true, Ordering::Release);
+        Ok(slots)
+    }
+
+    /// Makes all written pages durable. After an error, every later sync fails too.
+    pub fn sync(&self) -> Result<(), TableError> {
+        if self.0.is_dirty.swap(false, Ordering::AcqRel)
+            && let Err(error) = self.0.file.sync_data()
+        {
+            self.0.note_failure();
+            let error = failed(PAGE_FILE, "sync")(error);
+            self.0.poison.get_or_init(|| error);
+        }
+        self.0.poison.get().cloned().map_or(Ok(()), Err)
+    }
+
+    /// Returns the first damage that was found. The tables cannot be opened again after that.
+    pub fn damage(&self) -> Option<&TableError> {
+        self.0.damage.get()
+    }
+}
+
+impl Shared {
+    fn read(&self, address: &Address) -> Result<Bytes, TableError> {
+        let mut bytes = vec![0; address.bytes as usize];
+        let offset = address.block.saturating_mul(BLOCK_BYTES);
+        if let Err(error) = self.file.read_exact_at(&mut bytes, offset) {
+            return Err(self.damaged(address, &format!("the page cannot be read: {error}")));
+        }
+        if crc32c::crc32c(&bytes) != address.checksum {
+            return Err(self.damaged(address, "the page does not match its checksum"));
+        }
+        Ok(bytes.into())
+    }
+
+    /// Marks the tables as damaged, so that the next start rebuilds them.
+    fn damaged(&self, address: &Address, what: &str) -> TableError {
+        let offset = address.block.saturating_mul(BLOCK_BYTES);
+        let error = TableError::Damaged {
+            place: format!("the file '{PAGE_FILE}', byte {offset},"),
+            what: what.into(),
+        };
+        self.damage.get_or_init(|| {
+            if let Some(dir) = &self.dir {
+                // If this fails, the next read of the page finds the damage again.
+                damage::note(dir, &error.to_string()).ok();
+            }
+            error.clone()
+        });
+        error
+    }
+
+    /// See [`damage::clear_history`].
+    fn note_failure(&self) {
+        if let Some(dir) = &self.dir {
+            damage::clear_history(dir).ok(); // the disk is already rejecting writes
+        }
+    }
+}
+
+impl PageSlot {
+    /// Reads the page. A failure marks the tables as damaged.
+    pub fn read(&self) -> Result<Bytes, TableError> {
+        self.shared.read(&self.address)
+    }
+
+    /// Returns the page's position, size and checksum, for [`PageFile::claim`].
+    pub fn address(&self) -> [u8; 16] {
+        let address = &self.address;
+        let high = u128::from(address.checksum) << 96 | u128::from(address.bytes) << 64;
+        (high | u128::from(address.block)).to_le_bytes()
+    }
+}
+
+impl Drop for PageSlot {
+    fn drop(&mut self) {
+        lock(&self.shared.free).release(self.address.block, self.address.blocks());
+    }
+}
+
+fn write_all_at(file: &File, mut parts: &mut [IoSlice<'_>], mut offset: u64) -> io::Result<()> {
+    while !parts.is_empty() {
+        let written = rustix::io::retry_on_intr(|| rustix::io::pwritev(file, parts, offset))?;
+        if written == 0 {
+            return Err(io::ErrorKind::WriteZero.into());
+        }
+        IoSlice::advance_slices(&mut parts, written);
+        offset += written as u64;
+    }
+    Ok(())
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,84 @@
+//! Tests that pages survive a restart, that their space is reused, and that damage is found.
+
+use rand::rngs::ChaCha8Rng;
+use rand::{RngExt, SeedableRng};
+
+use super::*;
+use crate::damaged_tables;
+
+fn size(pages: &PageFile) -> u64 {
+    pages.0.file.metadata().expect("the file exists").len()
+}
+
+fn write(pages: &PageFile, page: &[u8]) -> PageSlot {
+    pages.write(&[page]).expect("written").remove(0)
+}
+
+#[test]
+fn a_temporary_file_has_no_name_reuses_space_and_detects_damage() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let pages = PageFile::temporary(dir.path()).expect("it opens");
+    let kept = write(&pages, &[1; 5000]);
+    for round in 0..100 {
+        let passing = write(&pages, &[round; 100]);
+        assert_eq!(passing.read().expect("read"), [round; 100][..]);
+    }
+    assert_eq!(kept.read().expect("read"), [1; 5000][..]);
+    assert_eq!(size(&pages), 3 * BLOCK_BYTES);
+    pages.0.file.write_all_at(&[2], 4999).expect("written");
+    assert!(kept.read().is_err());
+    assert_eq!(fs::read_dir(dir.path()).expect("listed").count(), 0);
+}
+
+#[test]
+fn claimed_pages_survive_restarts_and_the_file_stays_near_their_size() {
+    let (dir, mut rng) = (tempfile::tempdir(), ChaCha8Rng::seed_from_u64(1));
+    let dir = dir.expect("a directory");
+    let (mut saved, mut blocks_max) = (Vec::<([u8; 16], Vec<u8>)>::new(), 0);
+    for _ in 0..10 {
+        let pages = PageFile::open(dir.path()).expect("it opens");
+        let claim = |(address, page)| (pages.claim(address), page);
+        let mut live: Vec<_> = saved.drain(..).map(claim).collect();
+        pages.reclaim(true).expect("the pages are intact");
+        for _ in 0..30 {
+            live.retain(|_| rng.random_bool(0.8));
+            let new = [(); 10].map(|()| {
+                let bytes_max = if rng.random_bool(0.1) { 40_000 } else { 4096 };
+                vec![rng.random::<u8>(); rng.random_range(0..=bytes_max)]
+            });
+            let slots = pages.write(&new.each_ref().map(Vec::as_slice));
+            live.extend(slots.expect("written").into_iter().zip(new));
+            let blocks = live.iter().map(|(_, page)| blocks_for(page.len()));
+            blocks_max = blocks_max.max(blocks.sum());
+        }
+        pages.sync().expect("synced");
+        assert!(size(&pages) <= 2 * blocks_max * BLOCK_BYTES);
+        for (slot, page) in live {
+            assert_eq!(slot.read().expect("read"), page);
+            saved.push((slot.address(), page));
+        }
+    }
+    let pages = PageFile::open(dir.path()).expect("it opens");
+    pages.reclaim(true).expect("nothing is claimed");
+    assert_eq!(size(&pages), 0);
+}
+
+#[test]
+fn a_changed_a_missing_and_a_doubly_claimed_page_mark_the_tables_as_damaged() {
+    for said in ["checksum", "ends before", "overlap"] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let pages = PageFile::open(dir.path()).expect("it opens");
+        let address = write(&pages, &[7; 5000]).address();
+        let pages = PageFile::open(dir.path()).expect("it opens");
+        let mut slots = vec![pages.claim(address)];
+        match said {
+            "checksum" => pages.0.file.write_all_at(&[8], 4500).expect("written"),
+            "ends before" => pages.0.file.set_len(4999).expect("shortened"),
+            _ => slots.push(pages.claim(address)),
+        }
+        assert!(!damaged_tables(dir.path()));
+        let error = pages.reclaim(true).expect_err("damage").to_string();
+        assert!(error.contains(said), "{error}");
+        assert!(pages.damage().is_some() && damaged_tables(dir.path()));
+    }
+}
