@@ -1,9 +1,17 @@
-//! Measures whether a ledger slows down as its history grows.
+//! Measures a member with a large state, and whether it slows down as its history grows.
 //!
 //! It reports memory use, startup time and the latency of a single put, first after each entry has
-//! been written once, and again after many more transactions. The entries are the same both times,
-//! so only the history differs.
+//! been written once, and again after many more puts. The entries are the same both times, so only
+//! the history differs. The member is started once after it was killed at the end of the load, and
+//! once after a clean stop.
+//!
+//! With `records`, many puts can share a transaction, which builds a large state much faster:
+//!
+//! ```text
+//! campaign --members 1 --application records growth --entries 10000000 --puts-per-transaction 250
+//! ```
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -11,6 +19,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use consortium::api::Wait;
 use consortium::application::kv::Operation;
+use consortium::application::records;
 use consortium::blocks::Genesis;
 use consortium::client::{Api, Client, Doors, Options, Rules};
 use consortium::crypto::SecretKey;
@@ -26,26 +35,44 @@ pub(crate) struct Words {
     /// Number of entries in the state, of 100 bytes each
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     entries: u64,
-    /// Total number of transactions before the second measurement
+    /// Total number of puts before the second measurement
     #[arg(long, default_value_t = 10_000_000)]
     transactions: u64,
+    /// Number of puts in each transaction (more than 1 requires `--application records`)
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=500))]
+    puts_per_transaction: u64,
+    /// Write the keys in random order instead of ascending order
+    #[arg(long)]
+    random: bool,
+    /// Format of the ledger (default: the program's default)
+    #[arg(long)]
+    format: Option<u8>,
 }
 
-/// The number of concurrent puts, and the number of clients that sign them.
-const UNDER_WAY: usize = 1024;
+/// The number of concurrent transactions, unless they would have more than [`PUTS_MAX`] puts.
+const UNDER_WAY: u64 = 1024;
+const PUTS_MAX: u64 = 16_384;
+/// The number of clients that sign the transactions.
 const CLIENTS: u8 = 8;
 /// The number of sequential puts whose median is reported as the latency.
 const LONE_PUTS: usize = 201;
-/// The number of transactions between progress messages.
+/// The number of puts between progress messages.
 const PROGRESS: u64 = 500_000;
+/// 2^64 divided by the golden ratio, whose multiples are spread evenly.
+const SCATTER: u64 = 0x9e37_79b9_7f4a_7c15;
+/// The time between two checks whether a starting member is ready.
+const POLL: Duration = Duration::from_millis(10);
 
 pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     let folder = tempfile::Builder::new().prefix("campaign-").tempdir();
     let folder = folder.expect("a temporary directory");
+    let mut plan = plan.clone();
+    let format = words.format.map(|format| format!("--format={format}"));
+    plan.init.extend(format);
     let mut members = plan.members(&folder.path().join("ledger"));
     members.start_all();
     members.leader();
-    let writers = Writers::new(&members, words.entries);
+    let writers = Writers::new(&members, words);
     let (mut ages, mut violations) = (Vec::new(), Vec::new());
     for (from, to) in [(0, words.entries), (words.entries, words.transactions)] {
         if from >= to {
@@ -56,18 +83,21 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
         let seconds = begun.elapsed().as_secs_f64();
         members.settle();
         let written_mib = members.resident_mib(0);
+        let written_peak_mib = members.peak_resident_mib(0);
+        members.kill(0);
+        let crash_start_seconds = start(&mut members);
         let lone_put_ms = writers.lone_put().as_secs_f64() * 1e3;
         members.end_one(0);
-        let begun = Instant::now();
-        members.start(0);
-        members.until("a member that is ready", |m| m.is_ready(0).then_some(()));
+        let start_seconds = start(&mut members);
         let age = json!({
             "transactions": to,
             "seconds": seconds,
             "per_second": (to - from) as f64 / seconds,
             "lone_put_ms": lone_put_ms,
-            "start_seconds": begun.elapsed().as_secs_f64(),
+            "start_seconds": start_seconds,
+            "crash_start_seconds": crash_start_seconds,
             "resident_mib": { "written": written_mib, "started": members.resident_mib(0) },
+            "peak_mib": { "written": written_peak_mib, "started": members.peak_resident_mib(0) },
         });
         eprintln!("{age}");
         ages.push(age);
@@ -77,15 +107,59 @@ pub(crate) fn run(plan: &Plan, words: &Words) -> Result<Value, Lacking> {
     Ok(json!({ "campaign": "growth", "facts": facts, "violations": violations }))
 }
 
+/// Starts member 0, and returns the seconds until it is ready.
+fn start(members: &mut Members) -> f64 {
+    let begun = Instant::now();
+    members.start(0);
+    members.until("a member that is ready", |members| {
+        std::thread::park_timeout(POLL); // leaves the processor to the member
+        members.is_ready(0).then_some(())
+    });
+    begun.elapsed().as_secs_f64()
+}
+
+/// Decides which entries each transaction writes.
+#[derive(Clone, Copy)]
+struct Keys {
+    entries: u64,
+    puts_per_transaction: u64,
+    is_random: bool,
+}
+
+impl Keys {
+    /// Returns the operation with the puts that have these numbers.
+    fn operation(self, numbers: Range<u64>) -> Vec<u8> {
+        let mut puts = numbers.map(|number| {
+            // Multiplying by an odd number permutes the entries.
+            let factor = if self.is_random { SCATTER } else { 1 };
+            let entry = (number % self.entries).wrapping_mul(factor);
+            (format!("entry/{entry:024}"), format!("{number:070}"))
+        });
+        if self.puts_per_transaction == 1 {
+            let (key, value) = puts.next().expect("at least one put");
+            let (key, value) = (key.as_bytes(), value.as_bytes());
+            return Operation::Put { key, value }
+                .to_bytes()
+                .expect("within bounds");
+        }
+        let all = puts.fold(records::Transaction::default(), |all, (key, value)| {
+            all.put(key, value)
+        });
+        records::Operation::Transact(all)
+            .to_bytes()
+            .expect("within bounds")
+    }
+}
+
 /// Clients that overwrite the entries in rotation.
 struct Writers {
     runtime: Runtime,
     clients: Vec<Client>,
-    entries: u64,
+    keys: Keys,
 }
 
 impl Writers {
-    fn new(members: &Members, entries: u64) -> Self {
+    fn new(members: &Members, words: &Words) -> Self {
         let runtime = Runtime::new().expect("a runtime");
         let _inside = runtime.enter();
         let text = std::fs::read_to_string(members.genesis()).expect("a genesis file");
@@ -108,26 +182,38 @@ impl Writers {
         Self {
             runtime,
             clients,
-            entries,
+            keys: Keys {
+                entries: words.entries,
+                puts_per_transaction: words.puts_per_transaction.min(words.entries),
+                is_random: words.random,
+            },
         }
     }
 
-    /// Submits the transactions numbered `from..to`, and returns the first error, if any.
+    /// Submits the puts numbered `from..to`, and returns the first error, if any.
     fn fill(&self, from: u64, to: u64) -> Option<String> {
-        let (next, entries) = (Arc::new(AtomicU64::new(from)), self.entries);
+        let (next, keys) = (Arc::new(AtomicU64::new(from)), self.keys);
+        let step = keys.puts_per_transaction;
         let mut tasks = JoinSet::new();
-        for client in self.clients.iter().cycle().take(UNDER_WAY) {
+        for client in self
+            .clients
+            .iter()
+            .cycle()
+            .take(UNDER_WAY.min(PUTS_MAX / step) as usize)
+        {
             let (client, next) = (client.clone(), Arc::clone(&next));
             let write = async move {
                 loop {
-                    let number = next.fetch_add(1, Ordering::Relaxed);
+                    let number = next.fetch_add(step, Ordering::Relaxed);
                     if number >= to {
                         return Ok(());
                     }
-                    if number % PROGRESS == 0 {
-                        eprintln!("{number} of {to} transactions");
+                    if number % PROGRESS < step {
+                        eprintln!("{number} of {to} puts");
                     }
-                    put(&client, number % entries, number).await?;
+                    let done = submit(&client, keys.operation(number..to.min(number + step)));
+                    done.await
+                        .map_err(|error| format!("put {number}: {error}"))?;
                 }
             };
             tasks.spawn_on(write, self.runtime.handle());
@@ -139,7 +225,9 @@ impl Writers {
     fn lone_put(&self) -> Duration {
         let mut times = [(); LONE_PUTS].map(|()| {
             let begun = Instant::now();
-            let done = self.runtime.block_on(put(&self.clients[0], 0, 0));
+            let done = self
+                .runtime
+                .block_on(submit(&self.clients[0], self.keys.operation(0..1)));
             done.expect("it is committed");
             begun.elapsed()
         });
@@ -148,11 +236,16 @@ impl Writers {
     }
 }
 
-async fn put(client: &Client, entry: u64, number: u64) -> Result<(), String> {
-    let (key, value) = (format!("entry/{entry:024}"), format!("{number:070}"));
-    let (key, value) = (key.as_bytes(), value.as_bytes());
-    let operation = Operation::Put { key, value }.to_bytes();
-    let done = client.submit(operation.expect("within bounds").into(), Wait::Durable);
-    let done = done.await.map(drop);
-    done.map_err(|error| format!("transaction {number}: {error}"))
+async fn submit(client: &Client, operation: Vec<u8>) -> Result<(), String> {
+    let operation = bytes::Bytes::from(operation);
+    loop {
+        let done = client.submit(operation.clone(), Wait::Durable).await;
+        let result = done.map_err(|error| error.to_string())?.result;
+        match result.map_or(0, |result| result.code) {
+            0 => return Ok(()),
+            // The block had no room for the work of this operation.
+            code if code == records::Code::Crowded as u16 => {}
+            code => return Err(format!("it failed with result code {code}")),
+        }
+    }
 }

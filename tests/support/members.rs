@@ -244,11 +244,18 @@ impl Members {
 
     /// MiB that a member's process holds in memory, by proc(5).
     pub(crate) fn resident_mib(&self, number: usize) -> Option<u64> {
+        self.memory_mib(number, "VmRSS:")
+    }
+
+    /// Returns the highest [`Members::resident_mib`] since the member started.
+    pub(crate) fn peak_resident_mib(&self, number: usize) -> Option<u64> {
+        self.memory_mib(number, "VmHWM:")
+    }
+
+    fn memory_mib(&self, number: usize, field: &str) -> Option<u64> {
         let child = self.all[number].child.as_ref()?;
         let status = fs::read_to_string(format!("/proc/{}/status", child.id())).ok()?;
-        let line = status
-            .lines()
-            .find_map(|line| line.strip_prefix("VmRSS:"))?;
+        let line = status.lines().find_map(|line| line.strip_prefix(field))?;
         Some(line.split_whitespace().next()?.parse::<u64>().ok()? >> 10)
     }
 
